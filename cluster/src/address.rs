@@ -6,6 +6,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// Distance from the client port to the peer port, the same as to Redis' cluster bus.
+pub const PEER_PORT_OFFSET: u16 = 10_000;
+/// Distance from the client port to the HTTP port.
+pub const HTTP_PORT_OFFSET: u16 = 20_000;
+
 /// The address at which other machines reach a listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {

@@ -7,7 +7,12 @@ pub mod balance;
 pub mod load;
 pub mod meta;
 pub mod migration;
+pub mod overview;
 pub mod ring;
+pub mod survey;
 pub mod topology;
 
-pub use address::{Address, BadAddress};
+pub use address::{Address, BadAddress, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
+
+/// The cluster id of a node without peers.
+pub const STANDALONE_CLUSTER_ID: &str = "standalone";

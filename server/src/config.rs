@@ -12,14 +12,14 @@ mod defaults;
 mod given;
 pub(crate) mod line;
 mod reader;
-pub(crate) mod startup;
+pub mod startup;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster::Address;
 use cluster::topology::{Replica, Shard, Topology};
+use cluster::{Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, STANDALONE_CLUSTER_ID};
 use shard::base::settings::Settings;
 use tls::{Credentials, Wire};
 
@@ -37,10 +37,6 @@ pub(crate) const DEFAULT_LISTEN: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6379);
 /// Default data folder.
 pub(crate) const DEFAULT_DATA_DIR: &str = "ringfort-data";
-/// Distance from the client port to the peer port, the same as to Redis' cluster bus.
-pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
-/// Distance from the client port to the HTTP port.
-pub(crate) const HTTP_PORT_OFFSET: u16 = 20_000;
 /// Most shards of a cluster: each owns tens of slot ranges, and every client reads them all.
 pub(crate) const SHARDS_MAX: usize = 1_000;
 /// Most replicas of a shard. More than seven voters only slow the quorum down.
@@ -48,46 +44,46 @@ pub(crate) const REPLICAS_MAX: usize = 15;
 
 /// The complete startup configuration.
 #[derive(Clone, Debug)]
-pub(crate) struct Config {
+pub struct Config {
     /// The configuration file, if there is one.
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// Address for clients; port 0 means any free port.
-    pub(crate) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Address for clients that reach the nodes by announced addresses, if any.
-    pub(crate) outside_listen: Option<SocketAddr>,
+    pub outside_listen: Option<SocketAddr>,
     /// Address for peers and `ringfort admin`; `None`: no peer port.
-    pub(crate) peer_listen: Option<SocketAddr>,
+    pub peer_listen: Option<SocketAddr>,
     /// Address for `/metrics`, `/healthz` and `/readyz`; `None`: no HTTP port.
-    pub(crate) http_listen: Option<SocketAddr>,
+    pub http_listen: Option<SocketAddr>,
     /// Folder for the log and checkpoints.
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Certificates for encrypted connections; `None`: no encryption.
-    pub(crate) tls: Option<Arc<Credentials>>,
+    pub tls: Option<Arc<Credentials>>,
     /// The settings.
-    pub(crate) settings: Arc<Settings>,
+    pub settings: Arc<Settings>,
     /// The node's cluster and its place in it; `None`: a standalone node.
-    pub(crate) cluster: Option<ClusterConfig>,
+    pub cluster: Option<ClusterConfig>,
     /// The node's place in a cluster is not known yet: it is read from the data folder or waited
     /// for (`place`).
-    pub(crate) awaits_place: bool,
+    pub awaits_place: bool,
     /// What a file of Redis' format says about addresses, files and the process.
-    pub(crate) startup: Startup,
+    pub startup: Startup,
 }
 
 /// A node's configured view of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ClusterConfig {
+pub struct ClusterConfig {
     /// Identifies the cluster: the same on all its nodes, and different from every other cluster's.
-    pub(crate) cluster_id: String,
+    pub cluster_id: String,
     /// This node; listed in exactly one shard.
-    pub(crate) node_id: u64,
+    pub node_id: u64,
     /// Whether this node initializes its shard's Raft group if its disk is empty.
-    pub(crate) bootstrap: bool,
+    pub bootstrap: bool,
     /// All shards, sorted by id. With `join` only this node's own.
-    pub(crate) shards: Vec<ShardConfig>,
+    pub shards: Vec<ShardConfig>,
     /// Seed nodes of an existing cluster that this node's shard joins; empty: the shard is part of
     /// the cluster from the start.
-    pub(crate) join: Vec<SeedNode>,
+    pub join: Vec<SeedNode>,
 }
 
 impl ClusterConfig {
@@ -102,35 +98,35 @@ impl ClusterConfig {
 
 /// A seed node: a member of an existing cluster, through which a new shard joins it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SeedNode {
+pub struct SeedNode {
     /// Its id.
-    pub(crate) node_id: u64,
+    pub node_id: u64,
     /// Where peers connect.
-    pub(crate) peer: Address,
+    pub peer: Address,
 }
 
 /// One shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ShardConfig {
+pub struct ShardConfig {
     /// Its number, which is also the id of its Raft group.
-    pub(crate) id: u32,
+    pub id: u32,
     /// Its share of the slots, relative to the others' weights.
-    pub(crate) weight: u32,
+    pub weight: u32,
     /// Its replicas.
-    pub(crate) replicas: Vec<ReplicaConfig>,
+    pub replicas: Vec<ReplicaConfig>,
 }
 
 /// One replica: a node and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ReplicaConfig {
+pub struct ReplicaConfig {
     /// Its id. Never reused after its disk was lost.
-    pub(crate) node_id: u64,
+    pub node_id: u64,
     /// Where clients connect.
-    pub(crate) client: Address,
+    pub client: Address,
     /// Where peers connect.
-    pub(crate) peer: Address,
+    pub peer: Address,
     /// Where HTTP is served.
-    pub(crate) http: Address,
+    pub http: Address,
 }
 
 /// Why a configuration cannot be used.
@@ -299,8 +295,6 @@ fn first_address(
 
 /// The id of a node without peers.
 pub(crate) const STANDALONE_NODE_ID: u64 = 1;
-/// The cluster id of a node without peers.
-pub(crate) const STANDALONE_CLUSTER_ID: &str = "standalone";
 
 impl Config {
     /// Whether connections with peers and `ringfort admin` use TLS.

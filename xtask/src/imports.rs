@@ -74,7 +74,7 @@ fn check_floors(text: &str, wrong: &mut Vec<String>) -> TaskResult {
         for name in imported(&read(&root().join(file))?) {
             let module = format!("{source}/src/{name}");
             // What is not a module is an item of the crate's root.
-            let root_file = || format!("{source}/src/main.rs");
+            let root_file = || format!("{source}/src/lib.rs");
             let module = if exists(&module) { module } else { root_file() };
             if floors.get(&module) > floors.get(file) {
                 wrong.push(format!("`{file}` imports `crate::{name}` from a higher floor"));

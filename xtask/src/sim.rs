@@ -1,7 +1,6 @@
 //! `cargo xtask sim`: simulates whole clusters, each in one thread and from one seed.
 //!
-//! The simulation is one of the server's own tests (`server/src/sim`), since it needs the server's
-//! internals. This passes the options to it.
+//! The simulation is a test of the server (`server/tests/sim`). This passes the options to it.
 
 use clap::Args;
 
@@ -38,8 +37,8 @@ pub(crate) fn run(options: &Options) -> TaskResult {
         (None, Some(_)) => "planted_bugs_are_found",
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
-    let mut tests = suite::tests(&["--bin", "ringfort"]);
-    tests.args(["--quiet", "--", "--exact", &format!("sim::runs::{test}"), "--nocapture"]);
+    let mut tests = suite::tests(&["--test", "sim"]);
+    tests.args(["--quiet", "--", "--exact", &format!("runs::{test}"), "--nocapture"]);
     tests.env("SIM_SEEDS", options.seeds.to_string()).env("SIM_FIRST", options.first.to_string());
     tests.env("SIM_SECONDS", options.seconds.to_string());
     tests.envs(options.seed.map(|seed| ("SIM_SEED", seed.to_string())));

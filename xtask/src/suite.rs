@@ -14,7 +14,7 @@ use crate::{clients, dashboard, redis, releases, tools};
 /// build.
 const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "xtask-gen"];
 /// The crates' own tests.
-const OWN_TESTS: [&str; 4] = ["--lib", "--bins", "--test", "it"];
+const OWN_TESTS: [&str; 6] = ["--lib", "--bins", "--test", "it", "--test", "sim"];
 /// The tests that run the programs.
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 

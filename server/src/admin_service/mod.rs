@@ -4,7 +4,6 @@ mod archive;
 pub(crate) mod copies;
 mod import;
 mod measurements;
-pub(crate) mod survey;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -27,9 +26,9 @@ use shard::upgrade::{self, UpgradeStatus};
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::measurements::{CELL_SLOTS, history, measurements};
-use self::survey::{Survey, Surveyed};
 use crate::http::ready;
 use crate::node::Node;
+use cluster::survey::{Survey, Surveyed};
 
 /// The environment variable in which `ringfort up` tells a node the path of its control socket.
 pub(crate) const SUPERVISOR: &str = "RINGFORT_UP";

@@ -16,53 +16,53 @@ const PIDFILE: &str = "/var/run/redis.pid";
 
 /// See the module's documentation. By default nothing of it applies, as for a node with a TOML file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Startup {
+pub struct Startup {
     /// Client addresses beside the first one.
-    pub(crate) more_clients: Vec<ClientAddress>,
+    pub more_clients: Vec<ClientAddress>,
     /// Whether no client can connect by TCP: the first address is not used.
-    pub(crate) is_without_tcp: bool,
+    pub is_without_tcp: bool,
     /// The Unix socket for clients.
-    pub(crate) unix_socket: Option<UnixSocket>,
+    pub unix_socket: Option<UnixSocket>,
     /// Whether the setting `protected-mode` applies.
-    pub(crate) may_protect: bool,
+    pub may_protect: bool,
     /// Whether the node is configured as Redis is: its file has Redis' format, or it has none but directives.
-    pub(crate) is_redis: bool,
+    pub is_redis: bool,
     /// Whether clients must use TLS at the first address.
-    pub(crate) is_encrypted: bool,
+    pub is_encrypted: bool,
     /// Whether to run in the background.
-    pub(crate) daemonize: bool,
+    pub daemonize: bool,
     /// The file with the process id.
-    pub(crate) pidfile: Option<PathBuf>,
+    pub pidfile: Option<PathBuf>,
     /// The file for the log.
-    pub(crate) logfile: Option<PathBuf>,
+    pub logfile: Option<PathBuf>,
     /// The least important lines that are logged.
-    pub(crate) loglevel: Option<String>,
+    pub loglevel: Option<String>,
     /// The commands that have other names.
-    pub(crate) renamed: Renamed,
+    pub renamed: Renamed,
     /// What was given without effect, beside single settings.
-    pub(crate) ignored: Vec<&'static str>,
+    pub ignored: Vec<&'static str>,
 }
 
 /// An address for clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClientAddress {
+pub struct ClientAddress {
     /// The address.
-    pub(crate) address: SocketAddr,
+    pub address: SocketAddr,
     /// Whether clients must use TLS there.
-    pub(crate) encrypted: bool,
+    pub encrypted: bool,
     /// Whether the node also starts if the machine does not have it.
-    pub(crate) optional: bool,
+    pub optional: bool,
 }
 
 /// A Unix socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnixSocket {
+pub struct UnixSocket {
     /// Its path.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// Its permissions; `None`: those of a new file.
-    pub(crate) mode: Option<u32>,
+    pub mode: Option<u32>,
     /// The group that owns it, by name or number.
-    pub(crate) group: Option<String>,
+    pub group: Option<String>,
 }
 
 /// The client addresses that `bind`, `port` and `tls-port` name. `listen` has the values for those that

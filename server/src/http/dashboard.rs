@@ -15,7 +15,8 @@ use self::shared_answers::SharedAnswers;
 use super::{Answer, Request};
 use crate::admin_service;
 use crate::node::Node;
-use crate::overview::{ClusterView, Connections};
+use cluster::overview::{ClusterView, Connections};
+use shard::base::clock::unix_ms;
 
 /// How long viewers get the same answers of the nodes.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(1);
@@ -80,7 +81,8 @@ impl Dashboard {
         let ask = async move {
             let Dashboard { node, nodes, .. } = &*dashboard;
             let (topology, wire) = (admin_service::topology(node), node.config.wire());
-            Arc::new(ClusterView::of(topology, nodes, &wire, Some(node)).await)
+            let own = (admin_service::status(node).await, admin_service::measurements(node, false));
+            Arc::new(ClusterView::of(topology, nodes, &wire, Some(&own), unix_ms).await)
         };
         self.views.get((), VIEW_AGE_MAX, ask).await
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
+use cluster::STANDALONE_CLUSTER_ID;
 use cluster::topology::Topology;
 use keyspace::{DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
@@ -30,7 +31,7 @@ use tokio::runtime::Handle;
 
 use crate::archive_times::ArchiveTimes;
 use crate::client_notifier::NodeNotifier;
-use crate::config::{Config, ReplicaConfig, STANDALONE_CLUSTER_ID, STANDALONE_NODE_ID};
+use crate::config::{Config, ReplicaConfig, STANDALONE_NODE_ID};
 use crate::drain::Drain;
 use crate::history::History;
 use crate::keyspace_notifications::KeyspaceNotifications;

@@ -6,15 +6,15 @@
 use std::future::Future;
 use std::time::Duration;
 
+use admin::control::{ClusterChange, Progress};
+use admin::is_spread;
 use cluster::admin::proto::{self, StatusResponse};
 use cluster::admin::{Admin, AdminError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Supervisor;
-use super::control::{ClusterChange, Progress};
 use super::layout::NodeLayout;
-use crate::admin::scale::is_spread;
 
 /// How long new nodes may take to start and to form their group.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

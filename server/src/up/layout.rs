@@ -8,7 +8,7 @@
 //! DIR/node-1/data/        the node's data
 //! DIR/node-1/log          the node's output
 //! DIR/tls/                the cluster's certificate, if it was created with --tls (see `tls`)
-//! DIR/control             the control socket of the running `ringfort up` (see `control`)
+//! DIR/control             the control socket of the running `ringfort up` (`admin::control`)
 //! ```
 //!
 //! A node listens on the first port plus its id minus one. Ids are never reused, so neither are ports, and a
@@ -28,7 +28,8 @@ use tls::{Authority, Credentials, Wire};
 
 use super::ports;
 use crate::cli::UpArgs;
-use crate::config::{Config, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, ServeArgs, describe_toml_error};
+use crate::config::{Config, ServeArgs, describe_toml_error};
+use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 
 /// The only address on which nodes listen.
 pub(super) const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;

@@ -6,7 +6,6 @@
 
 mod change;
 mod child;
-pub(crate) mod control;
 mod layout;
 mod ports;
 
@@ -16,6 +15,7 @@ use std::io::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin::control::{self, ClusterChange, Progress, print_problem, print_progress};
 use cluster::admin::proto::StatusResponse;
 use cluster::admin::{Admin, AdminError};
 use tokio::sync::{mpsc, watch};
@@ -26,7 +26,6 @@ use crate::cli::UpArgs;
 use crate::serve::Signals;
 use change::Changer;
 use child::{Exit, TargetState};
-use control::{ClusterChange, Progress};
 use layout::{Layout, NodeLayout};
 
 /// Interval at which to check whether the cluster is ready.
@@ -309,16 +308,6 @@ async fn carry_out_all(supervisor: Rc<Supervisor>, wanted: Vec<ClusterChange>) {
             }
         }
     }
-}
-
-/// Prints progress. An error is ignored: the cluster must not end because nobody reads its output.
-fn print_progress(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
-}
-
-/// The same for problems.
-fn print_problem(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 fn print_ready(layout: &Layout) -> Result<(), String> {

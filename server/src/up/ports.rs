@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::layout::{HOST, NodeLayout};
-use crate::config::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
+use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 
 /// How long to wait for the nodes of a killed `ringfort up` to release their ports. The kernel kills
 /// them at once, but a process with some GB of memory takes a second or two to end.
@@ -55,7 +55,7 @@ pub(super) fn check(node: &NodeLayout, or_else: &str) -> Result<(), Conflict> {
         }
         let user = user_of(port);
         // A process that is ending has no open files any more, so its name is not found.
-        let may_end = user.as_ref().is_none_or(|user| user.starts_with(env!("CARGO_BIN_NAME")));
+        let may_end = user.as_ref().is_none_or(|user| user.starts_with(env!("CARGO_PKG_NAME")));
         let by = user.map(|user| format!(" by {user}")).unwrap_or_default();
         let text = format!(
             "port {port}, which node {} needs, is in use{by}: stop the program that uses it{or_else}",

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::admin_service;
 use crate::node::Node;
-use crate::overview::{ClusterView, Connections};
+use cluster::overview::{ClusterView, Connections};
 
 /// Steps of a history: enough for the width of a page.
 const STEPS: u32 = 288;

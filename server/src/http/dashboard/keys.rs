@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::overview::ClusterView;
-use crate::overview::keys::{BigKey, HotKey, SlowCommand, biggest, hottest, slowest};
+use cluster::overview::ClusterView;
+use cluster::overview::keys::{BigKey, HotKey, SlowCommand, biggest, hottest, slowest};
 
 #[derive(Serialize)]
 struct Keys {

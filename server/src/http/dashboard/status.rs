@@ -5,9 +5,9 @@ use serde::Serialize;
 
 use crate::admin_service::CELL_SLOTS;
 use crate::node::Node;
-use crate::overview::keys::{biggest, hottest};
-use crate::overview::progress::Progress;
-use crate::overview::{ClusterView, SeenNode};
+use cluster::overview::keys::{biggest, hottest};
+use cluster::overview::progress::Progress;
+use cluster::overview::{ClusterView, SeenNode};
 
 #[derive(Serialize)]
 struct Status<'a> {

@@ -1,0 +1,404 @@
+//! The arguments of `ringfort admin`; what each command does is in the module of its name.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, Subcommand};
+
+/// `ringfort admin`.
+#[derive(Clone, Debug, Args)]
+pub struct AdminArgs {
+    /// Peer address of any node of the cluster, or of several, separated by commas: the first that
+    /// answers is asked [default: 127.0.0.1:17000, then 127.0.0.1:16379 for read-only commands].
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', global = true)]
+    pub(crate) node: Vec<cluster::Address>,
+    /// Folder with tls.crt, tls.key and ca.crt, if the cluster's nodes use TLS between each other.
+    #[arg(long, value_name = "DIR", global = true)]
+    pub(crate) tls_dir: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: AdminCommand,
+}
+
+/// What `ringfort admin` can do.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum AdminCommand {
+    /// Show shards, slots, leaders and the lag of each replica; exits with 1 if a shard has no
+    /// leader.
+    Status,
+    /// Show commands a second, latency, hot keys, big keys and slow commands, live until Ctrl-C; once if the output
+    /// is not a terminal.
+    Top {
+        /// Seconds between two views.
+        #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+        seconds: u64,
+    },
+    /// Transfer the leadership of a shard to another replica.
+    TransferLeader {
+        /// The shard's number.
+        shard: u32,
+        /// The new leader [default: the replica with the least lag].
+        // Not named `node`: clap would confuse it with the global flag of that name.
+        #[arg(value_name = "NODE")]
+        to: Option<u64>,
+    },
+    /// Scale to a number of shards, or balance them: moves slots online until these shards own all of them.
+    #[command(group(clap::ArgGroup::new("what").required(true).args(["shards", "by_load", "cancel"])))]
+    Scale {
+        /// Shards that will own the slots; the nodes of new shards must be running already.
+        #[arg(long)]
+        shards: Option<u32>,
+        /// Move slots until every shard gets about the same number of commands, as measured over the last minutes.
+        #[arg(long)]
+        by_load: bool,
+        /// Cancel: slots that have not moved yet stay where they are.
+        #[arg(long)]
+        cancel: bool,
+        /// Only show what would move.
+        #[arg(long, conflicts_with = "cancel")]
+        dry_run: bool,
+        /// Wait until all slots have moved, and print the progress.
+        #[arg(long, conflicts_with = "dry_run")]
+        wait: bool,
+    },
+    /// Spread the shards' leaders evenly over the hosts, as needed after restarts; one shard at a
+    /// time.
+    ///
+    /// On a single machine, the first replicas of all shards count as one host, the second replicas
+    /// as another, and so on.
+    BalanceLeaders,
+    /// Change the number of replicas of every shard online.
+    ///
+    /// In a cluster of `ringfort up` this starts and stops the processes. Elsewhere it prints which
+    /// replicas to add with add-replica, or to remove with remove-replica.
+    Replicas {
+        /// Replicas per shard.
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=9))]
+        count: u32,
+    },
+    /// Replace a node, even a lost one, by a new node online (`ringfort up` only).
+    Replace {
+        /// The node's id.
+        #[arg(value_name = "NODE")]
+        old: u64,
+    },
+    /// Add a replica to a shard: prints the configuration to start its node with, waits for the
+    /// node, and returns once it is a voter. Safe to repeat.
+    AddReplica {
+        /// The shard's number.
+        shard: u32,
+        /// Its address for clients, host:port.
+        client: cluster::Address,
+        /// Its address for peers [default: the client port + 10000].
+        #[arg(long)]
+        peer: Option<cluster::Address>,
+        /// Its address for HTTP [default: the client port + 20000].
+        #[arg(long)]
+        http: Option<cluster::Address>,
+    },
+    /// Remove a replica from its shard. Then stop its process, and never use its id or data again.
+    RemoveReplica {
+        /// The node's id.
+        #[arg(value_name = "NODE")]
+        old: u64,
+    },
+    /// Set the address by which clients of --outside-listen reach a node.
+    Announce {
+        /// The node's id.
+        #[arg(value_name = "NODE")]
+        which: u64,
+        /// Its address there, host:port [default: none, such clients no longer use the node].
+        address: Option<cluster::Address>,
+    },
+    /// Print which shard owns which slots, and what would move when scaling; contacts no node.
+    Ring {
+        /// Number of shards, all of the same weight.
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        shards: u32,
+        /// Also print what would move when scaling to this number of shards.
+        #[arg(long, value_name = "SHARDS",
+              value_parser = clap::value_parser!(u32).range(1..=1000))]
+        to: Option<u32>,
+    },
+    /// Back up all data online: into files for `restore` and Redis, or into object storage.
+    ///
+    /// A folder gets one RDB file for each shard, each a consistent snapshot, verified after it was
+    /// written. An address such as s3://bucket/folder gets checkpoints and logs, from which `restore
+    /// --at` restores any moment; with --follow, every later write too. Users and settings are not
+    /// included.
+    Backup(BackupArgs),
+    /// List the moments that a backup in object storage can restore.
+    Backups(BackupsArgs),
+    /// Restore keys online, from RDB files of a backup, Redis or Valkey, or from object storage.
+    ///
+    /// The cluster may have other shards than the one that the backup is from. Safe to repeat with
+    /// --replace.
+    Restore(RestoreArgs),
+    /// Copy a running Redis or Valkey, and follow its writes until your application switches.
+    ///
+    /// The source keeps serving, and stays as it is. First all keys are copied, then every write follows. Stop it at any
+    /// time; the same command continues, from any machine. With --switch it finishes: it pauses writes at the source,
+    /// copies the last of them, compares keys, and says when to switch.
+    Import(ImportArgs),
+    /// Create certificates for a cluster, and the authority that signs them; contacts no node.
+    ///
+    /// Writes FOLDER/ca.crt and ca.key, or uses the existing ones, and folders for --tls-dir:
+    /// FOLDER/node-ID for each node and FOLDER/admin for `ringfort admin`. With ca.key anyone can
+    /// get access to the cluster: store it elsewhere.
+    Certs {
+        /// Folder to write to.
+        folder: PathBuf,
+        /// The cluster's id, as in the nodes' configuration.
+        #[arg(long, value_name = "ID")]
+        cluster: String,
+        /// Ids of the nodes [default: one certificate for any node, in FOLDER/nodes].
+        #[arg(long = "nodes", value_name = "ID,...", value_delimiter = ',')]
+        nodes: Vec<u64>,
+        /// Names and addresses by which clients reach the nodes.
+        #[arg(long, value_name = "HOST,...", value_delimiter = ',',
+              default_values = ["localhost", "127.0.0.1", "::1"])]
+        hosts: Vec<String>,
+        /// Days for which the certificates are valid.
+        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+        days: u32,
+    },
+    /// Compare the data of every shard's replicas; exits with 1 if replicas differ.
+    Digest,
+    /// Write a checkpoint on every node now.
+    Checkpoint,
+    /// Show the version of every node, and whether the previous version can still be started.
+    ///
+    /// After an upgrade, the formats on disk and between nodes stay those of the previous version
+    /// until every node has run for a day. Then the new formats take effect, and the previous
+    /// version refuses the data.
+    Upgrade {
+        /// Switch to the new formats now instead of after a day.
+        #[arg(long)]
+        finish: bool,
+    },
+    /// Let a node run with an old or empty data folder although other nodes remember a newer one.
+    AcceptData {
+        /// The node's id.
+        #[arg(value_name = "NODE")]
+        id: u64,
+        /// Accept the loss of acknowledged writes that only the newer folder had.
+        #[arg(long)]
+        lose_writes: bool,
+    },
+}
+
+/// `ringfort admin import`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ImportArgs {
+    /// redis://user:password@host:6379 for a server or any node of a cluster, rediss:// with TLS, or
+    /// redis-sentinel://host:26379/mymaster. Without a password in it, REDISCLI_AUTH is used.
+    #[arg(required_unless_present = "cancel")]
+    pub(crate) source: Option<String>,
+    /// Finish: pause writes at the source, copy the last of them, and stop following.
+    #[arg(long, conflicts_with_all = ["cancel", "once"])]
+    pub(crate) switch: bool,
+    /// Seconds for which writes at the source stay paused after the switch.
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(30..=3600))]
+    pub(crate) pause: u32,
+    /// What to compare at the switch. Keys that differ are copied again.
+    #[arg(long, value_enum, default_value_t = Compared::Sample)]
+    pub(crate) compare: Compared,
+    /// Copy the keys as they are now, without following later writes.
+    #[arg(long, conflicts_with = "cancel")]
+    pub(crate) once: bool,
+    /// What to do with keys that the cluster has already. Without this, it must be empty.
+    #[arg(long, value_enum)]
+    pub(crate) existing: Option<Existing>,
+    /// Read the source key by key, for services that do not let replicas connect.
+    #[arg(long)]
+    pub(crate) scan: bool,
+    /// Folder with ca.crt, and perhaps tls.crt and tls.key, for a source with rediss:// whose certificate the operating
+    /// system does not know.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) source_tls_dir: Option<PathBuf>,
+    /// Folder for what the cluster has not taken yet; it needs room for a copy of the source's data.
+    #[arg(long, value_name = "DIR", default_value = "ringfort-import")]
+    pub(crate) spool: PathBuf,
+    /// Stop following, and keep what was copied.
+    #[arg(long)]
+    pub(crate) cancel: bool,
+}
+
+/// The arguments of `ringfort admin backup`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct BackupArgs {
+    /// A folder without a backup, or s3://bucket/folder, gs://..., az://..., file:///folder.
+    #[arg(value_name = "DIR|URL")]
+    pub(crate) to: PathBuf,
+    /// If a shard has lost its majority, use its most advanced remaining replica: the last
+    /// writes may be missing.
+    #[arg(long)]
+    pub(crate) without_leader: bool,
+    /// Write files that this version of Redis can load, and name the keys that it cannot have.
+    #[arg(long, value_name = "VERSION", conflicts_with = "valkey")]
+    pub(crate) redis: Option<String>,
+    /// The same for Valkey.
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) valkey: Option<String>,
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArgs,
+}
+
+/// How a backup in object storage is made.
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "With a URL")]
+pub(crate) struct ArchiveArgs {
+    /// Keep running, and store every later write.
+    #[arg(long)]
+    pub(crate) follow: bool,
+    /// With --follow: how often writes are stored. The last ones are lost with the cluster.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = interval)]
+    pub(crate) interval: Duration,
+    /// With --follow: end with an error once writes could not be stored for this long [default: try for
+    /// ever].
+    #[arg(long, value_name = "TIME", value_parser = interval, requires = "follow")]
+    pub(crate) fail_after: Option<Duration>,
+    /// How old the last checkpoint may be before another one is stored: a restore replays what was
+    /// written after one.
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = interval)]
+    pub(crate) checkpoint_every: Duration,
+    /// Delete what only moments longer ago need, such as 30d.
+    #[arg(long, value_name = "TIME", value_parser = interval)]
+    pub(crate) keep: Option<Duration>,
+    /// A file with a secret of at least 32 characters, with which the backup is encrypted.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// When everything is stored, write the backup's end and size to this file, as a JSON object.
+    #[arg(long, value_name = "FILE", conflicts_with = "follow")]
+    pub(crate) report: Option<PathBuf>,
+}
+
+/// The arguments of `ringfort admin backups`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct BackupsArgs {
+    /// The address that `backup` got.
+    #[arg(value_name = "URL")]
+    pub(crate) address: String,
+    /// Read everything, and name what is damaged.
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// The file with the backup's key.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+}
+
+/// The arguments of `ringfort admin restore`.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// RDB files, or the address of a backup in object storage.
+    #[arg(required = true, value_name = "FILE|URL")]
+    pub(crate) from: Vec<PathBuf>,
+    /// Replace existing keys; otherwise they stay as they are.
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Leave out what cannot be restored: data of modules, damaged values, and what follows
+    /// where a file is damaged. Otherwise nothing is changed if a file has any of this.
+    #[arg(long)]
+    pub(crate) partial: bool,
+    /// With a URL: the moment to restore, such as 2026-12-22T03:00:00Z or \"10min ago\". Without it,
+    /// the last one in the backup.
+    #[arg(long, value_name = "TIME", value_parser = moment)]
+    pub(crate) at: Option<u64>,
+    /// With a URL: the file with the backup's key.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key_file: Option<PathBuf>,
+    /// With a URL: a folder with room for the data, which are put together there.
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    pub(crate) spool: PathBuf,
+    /// With a URL: how many shards are put together at the same time. Each takes a processor, and memory for its keys.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) parallel: u16,
+}
+
+/// A time between two repetitions: 10s, 5min, 1d.
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_short = interval < Duration::from_secs(1);
+    if is_short { Err("at least 1s".into()) } else { Ok(interval) }
+}
+
+/// A moment in Unix milliseconds: a date, a time ago, or Unix seconds after @, as `date` takes them.
+fn moment(text: &str) -> Result<u64, String> {
+    const FORMS: &str = "write it as 2026-12-22T03:00:00Z, \"10min ago\" or @1797908400";
+    let at = if let Some(seconds) = text.strip_prefix('@') {
+        let seconds: f64 = seconds.parse().map_err(|_| FORMS)?;
+        let since = Duration::try_from_secs_f64(seconds).map_err(|_| FORMS)?;
+        SystemTime::UNIX_EPOCH.checked_add(since)
+    } else if let Some(ago) = text.strip_suffix("ago") {
+        let ago = humantime::parse_duration(ago.trim()).map_err(|_| FORMS)?;
+        SystemTime::now().checked_sub(ago)
+    } else {
+        humantime::parse_rfc3339_weak(text).ok()
+    };
+    let since = at.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok()).ok_or(FORMS)?;
+    // Rounded, since a fraction is not exact.
+    u64::try_from((since.as_micros() + 500) / 1_000).map_err(|_| FORMS.into())
+}
+
+/// Which keys an import compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Compared {
+    /// All; takes about as long as copying them.
+    All,
+    /// 10,000 random keys.
+    Sample,
+    /// None.
+    None,
+}
+
+/// What happens to existing keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Existing {
+    /// They stay; only with --once.
+    Keep,
+    /// Keys of the source replace them.
+    Replace,
+}
+
+#[cfg(test)]
+impl AdminArgs {
+    /// The arguments of a command line that begins with `ringfort admin`.
+    pub(crate) fn typed(line: &str) -> AdminArgs {
+        use clap::FromArgMatches as _;
+        let words = line.trim().strip_prefix("ringfort ").unwrap().split_whitespace();
+        let command = AdminArgs::augment_args(clap::Command::new("admin"));
+        AdminArgs::from_arg_matches(&command.try_get_matches_from(words).unwrap()).unwrap()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_can_be_written_as_people_do() {
+        for text in ["2026-12-22T03:00:00.250Z", "2026-12-22 03:00:00.250", "@1797908400.250"] {
+            assert_eq!(moment(text), Ok(1_797_908_400_250), "{text}");
+        }
+        let ago = moment("1h 30min ago").unwrap();
+        let now = moment("0s ago").unwrap();
+        assert!((5_399_000..5_401_000).contains(&(now - ago)));
+        for text in ["yesterday", "@x", "@-5", "-3h ago", "2026-13-01T00:00:00Z"] {
+            assert!(moment(text).unwrap_err().starts_with("write it as"), "{text}");
+        }
+    }
+
+    #[test]
+    fn flags_are_accepted_before_or_after_the_subcommand() {
+        for words in ["--node h:1 --json status", "status --json --node h:1"] {
+            let args = AdminArgs::typed(&format!("ringfort admin {words}"));
+            assert!(args.json && args.node[0].to_string() == "h:1");
+        }
+        let args = AdminArgs::typed("ringfort admin --node h:1 transfer-leader 2 5");
+        assert_eq!(args.node[0].port, 1);
+        assert!(matches!(args.command, AdminCommand::TransferLeader { shard: 2, to: Some(5) }));
+    }
+}

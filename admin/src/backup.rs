@@ -1,0 +1,205 @@
+//! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in object
+//! storage are in `archive`.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::Duration;
+
+use cluster::admin::proto;
+use keyspace::RdbTarget;
+use shard::base::atomic_file;
+
+use super::archive;
+use super::names::Names;
+use super::rdb_file::{cannot, check};
+use super::survey;
+use crate::args::{AdminArgs, BackupArgs};
+use cluster::survey::{Survey, Surveyed};
+
+/// Longest wait for the next piece of a backup.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// Runs the command: into files, or into an archive.
+pub(super) async fn run(args: &AdminArgs, how: &BackupArgs) -> Result<(), String> {
+    let target = target(how.redis.as_deref(), how.valkey.as_deref())?;
+    match archive::address(&how.to) {
+        None if how.archive.follow
+            || how.archive.keep.is_some()
+            || how.archive.key_file.is_some()
+            || how.archive.report.is_some() =>
+        {
+            Err("--follow, --keep, --key-file and --report need an address such as s3://bucket/folder"
+                .into())
+        }
+        None => backup(args, &how.to, how.without_leader, &target).await,
+        Some(_) if how.without_leader || !target.is_empty() => {
+            Err("--without-leader, --redis and --valkey need a folder".into())
+        }
+        Some(address) => archive::backup(args, address, &how.archive).await,
+    }
+}
+
+/// The program for which files are written, as nodes get it: `redis-7.0`. Empty: this one.
+fn target(redis: Option<&str>, valkey: Option<&str>) -> Result<String, String> {
+    let (name, version) = match (redis, valkey) {
+        (Some(version), _) => ("redis", version),
+        (_, Some(version)) => ("valkey", version),
+        _ => return Ok(String::new()),
+    };
+    let target = format!("{name}-{version}");
+    target.parse::<RdbTarget>().map_err(|why| format!("--{name} {version}: {why}"))?;
+    Ok(target)
+}
+
+/// Writes a file for each shard into `dir`, and reads it back to check it.
+async fn backup(
+    args: &AdminArgs,
+    dir: &Path,
+    without_leader: bool,
+    target: &str,
+) -> Result<(), String> {
+    let before = survey(args).await?;
+    if before.topology.migration.is_some() && !without_leader {
+        return Err("slots are moving: wait until they have moved".into());
+    }
+    std::fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
+    let path = |shard: u32| dir.join(format!("shard-{shard}.rdb"));
+    // One shard's file alone is no backup, so the files get their final names only when all are complete.
+    let temporary = |shard: u32| dir.join(format!("shard-{shard}.rdb.new"));
+    let shards: Vec<u32> = before.topology.shards.iter().map(|shard| shard.id).collect();
+    if let Some(there) = shards.iter().map(|shard| path(*shard)).find(|path| path.exists()) {
+        return Err(format!("{} already exists: choose another folder", there.display()));
+    }
+    for &shard in &shards {
+        let source = source(&before, shard, without_leader)?;
+        let Written { node, keys, bytes, left_out } =
+            back_up(source, &before, &temporary(shard), target).await?;
+        if args.json {
+            super::print_json(&serde_json::json!({
+                "shard": shard, "node": node, "keys": keys, "bytes": bytes,
+                "file": path(shard), "left_out": left_out.first(), "left_out_count": left_out.count(),
+            }));
+        } else {
+            println!("{}: {keys} keys, {bytes} bytes, from node {node}", path(shard).display());
+            left_out.print("left out: ");
+        }
+    }
+    let after = survey(args).await?;
+    if placement(&after.topology) != placement(&before.topology) {
+        // A key may have moved from a shard that was not backed up yet to one that already was.
+        return Err(
+            "slots moved during the backup, so that keys may be missing: start it again".into()
+        );
+    }
+    for shard in shards {
+        let path = path(shard);
+        atomic_file::put(&temporary(shard), &path)
+            .map_err(|error| cannot("write", &path, &error))?;
+    }
+    Ok(())
+}
+
+/// Changes whenever slots move to another shard, and at no other change of the topology.
+fn placement(topology: &proto::Topology) -> (u64, u64, Option<&proto::Migration>) {
+    (topology.slots_checksum, topology.migrations_over, topology.migration.as_ref())
+}
+
+/// The node that sends a shard's data, and the log entry that it must have applied before. Prefers a follower
+/// that is ready, since a backup takes memory that the leader needs.
+fn source(survey: &Survey, shard: u32, without_leader: bool) -> Result<(&Surveyed, u64), String> {
+    let replicas = survey.shard(shard).unwrap_or_default();
+    if let Some(leader) = survey.leader(shard) {
+        let committed = leader.group().map_or(0, |group| group.committed);
+        let follower = replicas.into_iter().find(|one| one.is_ready() && !one.leads());
+        return Ok((follower.unwrap_or(leader), committed));
+    }
+    if !without_leader {
+        return Err(format!(
+            "shard {shard} has no leader: wait for one, or add --without-leader to back up the \
+             most recent replica"
+        ));
+    }
+    let applied = |node: &&Surveyed| node.group().map(|group| group.applied);
+    let furthest = replicas.into_iter().filter(|node| applied(node).is_some()).max_by_key(applied);
+    furthest.map(|node| (node, 0)).ok_or_else(|| format!("no replica of shard {shard} answers"))
+}
+
+/// A shard's file.
+struct Written {
+    /// The node that sent it.
+    node: u64,
+    keys: u64,
+    bytes: u64,
+    /// What the program for which it was written cannot read.
+    left_out: Names,
+}
+
+/// Writes a shard's file.
+async fn back_up(
+    (node, applied_min): (&Surveyed, u64),
+    survey: &Survey,
+    path: &Path,
+    target: &str,
+) -> Result<Written, String> {
+    let describe = |error: cluster::admin::AdminError| error.to_string();
+    let mut admin = survey.connect(node).await.map_err(describe)?;
+    let started = tokio::time::timeout(SILENCE_MAX, admin.backup(applied_min, target)).await;
+    let started = started.map_err(|_| format!("node {} does not answer", node.node_id))?;
+    let mut pieces = started.map_err(describe)?;
+
+    let write = |error: io::Error| cannot("write", path, &error);
+    let mut file = File::create(path).map_err(write)?;
+    let (mut keys, mut bytes, mut left_out) = (0, 0, Names::default());
+    loop {
+        let piece = tokio::time::timeout(SILENCE_MAX, pieces.message()).await;
+        let piece = piece.map_err(|_| format!("node {} stopped sending data", node.node_id))?;
+        match piece.map_err(|status| format!("node {}: {}", node.node_id, status.message()))? {
+            Some(piece) => {
+                file.write_all(&piece.data).map_err(write)?;
+                keys = piece.keys;
+                bytes += piece.data.len() as u64;
+                piece.left_out.into_iter().for_each(|what| left_out.push(what));
+            }
+            None => break,
+        }
+    }
+    file.sync_all().map_err(write)?;
+    let content = check(path)?;
+    if let Some(damage) = content.damage {
+        return Err(format!("{}: {damage}", path.display()));
+    }
+    if content.keys != keys {
+        return Err(format!("{} has {} keys instead of {keys}", path.display(), content.keys));
+    }
+    // A node of an older version does not know of targets, and writes its own format.
+    if !target.is_empty() && !content.is_for(target) {
+        return Err(format!("node {} cannot write files for {target}: upgrade it", node.node_id));
+    }
+    Ok(Written { node: node.node_id, keys, bytes, left_out })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_is_one_program() {
+        assert_eq!(target(None, None), Ok(String::new()));
+        assert_eq!(target(Some("7.0"), None), Ok("redis-7.0".into()));
+        assert_eq!(target(None, Some("9")), Ok("valkey-9".into()));
+        let refused = target(Some("3.2"), None).unwrap_err();
+        assert_eq!(refused, "--redis 3.2: Redis 5.0 is the oldest that is supported");
+    }
+
+    #[test]
+    fn a_topology_change_that_moves_no_slots_does_not_fail_a_backup() {
+        let before = proto::Topology { epoch: 1, slots_checksum: 7, ..proto::Topology::default() };
+        let announced = vec![proto::Announced::default()];
+        let after = proto::Topology { epoch: 2, announced, ..before.clone() };
+        assert_eq!(placement(&after), placement(&before));
+        // The slots have moved away and back again.
+        let after = proto::Topology { migrations_over: 2, ..after };
+        assert_ne!(placement(&after), placement(&before));
+    }
+}

@@ -1,0 +1,247 @@
+//! What `ringfort admin import` prints.
+
+use std::fmt::{self, Write as _};
+use std::io::Write as _;
+use std::ops::Add as _;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::compare::Comparison;
+use super::lanes::Outcome;
+use super::master::{Status, Switched};
+use super::target::Target;
+use crate::args::ImportArgs;
+
+/// Interval of the lines if the output is not a terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Shows how far an import is: in one line that is replaced, or in lines from time to time, as text or JSON.
+pub(super) struct Display {
+    is_terminal: bool,
+    is_json: bool,
+    shown_at: Option<Instant>,
+    writes: u64,
+    last: String,
+}
+
+/// How far an import is.
+#[derive(Debug, Serialize)]
+struct Now {
+    /// Whether the snapshot is complete, and later writes arrive.
+    is_following: bool,
+    /// Keys of the snapshot so far, and about how many there are; 0: unknown.
+    keys: u64,
+    keys_total: u64,
+    /// What the cluster lacks of the source's writes.
+    lag_seconds: u64,
+    lag_bytes: u64,
+    writes_per_second: u64,
+    /// Keys that were compared at the switch, while writes at the source are paused.
+    compared: Option<u64>,
+    /// Commands and keys that could not be imported.
+    failed: u64,
+    /// What it does before the first key arrives, or while the cluster does not answer.
+    state: Option<String>,
+}
+
+impl Display {
+    pub(super) fn new(is_terminal: bool, is_json: bool) -> Display {
+        let is_terminal = is_terminal && !is_json;
+        Display { is_terminal, is_json, shown_at: None, writes: 0, last: String::new() }
+    }
+
+    /// Prints the state if it is time to.
+    pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, outcome: &Outcome) {
+        let interval = if self.is_terminal { Duration::ZERO } else { LINE_INTERVAL };
+        let elapsed = self.shown_at.map(|at| at.elapsed());
+        if elapsed.is_some_and(|elapsed| elapsed < interval) {
+            return;
+        }
+        let mut now = Now::of(statuses, target, outcome);
+        let writes: u64 = statuses.iter().map(|status| status.commands.get()).sum();
+        now.writes_per_second = elapsed.map_or(0, |elapsed| {
+            ((writes - self.writes) as f64 / elapsed.as_secs_f64().max(0.001)) as u64
+        });
+        (self.shown_at, self.writes) = (Some(Instant::now()), writes);
+        let line = match self.is_json {
+            true => serde_json::to_string(&now).expect("it is plain data"),
+            false => now.to_string(),
+        };
+        if self.is_terminal {
+            print!("\r\x1b[K{line}");
+            let _ = std::io::stdout().flush();
+        } else if line != self.last {
+            println!("{line}");
+        }
+        self.last = line;
+    }
+
+    /// Ends the line that was replaced.
+    pub(super) fn end(&mut self) {
+        if self.is_terminal && !std::mem::take(&mut self.last).is_empty() {
+            println!();
+        }
+    }
+}
+
+impl Now {
+    fn of(statuses: &[Rc<Status>], target: &Target, outcome: &Outcome) -> Now {
+        let sum = |of: &dyn Fn(&Status) -> u64| statuses.iter().map(|status| of(status)).sum();
+        let keys = sum(&|status| status.keys.get());
+        let first = statuses.iter().find(|status| !status.follows.get() && status.keys.get() == 0);
+        let preparing = first.map(|status| status.progress.borrow().state.clone());
+        let lags = statuses.iter().map(|status| status.progress.borrow().lag_seconds);
+        let trouble = target.trouble().map(|trouble| format!("waiting for the cluster: {trouble}"));
+        Now {
+            is_following: statuses.iter().all(|status| status.follows.get()),
+            keys,
+            keys_total: sum(&|status| status.keys_total.get().unwrap_or(0)),
+            lag_seconds: lags.max().unwrap_or(0),
+            lag_bytes: sum(&|status| status.progress.borrow().lag_bytes),
+            writes_per_second: 0,
+            compared: statuses.iter().filter_map(|status| status.compared.get()).reduce(u64::add),
+            failed: outcome.failed.get(),
+            state: trouble.or_else(|| preparing.filter(|state| !state.is_empty() && keys == 0)),
+        }
+    }
+}
+
+impl fmt::Display for Now {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.state {
+            Some(state) => f.write_str(state)?,
+            None if !self.is_following && self.keys_total > 0 => {
+                write!(f, "copying: {} of about {} keys", self.keys, self.keys_total)?;
+            }
+            None if !self.is_following => write!(f, "copying: {} keys", self.keys)?,
+            None if let Some(compared) = self.compared => {
+                write!(f, "switching: {compared} keys compared")?;
+            }
+            None => {
+                f.write_str("following: ")?;
+                match self.lag_bytes {
+                    0 => f.write_str("the cluster has everything")?,
+                    bytes => write!(f, "{} s behind, {} to go", self.lag_seconds, size(bytes))?,
+                }
+                write!(f, ", {} writes/s", self.writes_per_second)?;
+                if self.lag_seconds <= 1 {
+                    f.write_str("; to switch, run this with --switch")?;
+                }
+            }
+        }
+        match self.failed {
+            0 => Ok(()),
+            failed => write!(f, "; {failed} commands or keys could not be imported"),
+        }
+    }
+}
+
+fn size(bytes: u64) -> String {
+    match bytes {
+        0..10_000 => format!("{bytes} bytes"),
+        10_000..10_000_000 => format!("{} KB", bytes / 1_000),
+        _ => format!("{} MB", bytes / 1_000_000),
+    }
+}
+
+/// The result of an import that has ended.
+pub(super) fn result(
+    args: &ImportArgs,
+    json: bool,
+    statuses: &[Rc<Status>],
+    outcome: &Outcome,
+    ended: Vec<Switched>,
+) -> String {
+    let took = ended.iter().map(|master| master.took).max().unwrap_or_default();
+    let mut compared = Comparison::default();
+    ended.into_iter().for_each(|master| compared.add(master.compared));
+    if json {
+        return result_json(args, statuses, outcome, took, &compared);
+    }
+    let mut text = String::new();
+    if args.switch {
+        let (took, pause) = (took.as_secs_f64(), args.pause);
+        let _ = writeln!(
+            text,
+            "switch your clients to the cluster now: it has every write of the source\n\
+             the last writes took {took:.3} s; writes at the source stay paused for {pause} s"
+        );
+    } else {
+        let keys: u64 = statuses.iter().map(|status| status.keys.get()).sum();
+        let _ = writeln!(text, "{keys} keys copied");
+    }
+    if compared.keys > 0 {
+        let _ = write!(text, "{} keys compared: ", compared.keys);
+        let _ = match compared.repaired {
+            0 => writeln!(text, "all are equal"),
+            count => {
+                let names = compared.names.join(", ");
+                writeln!(text, "{count} were different and have been copied again: {names}")
+            }
+        };
+    }
+    if outcome.kept.get() > 0 {
+        let _ = writeln!(text, "{} keys already existed and were kept", outcome.kept.get());
+    }
+    for error in &*outcome.errors.borrow() {
+        let _ = writeln!(text, "not imported: {error}");
+    }
+    text
+}
+
+/// The result as the last line of JSON.
+fn result_json(
+    import: &ImportArgs,
+    statuses: &[Rc<Status>],
+    outcome: &Outcome,
+    took: Duration,
+    compared: &Comparison,
+) -> String {
+    let keys: u64 = statuses.iter().map(|status| status.keys.get()).sum();
+    let result = serde_json::json!({
+        "is_switched": import.switch,
+        "switch_seconds": took.as_secs_f64(),
+        "keys": keys,
+        "keys_kept": outcome.kept.get(),
+        "compared": compared.keys,
+        "different": compared.repaired,
+        "different_names": compared.names,
+        "failed": outcome.failed.get(),
+        "errors": *outcome.errors.borrow(),
+    });
+    format!("{result}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_is_one_line() {
+        let mut now = Now {
+            is_following: false,
+            keys: 0,
+            keys_total: 0,
+            lag_seconds: 0,
+            lag_bytes: 0,
+            writes_per_second: 0,
+            compared: None,
+            failed: 0,
+            state: Some("receiving the snapshot".into()),
+        };
+        assert_eq!(now.to_string(), "receiving the snapshot");
+        (now.state, now.keys, now.keys_total, now.failed) = (None, 5, 10, 1);
+        let copying = "copying: 5 of about 10 keys; 1 commands or keys could not be imported";
+        assert_eq!(now.to_string(), copying);
+        (now.is_following, now.failed, now.lag_seconds, now.lag_bytes) = (true, 0, 3, 20_000);
+        assert_eq!(now.to_string(), "following: 3 s behind, 20 KB to go, 0 writes/s");
+        (now.lag_seconds, now.lag_bytes, now.writes_per_second) = (0, 0, 70);
+        let hint = "to switch, run this with --switch";
+        let done = format!("following: the cluster has everything, 70 writes/s; {hint}");
+        assert_eq!(now.to_string(), done);
+        now.compared = Some(20);
+        assert_eq!(now.to_string(), "switching: 20 keys compared");
+    }
+}

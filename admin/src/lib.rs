@@ -1,0 +1,339 @@
+//! `ringfort admin`: the command itself; the nodes' side of it is the server's `admin_service`.
+//!
+//! The command queries nodes and prints the result. The nodes check every request themselves. Pure functions
+//! compute the output from the answers, so that it can be tested without a cluster.
+
+mod archive;
+mod args;
+mod backup;
+mod balance;
+mod certs;
+pub mod control;
+mod digest;
+mod import;
+mod names;
+mod rdb_file;
+mod replicas;
+mod restore;
+mod ring;
+mod scale;
+mod status;
+mod table;
+mod top;
+mod upgrade;
+
+use cluster::Address;
+use cluster::admin::{Admin, AdminError};
+use tls::{Credentials, Wire};
+
+pub use crate::args::AdminArgs;
+use crate::args::AdminCommand;
+use crate::control::ClusterChange;
+pub use crate::scale::is_spread;
+use cluster::survey::Survey;
+
+/// The peer addresses that are tried without --node: the first node of `ringfort up`, then a standalone node.
+const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];
+
+/// Runs one admin command. An error is one sentence for the user.
+pub fn run(args: &AdminArgs) -> Result<(), String> {
+    exit_on_closed_pipe();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start: {error}"))?;
+    runtime.block_on(async {
+        match effect(&args.command) {
+            Some(effect) if args.node.is_empty() => {
+                carry_out(&find_node(args, effect).await?).await
+            }
+            _ => carry_out(args).await,
+        }
+    })
+}
+
+/// Exits quietly when the reader of the output closes the pipe, as `head` does. Otherwise `println!` would
+/// panic.
+fn exit_on_closed_pipe() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        let what = info.payload_as_str().unwrap_or_default();
+        if what.starts_with("failed printing to stdout") && what.contains("Broken pipe") {
+            std::process::exit(0);
+        }
+        print(info);
+    }));
+}
+
+async fn carry_out(args: &AdminArgs) -> Result<(), String> {
+    match args.command {
+        AdminCommand::Ring { shards, to } => ring::print(shards, to, args.json),
+        AdminCommand::Status => status(args).await,
+        AdminCommand::Top { seconds } => top::run(args, seconds).await,
+        AdminCommand::TransferLeader { shard, to } => transfer_leader(args, shard, to).await,
+        AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait } => {
+            let action = match shards {
+                _ if cancel => scale::Action::Cancel,
+                Some(shards) => scale::Action::Shards(shards),
+                // One of the three was given.
+                None => scale::Action::ByLoad,
+            };
+            scale::run(args, action, dry_run, wait).await
+        }
+        AdminCommand::BalanceLeaders => balance::run(args).await,
+        AdminCommand::Replicas { count } => {
+            replicas::change(args, ClusterChange::Replicas(count)).await
+        }
+        AdminCommand::Replace { old } => replicas::change(args, ClusterChange::Replaced(old)).await,
+        AdminCommand::AddReplica { shard, ref client, ref peer, ref http } => {
+            replicas::add(args, shard, client, peer.as_ref(), http.as_ref()).await
+        }
+        AdminCommand::RemoveReplica { old } => replicas::remove(args, old).await,
+        AdminCommand::Announce { which, ref address } => {
+            replicas::announce(args, which, address.as_ref()).await
+        }
+        AdminCommand::Certs { ref folder, ref cluster, ref nodes, ref hosts, days } => {
+            certs::make(folder, cluster, nodes, hosts, days)
+        }
+        AdminCommand::Backup(ref how) => backup::run(args, how).await,
+        AdminCommand::Backups(ref how) => archive::list(args, how).await,
+        AdminCommand::Restore(ref how) => restore::run(args, how).await,
+        AdminCommand::Import(ref import) => import::run(args, import).await,
+        AdminCommand::Digest => digest::run(args).await,
+        AdminCommand::Checkpoint => checkpoint(args).await,
+        AdminCommand::Upgrade { finish } => upgrade::run(args, finish).await,
+        AdminCommand::AcceptData { id, lose_writes } => accept_data(args, id, lose_writes).await,
+    }
+}
+
+/// What a command does to the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// It changes neither data nor members.
+    Reads,
+    /// It changes data, or the nodes that have them.
+    Changes,
+}
+
+/// `None`: the command needs no node.
+fn effect(command: &AdminCommand) -> Option<Effect> {
+    match command {
+        AdminCommand::Ring { .. } | AdminCommand::Certs { .. } | AdminCommand::Backups(_) => None,
+        AdminCommand::Status
+        | AdminCommand::Top { .. }
+        | AdminCommand::Scale { dry_run: true, .. }
+        | AdminCommand::Backup(_)
+        | AdminCommand::Digest
+        | AdminCommand::Checkpoint
+        | AdminCommand::Upgrade { finish: false } => Some(Effect::Reads),
+        AdminCommand::TransferLeader { .. }
+        | AdminCommand::Scale { .. }
+        | AdminCommand::BalanceLeaders
+        | AdminCommand::Replicas { .. }
+        | AdminCommand::Replace { .. }
+        | AdminCommand::AddReplica { .. }
+        | AdminCommand::RemoveReplica { .. }
+        | AdminCommand::Announce { .. }
+        | AdminCommand::AcceptData { .. }
+        | AdminCommand::Upgrade { .. }
+        | AdminCommand::Restore(_)
+        | AdminCommand::Import(_) => Some(Effect::Changes),
+    }
+}
+
+/// Adds the node to ask, if the user named none: the first default address that answers.
+async fn find_node(args: &AdminArgs, effect: Effect) -> Result<AdminArgs, String> {
+    let wire = wire(args)?;
+    let mut errors = Vec::new();
+    for node in DEFAULT_NODES {
+        let node: Address = node.parse().expect("are addresses");
+        let answer = async { Admin::connect(&node, &wire).await?.status().await }.await;
+        match answer {
+            Ok(_) => {
+                if let Some(notice) = fallback_notice(&node, !errors.is_empty(), effect)? {
+                    eprintln!("{notice}");
+                }
+                return Ok(AdminArgs { node: vec![node], ..args.clone() });
+            }
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    let hint = "name a node's peer address with --node";
+    Err(format!("{}; {hint}{}", errors.join(", "), tls_hint(args)))
+}
+
+/// The notice about a node that was found without --node. If only the `second` address answers, the first node
+/// may be down, and the second may belong to another cluster. That one must not be changed by mistake.
+fn fallback_notice(node: &Address, second: bool, effect: Effect) -> Result<Option<String>, String> {
+    let first = DEFAULT_NODES[0];
+    match effect {
+        _ if !second => Ok(None),
+        Effect::Reads => Ok(Some(format!("no node answers at {first}: asking {node}"))),
+        Effect::Changes => {
+            Err(format!("no node answers at {first}: to use the one at {node}, add --node {node}"))
+        }
+    }
+}
+
+async fn status(args: &AdminArgs) -> Result<(), String> {
+    let report = status::report(&survey(args).await?);
+    if args.json {
+        print_json(&report);
+    } else {
+        print!("{}", status::render(&report));
+    }
+    match report.shards.iter().find(|shard| shard.leader.is_none()) {
+        Some(shard) => Err(format!("shard {} has no leader", shard.id)),
+        None => Ok(()),
+    }
+}
+
+async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Result<(), String> {
+    let survey = survey(args).await?;
+    let replicas = survey.shard(shard).ok_or_else(|| format!("there is no shard {shard}"))?;
+    if let Some(to) = to
+        && !replicas.iter().any(|replica| replica.node_id == to)
+    {
+        let ids: Vec<String> = replicas.iter().map(|r| r.node_id.to_string()).collect();
+        let ids = ids.join(", ");
+        return Err(format!(
+            "node {to} is not a replica of shard {shard}, but these nodes are: {ids}"
+        ));
+    }
+    let leader =
+        survey.leader(shard).ok_or_else(|| format!("shard {shard} has no leader to ask"))?;
+    let mut admin = survey.connect(leader).await.map_err(|error| error.to_string())?;
+    let new = admin.transfer_leader(shard, to).await.map_err(|error| error.to_string())?;
+    if args.json {
+        print_json(&serde_json::json!({ "shard": shard, "before": leader.node_id, "leader": new }));
+    } else if new == leader.node_id {
+        println!("node {new} leads shard {shard} already");
+    } else {
+        println!("node {new} leads shard {shard} in place of node {}", leader.node_id);
+    }
+    Ok(())
+}
+
+async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<(), String> {
+    if !lose_writes {
+        return Err(format!(
+            "this can lose acknowledged writes that only the original data folder of node {id} \
+             has: restore that folder, or wait until a leader has filled this one; if neither is \
+             possible, add --lose-writes"
+        ));
+    }
+    let survey = survey(args).await?;
+    let replica = survey.replicas().iter().find(|replica| replica.node_id == id);
+    let replica = replica.ok_or_else(|| format!("there is no node {id}"))?;
+    let accepted = async { survey.connect(replica).await?.accept_data().await }.await;
+    let accepted = accepted.map_err(|error| format!("node {id}: {error}"))?;
+    if args.json {
+        print_json(&serde_json::json!({ "node": id, "accepted": accepted }));
+    } else if accepted {
+        println!("node {id} continues with the data that it has");
+    } else {
+        println!(
+            "node {id} has all data that the other nodes know of, so there was nothing to accept"
+        );
+    }
+    Ok(())
+}
+
+async fn checkpoint(args: &AdminArgs) -> Result<(), String> {
+    let survey = survey(args).await?;
+    let mut rows = Vec::new();
+    let mut failed = None;
+    for replica in survey.replicas() {
+        let made = async { survey.connect(replica).await?.checkpoint().await }.await;
+        match &made {
+            Ok(index) => rows.push((replica.node_id, Some(*index))),
+            Err(error) => {
+                rows.push((replica.node_id, None));
+                failed = Some(format!("node {}: {error}", replica.node_id));
+            }
+        }
+    }
+    if args.json {
+        let nodes = rows
+            .iter()
+            .map(|(node, index)| serde_json::json!({ "node": node, "checkpoint": index }));
+        print_json(&nodes.collect::<Vec<_>>());
+    } else {
+        for (node, index) in rows.iter().filter_map(|(node, index)| Some((node, (*index)?))) {
+            println!("node {node}: checkpoint at {index}");
+        }
+    }
+    failed.map_or(Ok(()), Err)
+}
+
+/// Asks the given node, and then every node in its topology.
+async fn survey(args: &AdminArgs) -> Result<Survey, String> {
+    let wire = wire(args)?;
+    ask_first(args, async |node| Survey::from(node, &wire).await).await
+}
+
+/// Asks the given nodes in turn, until one answers.
+async fn ask_first<T>(
+    args: &AdminArgs,
+    ask: impl AsyncFn(&Address) -> Result<T, AdminError>,
+) -> Result<T, String> {
+    let mut errors = Vec::new();
+    for node in &args.node {
+        match ask(node).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    Err(format!("{}{}", errors.join(", "), tls_hint(args)))
+}
+
+/// How to connect to the nodes: with TLS or without.
+fn wire(args: &AdminArgs) -> Result<Wire, String> {
+    match &args.tls_dir {
+        Some(dir) => Credentials::load(dir).map(Wire::Tls).map_err(|trouble| trouble.to_string()),
+        None => Ok(Wire::Plain),
+    }
+}
+
+/// The end of an error about nodes that do not answer.
+fn tls_hint(args: &AdminArgs) -> &'static str {
+    match args.tls_dir {
+        Some(_) => "",
+        None => "; if the cluster's nodes use TLS, add --tls-dir",
+    }
+}
+
+fn print_json(value: &impl serde::Serialize) {
+    let text = serde_json::to_string_pretty(value).expect("our own types have string keys");
+    println!("{text}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_cluster_is_found_while_the_first_node_named_is_down() {
+        let args = AdminArgs::typed("ringfort admin --node a:1,b:2 status");
+        let why = "down".to_owned();
+        let ask = async |node: &Address| match node.host.as_str() {
+            "b" => Ok(node.port),
+            _ => Err(AdminError::Unreachable { address: node.clone(), why: why.clone() }),
+        };
+        assert_eq!(ask_first(&args, ask).await, Ok(2));
+        let args = AdminArgs { node: args.node[..1].to_vec(), ..args };
+        let error = ask_first(&args, ask).await.unwrap_err();
+        assert!(error.starts_with("a:1 is unreachable: down; "), "{error}");
+    }
+
+    #[test]
+    fn another_cluster_is_changed_only_with_an_explicit_node() {
+        let node = DEFAULT_NODES[1].parse().unwrap();
+        assert_eq!(fallback_notice(&node, false, Effect::Changes), Ok(None));
+        let notice = fallback_notice(&node, true, Effect::Reads).unwrap().unwrap();
+        assert_eq!(notice, "no node answers at 127.0.0.1:17000: asking 127.0.0.1:16379");
+        let refused = fallback_notice(&node, true, Effect::Changes).unwrap_err();
+        assert!(refused.ends_with("add --node 127.0.0.1:16379"), "{refused}");
+        assert_eq!(effect(&AdminCommand::BalanceLeaders), Some(Effect::Changes));
+    }
+}

@@ -1,0 +1,314 @@
+//! `ringfort admin restore`: loads the keys of RDB files while the cluster serves.
+
+use std::path::{Path, PathBuf};
+
+use cluster::admin::{Admin, proto};
+use futures::StreamExt;
+use keyspace::Record;
+use keyspace::slot::{SLOTS, slot_of};
+use raft::PAYLOAD_BYTES_MAX;
+use shard::base::clock::unix_ms;
+
+use super::archive;
+use super::names::Names;
+use super::rdb_file::{Content, Records, check};
+use super::survey;
+use crate::args::{AdminArgs, RestoreArgs};
+use cluster::STANDALONE_CLUSTER_ID;
+
+/// Bytes of keys that are restored by one call, unless a single one has more.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// Limit of a key and its value, so that it fits into a log entry. Leaves room for what the entry may also
+/// have: evictions and the rest of the key's batch, which takes five times its bytes if the keys are small.
+const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 16 * BATCH_BYTES;
+/// Calls in flight: while one is being replicated, the next is read and sent.
+const BATCHES_MAX: usize = 4;
+
+/// Fails if the target does not have the databases of some keys.
+fn expect_databases(
+    path: &Path,
+    content: &Content,
+    target: &proto::Topology,
+) -> Result<(), String> {
+    // Version 0.1.0 does not say: there a cluster has one, and a standalone node checks each key.
+    let is_cluster = target.cluster_id != STANDALONE_CLUSTER_ID;
+    let has = if is_cluster { target.databases.max(1) } else { target.databases };
+    let (path, database) = (path.display(), content.database_max);
+    if has == 0 || database < has.into() {
+        return Ok(());
+    }
+    let setting = if is_cluster { "cluster-databases" } else { "databases" };
+    let needed = database + 1;
+    Err(format!(
+        "{path} has keys in database {database}, and the number of databases is {has}: nothing was restored. \
+         Start the target with {setting}={needed}"
+    ))
+}
+
+/// How files are restored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct How {
+    /// Whether existing keys are replaced.
+    pub(super) replace: bool,
+    /// Whether to leave out what cannot be restored. Otherwise nothing is changed then.
+    pub(super) partial: bool,
+}
+
+/// A file to restore.
+pub(super) struct Part {
+    pub(super) path: PathBuf,
+    /// The slots whose keys are restored from it.
+    pub(super) slots: Box<[bool]>,
+}
+
+/// Runs the command: from files, or from an archive.
+pub(super) async fn run(args: &AdminArgs, how: &RestoreArgs) -> Result<(), String> {
+    if let Some(address) = how.from.iter().find_map(|from| archive::address(from)) {
+        if how.from.len() > 1 || how.partial {
+            return Err(format!("{address} is restored alone, and without --partial"));
+        }
+        return archive::restore(args, address, how).await;
+    }
+    if how.at.is_some() || how.key_file.is_some() {
+        return Err("--at and --key-file need an address such as s3://bucket/folder".into());
+    }
+    let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
+    let files: Vec<Part> = how.from.iter().map(part).collect();
+    restore(args, &files, How { replace: how.replace, partial: how.partial }).await
+}
+
+/// Restores the keys of all files, on the shards that own them now.
+pub(super) async fn restore(args: &AdminArgs, files: &[Part], how: How) -> Result<(), String> {
+    // All files are checked before anything is changed.
+    let contents = files.iter().map(|file| check(&file.path));
+    let contents: Vec<Content> = contents.collect::<Result<_, _>>()?;
+    for (Part { path, .. }, content) in files.iter().zip(&contents) {
+        expect_readable(path, content, how)?;
+    }
+    let survey = survey(args).await?;
+    for (Part { path, .. }, content) in files.iter().zip(&contents) {
+        expect_databases(path, content, &survey.topology)?;
+    }
+    let node = survey.nodes.iter().find(|node| node.is_ready()).ok_or("no node is ready")?;
+    let admin = survey.connect(node).await.map_err(|error| error.to_string())?;
+    let mut too_large = 0;
+    for (file, content) in files.iter().zip(&contents) {
+        let path = &file.path;
+        let tally = restore_file(&admin, file, how.replace).await?;
+        too_large += tally.too_large.count();
+        if args.json {
+            super::print_json(&serde_json::json!({
+                "file": path, "restored": tally.restored, "existing": tally.existing,
+                "expired": tally.expired, "too_large": tally.too_large.first(),
+                "unreadable": content.unreadable.first(),
+                "unreadable_count": content.unreadable.count(), "damage": content.damage,
+            }));
+        } else {
+            tally.print(path);
+            content.unreadable.print("left out: ");
+            if let Some(damage) = &content.damage {
+                println!("  {damage}. What follows was not restored: get it from another copy");
+            }
+        }
+    }
+    if !how.replace && !args.json && contents.iter().any(|content| content.has_library) {
+        println!("existing function libraries were kept: --replace overwrites them");
+    }
+    match too_large {
+        0 => Ok(()),
+        _ => Err(format!("{too_large} keys are too large for the log; the others were restored")),
+    }
+}
+
+/// Fails if something in a file cannot be restored, unless that is to be left out.
+fn expect_readable(path: &Path, content: &Content, how: How) -> Result<(), String> {
+    let (path, keys) = (path.display(), content.keys);
+    if let Some(version) = content.newer_version {
+        eprintln!(
+            "{path} has version {version} of the format, which is newer than this program. \
+             What could be read of it is known."
+        );
+    }
+    if how.partial {
+        return Ok(());
+    }
+    if let Some(damage) = &content.damage {
+        return Err(format!(
+            "{path} is {damage}. Nothing was restored: copy or save the file again, or add --partial \
+             to restore the {keys} keys that can be read"
+        ));
+    }
+    if content.unreadable.count() == 0 {
+        return Ok(());
+    }
+    println!("{path} has what cannot be restored:");
+    content.unreadable.print("");
+    Err(format!("nothing was restored: add --partial to leave this out, and restore {keys} keys"))
+}
+
+/// What happened to a file's keys.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Tally {
+    restored: u64,
+    /// They already existed, and were kept.
+    existing: u64,
+    /// They had expired.
+    expired: u64,
+    too_large: Names,
+}
+
+impl Tally {
+    /// Whether to send a key. Otherwise counts the reason.
+    fn admit(&mut self, key: &[u8], expires_at_ms: Option<u64>, payload: &[u8]) -> bool {
+        if expires_at_ms.is_some_and(|at| at <= unix_ms()) {
+            // Restoring it over a newer key would delete that one.
+            self.expired += 1;
+        } else if key.len() + payload.len() > KEY_BYTES_MAX {
+            self.too_large.push(key.escape_ascii().to_string());
+        } else {
+            self.restored += 1;
+            return true;
+        }
+        false
+    }
+
+    fn add(&mut self, other: Tally) {
+        self.restored += other.restored;
+        self.existing += other.existing;
+        self.expired += other.expired;
+        self.too_large.add(other.too_large);
+    }
+
+    fn print(&self, path: &Path) {
+        println!("{}: {} keys restored", path.display(), self.restored);
+        if self.existing > 0 {
+            println!(
+                "  {} keys already existed and were kept: --replace overwrites them",
+                self.existing
+            );
+        }
+        if self.expired > 0 {
+            println!("  {} keys skipped, since they have expired", self.expired);
+        }
+        self.too_large.print("skipped, since it is too large for the log: ");
+    }
+}
+
+async fn restore_file(admin: &Admin, file: &Part, replace: bool) -> Result<Tally, String> {
+    let records = Records::open(&file.path)?;
+    let batches = futures::stream::try_unfold(records, async |mut records| {
+        let batch = batch(&mut records, &file.slots, replace)?;
+        Ok::<_, String>(batch.map(|batch| (batch, records)))
+    });
+    let sent = batches.map(async |batch| {
+        let (request, mut tally) = batch?;
+        let answer = admin.clone().restore(request).await;
+        tally.existing =
+            answer.map_err(|error| format!("{error}; the keys that were already restored stay"))?;
+        tally.restored = tally.restored.saturating_sub(tally.existing);
+        Ok::<_, String>(tally)
+    });
+    let mut answers = std::pin::pin!(sent.buffer_unordered(BATCHES_MAX));
+    let mut all = Tally::default();
+    while let Some(tally) = answers.next().await {
+        all.add(tally?);
+    }
+    Ok(all)
+}
+
+/// The next keys to send, with their counts for the case that none exists yet. `None`: there are no more.
+fn batch(
+    records: &mut Records,
+    slots: &[bool],
+    replace: bool,
+) -> Result<Option<(proto::RestoreRequest, Tally)>, String> {
+    let mut batch = proto::RestoreRequest { replace, ..proto::RestoreRequest::default() };
+    let (mut tally, mut bytes) = (Tally::default(), 0);
+    while bytes < BATCH_BYTES {
+        match records.next()? {
+            Some(Record::Library(text)) => {
+                bytes += text.len();
+                batch.libraries.push(text.into_owned().into());
+            }
+            Some(Record::Key { database, key, expires_at_ms, payload }) => {
+                let is_wanted = slots[usize::from(slot_of(&key))];
+                if !is_wanted || !tally.admit(&key, expires_at_ms, &payload) {
+                    continue;
+                }
+                bytes += key.len() + payload.len();
+                batch.keys.push(proto::RestoredKey {
+                    database: u32::try_from(database).unwrap_or(u32::MAX),
+                    key: key.into_owned().into(),
+                    expires_at_ms,
+                    payload: payload.into(),
+                });
+            }
+            // It was named when the file was checked.
+            Some(Record::Skipped { .. }) => {}
+            Some(Record::End) | None => break,
+        }
+    }
+    let is_empty = batch.libraries.is_empty() && tally == Tally::default();
+    Ok((!is_empty).then_some((batch, tally)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_with_more_databases_is_refused_before_any_key_is_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("dump.rdb");
+        // `a` in database 0 and `b` in database 3, both "1"; no checksum.
+        let file = b"REDIS0010\xfe\x00\x00\x01a\x011\xfe\x03\x00\x01b\x011\xff\0\0\0\0\0\0\0\0";
+        std::fs::write(&path, file).unwrap();
+        let content = check(&path).unwrap();
+        assert_eq!((content.keys, content.database_max), (2, 3));
+        let target = |cluster_id: &str, databases| proto::Topology {
+            cluster_id: cluster_id.into(),
+            databases,
+            ..proto::Topology::default()
+        };
+        for (cluster, databases) in
+            [(STANDALONE_CLUSTER_ID, 0), (STANDALONE_CLUSTER_ID, 16), ("shop", 4)]
+        {
+            assert_eq!(expect_databases(&path, &content, &target(cluster, databases)), Ok(()));
+        }
+        for databases in [0, 3] {
+            let refused =
+                expect_databases(&path, &content, &target("shop", databases)).unwrap_err();
+            assert!(refused.ends_with("Start the target with cluster-databases=4"), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_key_in_an_old_file_is_named_and_the_others_are_sent_on_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("dump.rdb");
+        // Version 3 has no checksum. The hash `h` has a ziplist that is too short.
+        std::fs::write(&path, b"REDIS0003\xfe\x00\x0d\x01h\x03abc\x00\x01a\x011\xff").unwrap();
+        let content = check(&path).unwrap();
+        assert_eq!(content.unreadable.first(), ["key \"h\" of database 0: cut short"]);
+        let refused = expect_readable(&path, &content, How { replace: true, partial: false });
+        assert!(refused.unwrap_err().contains("add --partial"));
+        let allowed = expect_readable(&path, &content, How { replace: false, partial: true });
+        assert_eq!(allowed, Ok(()));
+        let (request, _) =
+            batch(&mut Records::open(&path).unwrap(), &[true; SLOTS as usize], false)
+                .unwrap()
+                .unwrap();
+        assert_eq!(request.keys.len(), 1);
+    }
+
+    #[test]
+    fn expired_and_too_large_keys_are_not_sent() {
+        let mut tally = Tally::default();
+        assert!(tally.admit(b"a", None, b"1"));
+        assert!(tally.admit(b"a", Some(u64::MAX), b"1"));
+        assert!(!tally.admit(b"a", Some(1), b"1"));
+        assert!(!tally.admit(b"a\n", None, &vec![0; KEY_BYTES_MAX]));
+        assert_eq!(tally.too_large.first(), ["a\\n"]);
+        assert_eq!((tally.restored, tally.expired), (2, 1));
+    }
+}

@@ -1,0 +1,272 @@
+//! `ringfort admin top`: what the cluster does right now, and which keys it does it for.
+//!
+//! On a terminal it is shown anew every few seconds; into a file or a pipe it is printed once.
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::time::Duration;
+
+use cluster::admin::Admin;
+use shard::base::clock::unix_ms;
+
+use super::table::aligned;
+use super::{ask_first, print_json, wire};
+use crate::args::AdminArgs;
+use cluster::overview::keys::{biggest, hottest, slowest};
+use cluster::overview::{ClusterView, Connections};
+
+/// Keys and commands in each list.
+const SHOWN_MAX: usize = 8;
+
+/// Terminal codes: another screen without a cursor, and back; to the top left; the rest of a line and of the screen
+/// is empty.
+const OPEN: &str = "\x1b[?1049h\x1b[?25l";
+const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
+const HOME: &str = "\x1b[H";
+const CLEAR_LINE: &str = "\x1b[K";
+const CLEAR_BELOW: &str = "\x1b[J";
+
+pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<(), String> {
+    let connections = Connections::default();
+    if args.json || !io::stdout().is_terminal() {
+        let view = view(args, &connections).await?;
+        if args.json {
+            print_json(&json(&view));
+        } else {
+            print!("{}", render(&view));
+        }
+        return Ok(());
+    }
+    // An error before the first view is printed as those of other commands are.
+    let mut text = render(&view(args, &connections).await?);
+    print!("{OPEN}");
+    let mut ticks = tokio::time::interval(Duration::from_secs(seconds));
+    ticks.tick().await;
+    loop {
+        show(&text).map_err(|error| error.to_string())?;
+        tokio::select! {
+            _ = tokio::signal::ctrl_c() => break,
+            _ = ticks.tick() => {}
+        }
+        text = match view(args, &connections).await {
+            Ok(view) => render(&view),
+            Err(why) => format!("{why}\n"),
+        };
+    }
+    print!("{CLOSE}");
+    io::stdout().flush().map_err(|error| error.to_string())
+}
+
+/// Asks the given node for the topology, then every node for what it measures.
+async fn view(args: &AdminArgs, connections: &Connections) -> Result<ClusterView, String> {
+    let wire = wire(args)?;
+    let status =
+        ask_first(args, async |node| Admin::connect(node, &wire).await?.status().await).await?;
+    let topology = status.topology.ok_or("the answer has no topology")?;
+    Ok(ClusterView::of(topology, connections, &wire, None, unix_ms).await)
+}
+
+/// Replaces the text on the screen, without a moment in which it is empty.
+fn show(text: &str) -> io::Result<()> {
+    let lines: Vec<&str> = text.lines().take(rows().saturating_sub(1)).collect();
+    let mut out = io::stdout().lock();
+    write!(out, "{HOME}{}{CLEAR_LINE}\n{CLEAR_BELOW}", lines.join(&format!("{CLEAR_LINE}\n")))?;
+    out.flush()
+}
+
+/// The terminal's height; the highest number if it is not known.
+fn rows() -> usize {
+    #[cfg(unix)]
+    {
+        rustix::termios::tcgetwinsize(io::stdout()).map_or(usize::MAX, |size| size.ws_row.into())
+    }
+    #[cfg(not(unix))]
+    {
+        usize::MAX
+    }
+}
+
+fn json(view: &ClusterView) -> serde_json::Value {
+    let node = |node: &cluster::overview::SeenNode| {
+        serde_json::json!({
+            "node": node.node_id,
+            "shard": node.shard,
+            "leads": node.leads(),
+            "health": node.health(),
+            "commands_per_second": node.measured.commands_per_second,
+            "p99_us": node.measured.p99_us,
+        })
+    };
+    serde_json::json!({
+        "nodes": view.nodes.iter().map(node).collect::<Vec<_>>(),
+        "hot": hottest(view),
+        "big": biggest(view),
+        "slow": slowest(view),
+    })
+}
+
+fn render(view: &ClusterView) -> String {
+    let mut text = String::new();
+    let rate: f64 = view.nodes.iter().map(|node| node.measured.commands_per_second).sum();
+    let without_leader =
+        view.topology.shards.iter().filter(|shard| view.leader(shard.id).is_none()).count();
+    let state = match without_leader {
+        0 => "all shards have a leader".to_owned(),
+        1 => "one shard has no leader".to_owned(),
+        count => format!("{count} shards have no leader"),
+    };
+    let _ = writeln!(text, "{rate:.0} commands/s, {state}\n");
+    text.push_str(&aligned(&nodes(view)));
+    let mut list = |heading: [&str; 4], rows: Vec<[String; 4]>| {
+        if !rows.is_empty() {
+            let rows = rows.into_iter().take(SHOWN_MAX).map(|row| row.to_vec());
+            let rows: Vec<Vec<String>> =
+                std::iter::once(heading.map(String::from).to_vec()).chain(rows).collect();
+            text.push('\n');
+            text.push_str(&aligned(&rows));
+        }
+    };
+    let hot = hottest(view).into_iter().map(|hot| {
+        let (share, rate) = (hot.share * 100.0, hot.commands_per_second);
+        [format!("{share:.1} %"), format!("{rate:.0}"), hot.shard.to_string(), hot.key]
+    });
+    list(["share", "commands/s", "shard", "hot key"], hot.collect());
+    let big = biggest(view)
+        .into_iter()
+        .map(|big| [size(big.bytes), big.kind, big.shard.to_string(), big.key]);
+    list(["memory", "type", "shard", "big key"], big.collect());
+    let slow = slowest(view).into_iter().map(|slow| {
+        let ms = slow.us as f64 / 1_000.0;
+        let age = view.at_ms.saturating_sub(slow.at_ms) / 1_000;
+        [
+            format!("{ms:.1} ms"),
+            format!("{age} s ago"),
+            slow.node.to_string(),
+            slow.command.join(" "),
+        ]
+    });
+    list(["time", "", "node", "slow command"], slow.collect());
+    text
+}
+
+/// A row for each node.
+fn nodes(view: &ClusterView) -> Vec<Vec<String>> {
+    let headings = [
+        "shard",
+        "node",
+        "clients at",
+        "role",
+        "commands/s",
+        "p99 us",
+        "keys",
+        "memory",
+        "lag",
+        "clients",
+        "health",
+    ];
+    let mut rows = vec![headings.map(String::from).to_vec()];
+    for node in &view.nodes {
+        let role = match view.leader(node.shard) {
+            _ if node.status.is_err() => "-",
+            Some(leader) if leader.node_id == node.node_id => "leader",
+            _ => "follower",
+        };
+        let mut row = vec![node.shard.to_string(), node.node_id.to_string(), node.address.clone()];
+        row.push(role.into());
+        match &node.status {
+            Ok(status) => row.extend([
+                format!("{:.0}", node.measured.commands_per_second),
+                format!("{:.0}", node.measured.p99_us),
+                status.keys.to_string(),
+                size(status.memory_bytes),
+                node.lag(view.committed(node.shard)).to_string(),
+                status.clients.to_string(),
+            ]),
+            Err(_) => row.extend(vec!["-".to_owned(); 6]),
+        }
+        row.push(node.health());
+        rows.push(row);
+    }
+    rows
+}
+
+/// Bytes with a unit, in three digits.
+fn size(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
+    let (mut number, mut unit) = (bytes as f64, 0);
+    while number >= 1_000.0 && unit + 1 < UNITS.len() {
+        (number, unit) = (number / 1_024.0, unit + 1);
+    }
+    let decimals = if unit == 0 || number >= 100.0 { 0 } else { 1 };
+    format!("{number:.decimals$} {}", UNITS[unit])
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::admin::AdminError;
+    use cluster::admin::proto::{
+        BigKey, Group, HotKey, MeasurementsResponse, Replica, Shard, SlowCommand, StatusResponse,
+        Topology,
+    };
+
+    use super::*;
+    use cluster::overview::SeenNode;
+
+    fn node(node_id: u64, shard: u32, leader: u64) -> SeenNode {
+        let group = Group { leader: Some(leader), committed: 90, applied: 88, ..Group::default() };
+        let status = StatusResponse {
+            node_id,
+            ready: true,
+            keys: 5,
+            memory_bytes: 2_000_000,
+            clients: 3,
+            group: Some(group),
+            ..StatusResponse::default()
+        };
+        let measured = MeasurementsResponse {
+            commands_per_second: 1_000.0,
+            p99_us: 12.0,
+            hot_keys: vec![HotKey {
+                key: (&b"a\x1b[2J\xff"[..]).into(),
+                commands_per_second: 50.0,
+                ..HotKey::default()
+            }],
+            big_keys: vec![BigKey {
+                key: (&b"log"[..]).into(),
+                r#type: "stream".into(),
+                bytes: 70_000,
+                ..BigKey::default()
+            }],
+            slow_commands: vec![SlowCommand {
+                at_ms: 90_000,
+                us: 12_345,
+                arguments: vec![(&b"SORT"[..]).into(), (&b"log"[..]).into()],
+            }],
+            ..MeasurementsResponse::default()
+        };
+        let address = format!("127.0.0.1:{}", 7_000 + node_id);
+        let peer = format!("127.0.0.1:{}", 17_000 + node_id);
+        SeenNode { shard, node_id, address, peer, status: Ok(status), measured }
+    }
+
+    #[test]
+    fn the_top_output_matches_its_snapshot() {
+        let shard = |id| Shard { id, replicas: vec![Replica::default()], ..Shard::default() };
+        let mut dead = node(3, 1, 0);
+        let address = dead.peer.parse().unwrap();
+        dead.status = Err(AdminError::Unreachable { address, why: "connection refused".into() });
+        dead.measured = MeasurementsResponse::default();
+        let view = ClusterView {
+            at_ms: 100_000,
+            topology: Topology { shards: vec![shard(0), shard(1)], ..Topology::default() },
+            nodes: vec![node(1, 0, 1), node(2, 0, 1), dead],
+        };
+        insta::assert_snapshot!("top", render(&view));
+    }
+
+    #[test]
+    fn sizes_have_a_unit() {
+        let sizes = [0, 999, 1_000, 150_000, 5 << 40].map(size);
+        assert_eq!(sizes, ["0 B", "999 B", "1.0 KiB", "146 KiB", "5.0 TiB"]);
+    }
+}

@@ -1,0 +1,166 @@
+//! The cluster as people look at it: what all nodes say about themselves. For the dashboard and `ringfort admin top`.
+
+pub mod keys;
+pub mod progress;
+
+use std::collections::HashMap;
+
+use crate::Address;
+use crate::admin::proto::{Group, MeasurementsResponse, StatusResponse, Topology};
+use crate::admin::{Admin, AdminError};
+use futures::StreamExt;
+use parking_lot::Mutex;
+use tls::Wire;
+
+/// Nodes asked at the same time.
+const ASKED_MAX: usize = 64;
+
+/// The nodes' answers.
+pub struct ClusterView {
+    /// When the last answer came, in Unix milliseconds.
+    pub at_ms: u64,
+    /// As the first node knows it.
+    pub topology: Topology,
+    /// In the topology's order.
+    pub nodes: Vec<SeenNode>,
+}
+
+/// A node and its answer.
+pub struct SeenNode {
+    /// Its shard.
+    pub shard: u32,
+    /// Its id.
+    pub node_id: u64,
+    /// Where clients connect.
+    pub address: String,
+    /// Where it was asked.
+    pub peer: String,
+    /// Its status, or why there is none.
+    pub status: Result<StatusResponse, AdminError>,
+    /// Empty if an older version answered.
+    pub measured: MeasurementsResponse,
+}
+
+impl SeenNode {
+    fn group(&self) -> Option<&Group> {
+        self.status.as_ref().ok()?.group.as_ref()
+    }
+
+    /// Whether it says that it leads.
+    pub fn leads(&self) -> bool {
+        self.group().is_some_and(|group| group.leader == Some(self.node_id))
+    }
+
+    /// How many committed entries it has yet to apply, if this one is the last.
+    pub fn lag(&self, committed: u64) -> u64 {
+        self.group().map_or(0, |group| committed.saturating_sub(group.applied))
+    }
+
+    /// `ok`, or what is wrong.
+    pub fn health(&self) -> String {
+        match &self.status {
+            Err(error) => error.to_string(),
+            Ok(status) if !status.ready => status.not_ready.clone(),
+            Ok(status) if !status.difference.is_empty() => status.difference.clone(),
+            Ok(_) => "ok".into(),
+        }
+    }
+}
+
+/// Connections to the other nodes, kept between two views.
+#[derive(Default)]
+pub struct Connections(Mutex<HashMap<String, Admin>>);
+
+impl Connections {
+    /// A connection to this peer address.
+    pub async fn get(&self, peer: &str, wire: &Wire) -> Result<Admin, AdminError> {
+        let known = self.0.lock().get(peer).cloned();
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let address: Address = peer.parse().expect("the topology has valid addresses");
+        let admin = Admin::connect(&address, wire).await?;
+        self.0.lock().insert(peer.to_owned(), admin.clone());
+        Ok(admin)
+    }
+
+    /// Drops a connection that failed.
+    fn forget(&self, peer: &str) {
+        self.0.lock().remove(peer);
+    }
+
+    /// Drops the connections to nodes that left.
+    fn keep(&self, nodes: &[SeenNode]) {
+        self.0.lock().retain(|peer, _| nodes.iter().any(|node| node.peer == *peer));
+    }
+}
+
+impl ClusterView {
+    /// Asks every node in this topology. `own` is the answer of the node that asks, if one does.
+    pub async fn of(
+        topology: Topology,
+        connections: &Connections,
+        wire: &Wire,
+        own: Option<&(StatusResponse, MeasurementsResponse)>,
+        unix_ms: fn() -> u64,
+    ) -> ClusterView {
+        let mut replicas = Vec::new();
+        for shard in &topology.shards {
+            replicas.extend(shard.replicas.iter().map(|replica| (shard.id, replica.clone())));
+        }
+        let asked = futures::stream::iter(replicas).map(|(shard, replica)| async move {
+            let (node_id, peer) = (replica.node_id, replica.peer);
+            let asked = match own.filter(|(status, _)| status.node_id == node_id) {
+                Some(own) => Ok(own.clone()),
+                None => ask(connections, &peer, wire, node_id).await,
+            };
+            let (status, measured) = match asked {
+                Ok((status, measured)) => (Ok(status), measured),
+                Err(error) => (Err(error), MeasurementsResponse::default()),
+            };
+            SeenNode { shard, node_id, address: replica.client, peer, status, measured }
+        });
+        let nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
+        connections.keep(&nodes);
+        ClusterView { at_ms: unix_ms(), topology, nodes }
+    }
+
+    /// The nodes of a shard.
+    pub fn replicas(&self, shard: u32) -> Vec<&SeenNode> {
+        self.nodes.iter().filter(|node| node.shard == shard).collect()
+    }
+
+    /// The node that leads a shard. During a partition several may say that they do; the one with the highest term is
+    /// right.
+    pub fn leader(&self, shard: u32) -> Option<&SeenNode> {
+        let leading = self.replicas(shard).into_iter().filter(|node| node.leads());
+        leading.max_by_key(|node| node.group().map(|group| group.term))
+    }
+
+    /// The last entry of a shard that any of its nodes knows to be committed.
+    pub fn committed(&self, shard: u32) -> u64 {
+        let replicas = self.replicas(shard);
+        let groups = replicas.iter().filter_map(|node| node.group());
+        groups.map(|group| group.committed).max().unwrap_or(0)
+    }
+}
+
+async fn ask(
+    connections: &Connections,
+    peer: &str,
+    wire: &Wire,
+    node_id: u64,
+) -> Result<(StatusResponse, MeasurementsResponse), AdminError> {
+    let mut admin = connections.get(peer, wire).await?;
+    let mut other = admin.clone();
+    let (status, measured) = futures::join!(admin.status(), other.measurements(false));
+    let status = status.inspect_err(|_| connections.forget(peer))?;
+    if status.node_id != node_id {
+        connections.forget(peer);
+        let address = peer.parse().expect("it was connected to");
+        let why = format!("node {} answers at this address", status.node_id);
+        return Err(AdminError::Refused { address, why });
+    }
+    // Version 0.1.0 does not measure.
+    Ok((status, measured.unwrap_or_default()))
+}

@@ -1,0 +1,149 @@
+//! Asks all nodes of a cluster for their status at the same time.
+
+use std::net::IpAddr;
+
+use crate::Address;
+use crate::admin::proto::{self, StatusResponse};
+use crate::admin::{Admin, AdminError};
+use futures::StreamExt;
+use tls::Wire;
+
+/// Nodes asked at the same time.
+const ASKED_MAX: usize = 64;
+
+/// The answers of all nodes.
+pub struct Survey {
+    /// As the first node knows it.
+    pub topology: proto::Topology,
+    /// In the topology's order.
+    pub nodes: Vec<Surveyed>,
+    /// How they were reached.
+    pub wire: Wire,
+}
+
+/// A node and its answer.
+#[derive(Clone, Debug)]
+pub struct Surveyed {
+    /// Its shard.
+    pub shard: u32,
+    /// Its id.
+    pub node_id: u64,
+    /// Where it was asked.
+    pub peer: Address,
+    /// Its status, or why there is none.
+    pub answer: Result<StatusResponse, AdminError>,
+}
+
+impl Survey {
+    /// Asks the node at this peer address for the topology, then every node in it.
+    pub async fn from(first: &Address, wire: &Wire) -> Result<Survey, AdminError> {
+        let answer = Admin::connect(first, wire).await?.status().await?;
+        let garbled =
+            |why: &str| AdminError::Refused { address: first.clone(), why: why.to_owned() };
+        let topology = answer.topology.ok_or_else(|| garbled("the answer has no topology"))?;
+        let topology = with_known_address(topology, answer.node_id, first);
+        Survey::of(topology, wire).await.ok_or_else(|| garbled("the topology has no addresses"))
+    }
+
+    /// Asks every node in this topology. `None`: an address in it is invalid.
+    pub async fn of(topology: proto::Topology, wire: &Wire) -> Option<Survey> {
+        let mut targets = Vec::new();
+        for shard in &topology.shards {
+            for replica in &shard.replicas {
+                let peer: Address = replica.peer.parse().ok()?;
+                targets.push((shard.id, replica.node_id, peer));
+            }
+        }
+        let asked = futures::stream::iter(targets).map(|(shard, node_id, peer)| async move {
+            let answer = async { Admin::connect(&peer, wire).await?.status().await }.await;
+            let answer = answer.and_then(|answer| {
+                if answer.node_id == node_id {
+                    return Ok(answer);
+                }
+                let why = format!("node {} answers at this address", answer.node_id);
+                Err(AdminError::Refused { address: peer.clone(), why })
+            });
+            Surveyed { shard, node_id, peer, answer }
+        });
+        let nodes = asked.buffered(ASKED_MAX).collect().await;
+        Some(Survey { topology, nodes, wire: wire.clone() })
+    }
+
+    /// Connects to one of the nodes.
+    pub async fn connect(&self, node: &Surveyed) -> Result<Admin, AdminError> {
+        Admin::connect(&node.peer, &self.wire).await
+    }
+
+    /// All nodes.
+    pub fn replicas(&self) -> &[Surveyed] {
+        &self.nodes
+    }
+
+    /// A shard's nodes; `None`: there is no such shard.
+    pub fn shard(&self, id: u32) -> Option<Vec<&Surveyed>> {
+        let nodes: Vec<_> = self.nodes.iter().filter(|node| node.shard == id).collect();
+        (!nodes.is_empty()).then_some(nodes)
+    }
+
+    /// The node that says that it leads the shard. During a partition, there can be several; the one with the
+    /// highest term wins.
+    pub fn leader(&self, shard: u32) -> Option<&Surveyed> {
+        let leading = self.nodes.iter().filter(|node| node.shard == shard && node.leads());
+        leading.max_by_key(|node| node.group().map(|group| group.term))
+    }
+}
+
+/// Replaces the address of the node that was asked if it is unspecified. A standalone node that listens on all
+/// addresses reports 0.0.0.0, which would mean this machine rather than the node's.
+fn with_known_address(
+    mut topology: proto::Topology,
+    node_id: u64,
+    at: &Address,
+) -> proto::Topology {
+    let is_unspecified = |peer: &str| {
+        let host = peer.parse::<Address>().ok().and_then(|peer| peer.host.parse::<IpAddr>().ok());
+        host.is_some_and(|host| host.is_unspecified())
+    };
+    let replicas = topology.shards.iter_mut().flat_map(|shard| &mut shard.replicas);
+    for replica in replicas.filter(|one| one.node_id == node_id && is_unspecified(&one.peer)) {
+        replica.peer = at.to_string();
+    }
+    topology
+}
+
+impl Surveyed {
+    /// Its group, if it answered.
+    pub fn group(&self) -> Option<&proto::Group> {
+        self.answer.as_ref().ok()?.group.as_ref()
+    }
+
+    /// Whether it answered that it is ready.
+    pub fn is_ready(&self) -> bool {
+        self.answer.as_ref().is_ok_and(|answer| answer.ready)
+    }
+
+    /// Whether it says that it leads.
+    pub fn leads(&self) -> bool {
+        self.group().is_some_and(|group| group.leader == Some(self.node_id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unspecified_address_is_replaced_by_the_one_that_was_asked() {
+        let peer_of = |peer: &str| {
+            let replica = proto::Replica { node_id: 1, peer: peer.into(), ..Default::default() };
+            let shard = proto::Shard { replicas: vec![replica], ..Default::default() };
+            let topology = proto::Topology { shards: vec![shard], ..Default::default() };
+            let asked = "kv.example.com:7".parse().unwrap();
+            with_known_address(topology, 1, &asked).shards[0].replicas[0].peer.clone()
+        };
+        assert_eq!(peer_of("0.0.0.0:16379"), "kv.example.com:7");
+        assert_eq!(peer_of("[::]:16379"), "kv.example.com:7");
+        assert_eq!(peer_of("10.0.0.1:16379"), "10.0.0.1:16379");
+        assert_eq!(peer_of("kv-0.kv:16379"), "kv-0.kv:16379");
+    }
+}

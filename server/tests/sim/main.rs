@@ -1,0 +1,285 @@
+//! Whole clusters in one thread, from one seed: `cargo xtask sim`.
+//!
+//! The servers run the released code, with its sockets and timers. The operating system below it is simulated
+//! (`os`): time, randomness, TCP (`net`), and the disks for logs and checkpoints. Clients send commands while
+//! faults are injected, and `invariants` are checked all the time. At the end all faults are repaired, and the
+//! replicas must converge. A seed gives the same trace on every machine.
+//!
+//! ```text
+//! world    the event loop: the event that is due first happens first
+//!   node     a machine, its disks, and the server on it: starts, dies, starts again
+//!   clients  send commands, and record the replies (history)
+//!   faults   kills, power cuts, packet loss, migrations
+//! upgrade  begins at the lowest feature level, and raises it while faults are injected
+//! runs     many seeds, each in a process of its own, since a process keeps global state
+//! stories  one fault at a fixed moment, and exactly what clients get, and when
+//! ```
+//!
+//! Left out: scripts (they run on threads of their own), TLS, checkpoints in sled.
+
+#![cfg(target_os = "linux")]
+// `pub` only means that other modules use an item.
+#![allow(unreachable_pub)]
+
+mod clients;
+mod faults;
+mod history;
+mod invariants;
+mod machine;
+mod net;
+mod node;
+mod os;
+mod planted;
+mod random;
+mod runs;
+mod stories;
+mod threads;
+mod trace;
+mod upgrade;
+mod world;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::faults::Faults;
+use self::history::Outcome;
+use self::node::Plan;
+use self::planted::Planted;
+use self::random::Random;
+use self::world::World;
+
+/// A millisecond in nanoseconds.
+const MS: u64 = 1_000_000;
+/// The nodes' port for clients.
+const CLIENT_PORT: u16 = 7_000;
+/// The nodes' port for each other.
+const PEER_PORT: u16 = 17_000;
+
+/// Time for the first election, and for the cluster to form.
+const START_NS: u64 = 1_200 * MS;
+/// Time for clients to finish their operations after the last fault was repaired.
+const FINISH_NS: u64 = 20_000 * MS;
+/// Time for replicas to become equal after that.
+const CONVERGE_NS: u64 = 20_000 * MS;
+/// Executed operations in each simulated second. A run with fewer fails, since it tested too little.
+const OPERATIONS_MIN: u64 = 10;
+
+/// Clients that only read; every other seed has them.
+const READERS: usize = 2;
+/// One of this many clusters begins at the feature level of an older version.
+const UPGRADE_EVERY: u64 = 5;
+
+/// The options of a run.
+#[derive(Clone, Debug)]
+pub struct RunOptions {
+    /// Decides everything else.
+    pub seed: u64,
+    /// For how many simulated seconds faults are injected.
+    pub seconds: u64,
+    /// Whether the trace is printed.
+    pub is_traced: bool,
+    /// A planted bug, which the run should find.
+    pub planted: Option<Planted>,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The first violation of an invariant.
+    pub violation: Option<String>,
+    /// Simulated milliseconds.
+    pub simulated_ms: u64,
+    /// Operations that were executed and answered.
+    pub done: u64,
+    /// Operations that were not executed.
+    pub refused: u64,
+    /// Operations with an unknown outcome.
+    pub unknown: u64,
+    /// Leaders that were elected.
+    pub leaders: u64,
+    /// Entries that were committed.
+    pub entries: u64,
+    /// Replicas whose data were compared with the others'.
+    pub compared: u64,
+    /// Faults by kind.
+    pub faults: BTreeMap<String, u64>,
+    /// The checksum of the trace.
+    pub checksum: u64,
+}
+
+static NOW_US: AtomicU64 = AtomicU64::new(0);
+
+fn set_now(now_ns: u64) {
+    NOW_US.store(now_ns / 1_000, Ordering::Relaxed);
+}
+
+/// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
+fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
+    os::begin(options.seed);
+    trace::begin(options.is_traced, || {
+        (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))
+    });
+    let mut random = Random::new(options.seed);
+    let plan = plan(options, dir, &mut random);
+    trace::note(&format!(
+        "seed {}: {} shards of {} replicas, the others join: {}, {:?}",
+        options.seed, plan.shards, plan.replicas, plan.joins, plan.settings
+    ));
+    let faults = Faults::new(random.branch(), START_NS, &plan);
+    let clients = random.between(3, 8) as usize;
+    // Chosen without `random`, so that older seeds give the same runs as before.
+    let readers = if options.seed % 2 == 1 { READERS } else { 0 };
+    let insistent = usize::from(options.seed.is_multiple_of(4));
+    let mut world = World::new(plan, faults, (clients, readers, insistent), &mut random);
+    let violation = run_world(options, &mut world, &mut random).err();
+    let report = report(&world, violation);
+    os::end();
+    report
+}
+
+/// Chooses the shape and the settings of a seed's cluster.
+fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Plan {
+    let shapes =
+        [(1, 3, false), (1, 3, false), (1, 3, false), (1, 5, false), (2, 3, false), (2, 3, true)];
+    let (shards, replicas, joins) = *random.pick(&shapes);
+    let mut settings = vec![
+        ("tls-cluster", "no".to_owned()),
+        ("redirect", (*random.pick(&["moved", "forward"])).to_owned()),
+        ("read-consistency", (*random.pick(&["lease", "lease", "read-index"])).to_owned()),
+        ("checkpoint-entries", random.between(10, 200).to_string()),
+        ("forward-timeout-ms", "1500".to_owned()),
+        ("shutdown-timeout", "1".to_owned()),
+    ];
+    if options.planted == Some(Planted::AnswerBeforeFsync) {
+        settings.push(("fsync", "everysec".to_owned()));
+    }
+    if matches!(options.planted, Some(Planted::ClocksDrift | Planted::SleepNotCounted)) {
+        settings[2].1 = "lease".to_owned();
+    }
+    let is_full = options.seed.is_multiple_of(3);
+    // A generator of its own, so that older seeds give the same runs as before.
+    let mut added = Random::new(!options.seed);
+    let settings_next = vec![
+        ("redirect", (*added.pick(&["moved", "forward"])).to_owned()),
+        ("checkpoint-entries", added.between(10, 200).to_string()),
+        ("raft-election-ms", added.between(200, 900).to_string()),
+    ];
+    Plan {
+        shards,
+        replicas,
+        joins,
+        settings,
+        settings_next: if is_full { settings_next } else { Vec::new() },
+        is_full,
+        sync_time_max: Duration::from_micros(random.between(100, 12_000)),
+        dir: dir.to_owned(),
+        planted: options.planted,
+    }
+}
+
+fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Result<(), String> {
+    let is_upgraded = options.seed % UPGRADE_EVERY == 2 && options.planted.is_none();
+    if is_upgraded {
+        upgrade::begin(world)?;
+        world.run(START_NS)?;
+        upgrade::expect_old(world)?;
+        world.run(START_NS + options.seconds * 500 * MS)?;
+        upgrade::finish(world);
+    }
+    world.run(START_NS + options.seconds * 1_000 * MS)?;
+    let mut faults = std::mem::take(&mut world.faults);
+    faults.cease(world);
+    world.faults = faults;
+    world.clients.over.set(true);
+    if is_upgraded {
+        upgrade::expect_finished(world)?;
+    }
+    wait_until(
+        world,
+        FINISH_NS,
+        "clients get no replies after the last fault was repaired",
+        |world| (world.clients.busy.get() == 0).then_some(()),
+    )?;
+    world.read_all(random.branch());
+    world.run(world.now_ns + MS)?;
+    wait_until(
+        world,
+        FINISH_NS,
+        "some keys cannot be read after the last fault was repaired",
+        |world| (world.clients.busy.get() == 0).then_some(()),
+    )?;
+    let mut different = String::new();
+    wait_until(world, CONVERGE_NS, "convergence: the replicas still differ", |world| {
+        if faults::repair_members(world) {
+            different = "a node is not a member of its shard".into();
+            return None;
+        }
+        let servers = world.servers();
+        if servers.len() < world.nodes.iter().filter(|node| !node.is_gone()).count() {
+            different = "a node is not running".into();
+            return None;
+        }
+        match invariants::differences(&servers) {
+            None => Some(()),
+            Some(what) => {
+                different = what;
+                None
+            }
+        }
+    })
+    .map_err(|why| format!("{why}: {different}"))?;
+    world.invariants.judge_comparisons()?;
+    let history = world.clients.history.borrow();
+    invariants::judge(&history)?;
+    let done =
+        |operation: &&history::Operation| matches!(operation.outcome, Some(Outcome::Done(_)));
+    let done = history.operations.iter().filter(done).count() as u64;
+    if done < OPERATIONS_MIN * options.seconds || world.faults.counts.is_empty() {
+        return Err(format!(
+            "too little was tested: {done} operations, faults {:?}",
+            world.faults.counts
+        ));
+    }
+    Ok(())
+}
+
+/// Runs the world until `condition` returns something. Fails with `error` after `timeout_ns`.
+fn wait_until(
+    world: &mut World,
+    timeout_ns: u64,
+    error: &str,
+    mut condition: impl FnMut(&mut World) -> Option<()>,
+) -> Result<(), String> {
+    let deadline_ns = world.now_ns + timeout_ns;
+    while world.now_ns < deadline_ns {
+        world.run(world.now_ns + 100 * MS)?;
+        if condition(world).is_some() {
+            return Ok(());
+        }
+    }
+    Err(error.to_owned())
+}
+
+fn report(world: &World, violation: Option<String>) -> Report {
+    let history = world.clients.history.borrow();
+    let count = |wanted: fn(&Outcome) -> bool| {
+        let outcomes = history.operations.iter().filter_map(|operation| operation.outcome.as_ref());
+        outcomes.filter(|outcome| wanted(outcome)).count() as u64
+    };
+    let faults = world.faults.counts.iter().map(|(kind, count)| (format!("{kind:?}"), *count));
+    Report {
+        violation,
+        simulated_ms: world.now_ns / MS,
+        done: count(|outcome| matches!(outcome, Outcome::Done(_))),
+        refused: count(|outcome| *outcome == Outcome::NotExecuted),
+        unknown: count(|outcome| *outcome == Outcome::Unknown),
+        leaders: world.invariants.seen.leaders,
+        entries: world.invariants.seen.entries,
+        compared: world.invariants.seen.compared,
+        faults: faults.collect(),
+        checksum: trace::checksum(),
+    }
+}

@@ -1,0 +1,218 @@
+//! Tests that run many seeds in parallel, each in a process of its own.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `SIM_SEEDS` | number of seeds |
+//! | `SIM_FIRST` | the first seed |
+//! | `SIM_SECONDS` | for how many simulated seconds each seed injects faults |
+//! | `SIM_PLANTED` | a planted bug to find, or `all` |
+//! | `SIM_SEED` | runs only this seed, in this process |
+//! | `SIM_TRACE` | prints its trace, if set |
+
+use std::env;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use super::planted::ALL;
+use super::{Report, RunOptions, simulate, trace};
+
+/// The prefix of the line with the report.
+const REPORT_PREFIX: &str = "simulated: ";
+/// Default of `SIM_SEEDS`: few enough for every test run.
+const SEEDS: u64 = 50;
+/// Default of `SIM_SECONDS`.
+const SECONDS: u64 = 4;
+/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas. `--planted all` tests all.
+const PLANTED: [&str; 3] = ["answer-before-fsync", "unknown-is-repeated", "replica-diverges"];
+/// A planted bug must be found by one of this many seeds.
+const SEEDS_PLANTED: u64 = 400;
+
+fn number(name: &str) -> Option<u64> {
+    let text = env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text}")))
+}
+
+/// Runs one seed in a process of its own. Returns its report, and everything that it printed.
+fn run_in_process(
+    seed: u64,
+    seconds: u64,
+    planted: Option<&str>,
+    traced: bool,
+) -> (Report, String) {
+    let program = env::current_exe().expect("it runs");
+    let mut run = Command::new(program);
+    run.args(["--exact", "runs::one_seed", "--nocapture", "--test-threads=1"]);
+    run.env("SIM_SEED", seed.to_string()).env("SIM_SECONDS", seconds.to_string());
+    run.env_remove("SIM_TRACE").env_remove("SIM_PLANTED");
+    run.envs(planted.map(|name| ("SIM_PLANTED", name)));
+    run.envs(traced.then_some(("SIM_TRACE", "1")));
+    // The process creates its folder in this one, and does not delete it if it exits with a violation.
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    run.env("TMPDIR", dir.path());
+    let ended = run.stdin(Stdio::null()).output().expect("a program can start itself");
+    let stdout = String::from_utf8_lossy(&ended.stdout).into_owned();
+    // libtest prints the name of the test before it, on the same line.
+    let report = stdout.lines().find_map(|line| Some(line.split_once(REPORT_PREFIX)?.1));
+    let report = report.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_else(|| {
+        // A panic anywhere in the cluster is a violation. Any other missing report is a bug of the simulation.
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        let panic: Vec<&str> =
+            stderr.lines().skip_while(|line| !line.contains("panicked at")).take(2).collect();
+        assert!(!panic.is_empty(), "seed {seed} ended without a report:\n{stdout}\n{stderr}");
+        Report { violation: Some(format!("{}\n{stderr}", panic.join(" "))), ..Report::default() }
+    });
+    (report, stdout)
+}
+
+/// Runs seeds on all cores, until there are no more or `each` returns false.
+fn run_many(
+    seeds: impl Iterator<Item = u64> + Send,
+    seconds: u64,
+    planted: Option<&str>,
+    each: impl Fn(u64, Report) -> bool + Sync,
+) {
+    let seeds = Mutex::new(seeds);
+    std::thread::scope(|scope| {
+        // One more process than cores, since each sometimes waits for work on its other threads.
+        for _ in 0..=std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                loop {
+                    let Some(seed) = seeds.lock().next() else { return };
+                    let (report, _) = run_in_process(seed, seconds, planted, false);
+                    if !each(seed, report) {
+                        return;
+                    }
+                }
+            });
+        }
+    });
+}
+
+/// The other tests start this one in new processes, with `SIM_SEED`. Without that, it runs seed 1 for a second.
+#[test]
+fn one_seed() {
+    let planted = env::var("SIM_PLANTED").ok().map(|name| {
+        let found = ALL.iter().find(|(known, ..)| *known == name);
+        found.unwrap_or_else(|| panic!("there is no planted bug {name}")).1
+    });
+    let Some(seed) = number("SIM_SEED") else {
+        let (report, _) = run_in_process(1, 1, None, false);
+        return assert_eq!(report.violation, None);
+    };
+    let is_traced = env::var_os("SIM_TRACE").is_some();
+    let options =
+        RunOptions { seed, seconds: number("SIM_SECONDS").unwrap_or(SECONDS), is_traced, planted };
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    // A panic anywhere is a violation, even in a task whose result is not awaited. So it ends the process.
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        print(info);
+        trace::last().iter().for_each(|line| eprintln!("{line}"));
+        std::process::abort();
+    }));
+    // A new thread, on which no random generator is seeded yet.
+    let path = dir.path().to_owned();
+    let report = std::thread::spawn(move || simulate(&options, &path)).join();
+    let report = report.expect("a panic ends the process");
+    println!("{REPORT_PREFIX}{}", serde_json::to_string(&report).expect("it is plain data"));
+    if let Some(violation) = &report.violation {
+        trace::last().iter().for_each(|line| println!("{line}"));
+        println!("seed {seed}: {violation}");
+        std::process::exit(1);
+    }
+}
+
+#[test]
+fn clusters_keep_their_promises_whatever_happens() {
+    let (count, first) = (number("SIM_SEEDS").unwrap_or(SEEDS), number("SIM_FIRST").unwrap_or(1));
+    let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
+    let started = Instant::now();
+    let (total, failed) = (Mutex::new(Report::default()), AtomicU64::new(0));
+    run_many(first..first + count, seconds, None, |seed, report| {
+        if let Some(violation) = &report.violation {
+            failed.fetch_add(1, Ordering::Relaxed);
+            println!("seed {seed}: {violation}");
+            println!("  to repeat it: cargo xtask sim --seed {seed} --seconds {seconds} --trace");
+        }
+        add(&mut total.lock(), &report);
+        true
+    });
+    let (total, failed) = (total.into_inner(), failed.into_inner());
+    println!(
+        "{count} seeds, {:.1} simulated minutes in {:.0} s: {} operations done, {} refused, {} \
+         unknown; {} leaders elected, {} entries committed, {} replicas compared; faults {:?}; \
+         {failed} seeds failed",
+        total.simulated_ms as f64 / 60_000.0,
+        started.elapsed().as_secs_f64(),
+        total.done,
+        total.refused,
+        total.unknown,
+        total.leaders,
+        total.entries,
+        total.compared,
+        total.faults,
+    );
+    assert_eq!(failed, 0, "violations");
+}
+
+fn add(total: &mut Report, one: &Report) {
+    total.simulated_ms += one.simulated_ms;
+    total.done += one.done;
+    total.refused += one.refused;
+    total.unknown += one.unknown;
+    total.leaders += one.leaders;
+    total.entries += one.entries;
+    total.compared += one.compared;
+    for (kind, count) in &one.faults {
+        *total.faults.entry(kind.clone()).or_default() += count;
+    }
+}
+
+#[test]
+fn a_seed_gives_the_same_trace_byte_for_byte() {
+    let trace = |seed| {
+        let (report, stdout) = run_in_process(seed, 2, None, true);
+        assert_eq!(report.violation, None);
+        // libtest prints its run time in this line.
+        let lines = stdout.lines().filter(|line| !line.starts_with("test result"));
+        lines.map(str::to_owned).collect::<Vec<String>>()
+    };
+    let (one, other) = (trace(1), trace(1));
+    assert!(one.len() > 300, "the trace is too short to compare");
+    let difference = one.iter().zip(&other).position(|(a, b)| a != b);
+    assert_eq!(difference.map(|at| (&one[at], &other[at])), None);
+    assert_eq!(one.len(), other.len());
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    let wanted = env::var("SIM_PLANTED").ok();
+    let is_wanted = |name: &str| match wanted.as_deref() {
+        None => PLANTED.contains(&name),
+        Some(wanted) => wanted == "all" || wanted == name,
+    };
+    let mut missed = Vec::new();
+    for (name, _, words) in ALL.iter().filter(|(name, ..)| is_wanted(name)) {
+        let found = Mutex::new(None);
+        let tried = AtomicU64::new(0);
+        run_many(1..=SEEDS_PLANTED, SECONDS, Some(name), |seed, report| {
+            tried.fetch_add(1, Ordering::Relaxed);
+            let violation = report.violation.unwrap_or_default();
+            let first = violation.lines().next().unwrap_or_default();
+            if words.iter().any(|word| first.contains(word)) {
+                found.lock().get_or_insert((seed, first.to_owned()));
+            } else if !first.is_empty() {
+                println!("{name}: seed {seed} fails, but with another violation: {first}");
+            }
+            found.lock().is_none()
+        });
+        match found.into_inner() {
+            Some((seed, first)) => println!("{name}: found by seed {seed} of {tried:?}: {first}"),
+            None => missed.push(*name),
+        }
+    }
+    assert!(missed.is_empty(), "not found: {missed:?}");
+}
