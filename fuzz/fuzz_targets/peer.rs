@@ -5,6 +5,8 @@
 #![no_main]
 #![expect(dead_code, reason = "replicas use more of these modules")]
 
+#[path = "../../raft/src/checksum.rs"]
+mod checksum;
 #[path = "../../raft/src/pb.rs"]
 mod pb;
 #[path = "../targets/peer.rs"]

@@ -6,6 +6,7 @@
 
 mod archive;
 mod checkpoint;
+mod checksum;
 mod disk;
 #[cfg(test)]
 mod fuzzed;

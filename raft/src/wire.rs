@@ -15,6 +15,7 @@ use openraft::vote::RaftVote;
 use openraft::{BasicNode, Membership};
 use prost::Message;
 
+use crate::checksum::crc32c;
 use crate::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Payload, StoredMembership, TypeConfig, Vote,
 };
@@ -101,11 +102,9 @@ fn entry(entry: Entry) -> pb::Entry {
         EntryPayload::Blank => {
             pb::Entry { id, checksum: 0, body: Some(pb::entry::Body::Blank(pb::Blank {})) }
         }
-        EntryPayload::Normal(Payload(bytes)) => pb::Entry {
-            id,
-            checksum: crc32c::crc32c(&bytes),
-            body: Some(pb::entry::Body::Payload(bytes)),
-        },
+        EntryPayload::Normal(Payload(bytes)) => {
+            pb::Entry { id, checksum: crc32c(&bytes), body: Some(pb::entry::Body::Payload(bytes)) }
+        }
         EntryPayload::Membership(m) => {
             pb::Entry { id, checksum: 0, body: Some(pb::entry::Body::Membership(membership(&m))) }
         }
@@ -130,7 +129,7 @@ fn read_entry(entry: pb::Entry, level: Level) -> Result<Entry, Malformed> {
 }
 
 fn read_payload(bytes: Bytes, checksum: u32) -> Result<Payload, Malformed> {
-    if crc32c::crc32c(&bytes) != checksum {
+    if crc32c(&bytes) != checksum {
         return Err(Malformed("an entry's checksum does not match"));
     }
     Ok(Payload(bytes))

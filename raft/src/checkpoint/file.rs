@@ -14,6 +14,7 @@
 
 use std::io;
 
+use crate::checksum::crc32c;
 use crate::disk::{Disk, File};
 use crate::{GroupId, Trouble};
 
@@ -49,7 +50,7 @@ impl Label {
         bytes.extend(self.number.to_le_bytes());
         bytes.extend(version.as_bytes());
         bytes.resize(VERSION_AT + VERSION_BYTES, 0);
-        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        bytes.extend(crc32c(&bytes).to_le_bytes());
         bytes
     }
 
@@ -81,7 +82,7 @@ fn version_of(header: &[u8]) -> String {
 /// Whether the last bytes are the checksum of those before.
 fn has_valid_checksum(bytes: &[u8]) -> bool {
     let Some((bytes, checksum)) = bytes.split_last_chunk() else { return false };
-    crc32c::crc32c(bytes) == u32::from_le_bytes(*checksum)
+    crc32c(bytes) == u32::from_le_bytes(*checksum)
 }
 
 /// Replaces a small file, durably.
@@ -97,7 +98,7 @@ pub(super) fn replace(
     let aside = format!("{name}{TEMPORARY_SUFFIX}");
     let mut bytes = label.header();
     bytes.extend_from_slice(content);
-    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes.extend(crc32c(&bytes).to_le_bytes());
     write_aside(disk, &aside, &bytes).map_err(|error| cannot("write", disk, &aside, error))?;
     disk.rename(&aside, name).and_then(|()| disk.sync_dir()).map_err(|error| {
         let path = disk.path(name);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::checksum::{crc32c, crc32c_append};
 use crate::types::{LogId, StoredMembership};
 use crate::wire::{self, Malformed};
 use crate::{Level, Trouble, UnitId, pb};
@@ -55,7 +56,7 @@ impl Unit {
         }
         self.chunks += 1;
         self.bytes += data.len() as u64;
-        self.checksum = crc32c::crc32c_append(self.checksum, data);
+        self.checksum = crc32c_append(self.checksum, data);
         Ok(())
     }
 
@@ -70,7 +71,7 @@ impl Unit {
         for number in 0..self.chunks {
             bytes.extend_from_slice(&chunk(number)?);
         }
-        let is_whole = bytes.len() as u64 == self.bytes && crc32c::crc32c(&bytes) == self.checksum;
+        let is_whole = bytes.len() as u64 == self.bytes && crc32c(&bytes) == self.checksum;
         Ok(is_whole.then_some(bytes))
     }
 }

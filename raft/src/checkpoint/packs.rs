@@ -17,6 +17,7 @@
 //! - A pack is removed only when no manifest on disk names it, and nobody reads or writes it.
 //! - Packs that the manifest does not name when a group is opened were left by a crash, and are removed.
 
+mod compression;
 mod pack;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -269,7 +269,7 @@ impl GroupReader {
         let checksum = |entry: &Entry| {
             let (kind, body) = record::entry_body(entry, segment::FORMAT_2);
             let id = entry.log_id;
-            (id.index, id.leader_id.term, crc32c::crc32c_append(kind as u32, &body))
+            (id.index, id.leader_id.term, crate::checksum::crc32c_append(kind as u32, &body))
         };
         Ok(entries.iter().map(checksum).collect())
     }

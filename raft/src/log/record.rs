@@ -28,6 +28,7 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use super::segment::FORMAT_1;
+use crate::checksum::crc32c_append;
 use crate::types::{CommittedLeaderId, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::{GroupId, pb, wire};
 
@@ -188,7 +189,7 @@ pub(super) fn head(stamp: &Stamp, header: &Header, body: &[u8]) -> [u8; HEADER_B
     fixed[40..48].copy_from_slice(&header.node.to_le_bytes());
     fixed[48..56].copy_from_slice(&header.index.to_le_bytes());
     let parts = [&fixed[4..], body, padding(body.len())];
-    let checksum = parts.into_iter().fold(stamp.salt, crc32c::crc32c_append);
+    let checksum = parts.into_iter().fold(stamp.salt, crc32c_append);
     fixed[..4].copy_from_slice(&checksum.to_le_bytes());
     fixed
 }
@@ -201,7 +202,7 @@ pub(super) fn decode(data: &[u8], sequence: u64, salt: u32) -> Option<Record<'_>
     let body_bytes = u32_at(data, 4) as usize;
     let bytes = record_bytes(body_bytes);
     let whole = data.get(..bytes)?;
-    if crc32c::crc32c_append(salt, &whole[4..]) != u32_at(data, 0) {
+    if crc32c_append(salt, &whole[4..]) != u32_at(data, 0) {
         return None;
     }
     let header = Header {

@@ -19,6 +19,7 @@ use std::io;
 use super::LogError;
 use super::record::{self, ALIGNMENT, Kind, Record, u32_at, u64_at};
 use crate::Level;
+use crate::checksum::crc32c;
 use crate::disk::Disk;
 use crate::trouble::{VERSION, newer_than_this};
 
@@ -61,7 +62,7 @@ impl SegmentHeader {
                 *target = byte;
             }
         }
-        let checksum = crc32c::crc32c(&bytes[12..]);
+        let checksum = crc32c(&bytes[12..]);
         bytes[8..12].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
@@ -78,7 +79,7 @@ impl SegmentHeader {
         if &data[..8] != MAGIC {
             return corrupt("this is not a log segment");
         }
-        if crc32c::crc32c(&data[12..]) != u32_at(data, 8) {
+        if crc32c(&data[12..]) != u32_at(data, 8) {
             return corrupt("the segment's header is damaged");
         }
         let format = u32_at(data, 12);

@@ -36,6 +36,7 @@ use super::in_flight::InFlight;
 use super::limits;
 use super::{Peers, SnapshotTransfers};
 use crate::checkpoint::{self, Checkpoint, Unit};
+use crate::checksum::crc32c;
 use crate::group::VoteLeases;
 use crate::large::off_thread;
 use crate::log::GroupReader;
@@ -420,7 +421,7 @@ async fn send_parts(
 fn read_chunks(from: &Checkpoint, chunk_ids: &[(UnitId, u32)]) -> Result<Vec<pb::Chunk>, Trouble> {
     let read = |&(unit, number): &(UnitId, u32)| {
         let data = from.chunk(unit, number)?;
-        let checksum = crc32c::crc32c(&data);
+        let checksum = crc32c(&data);
         Ok(pb::Chunk { unit, number, data: data.into(), checksum })
     };
     chunk_ids.iter().map(read).collect()

@@ -19,6 +19,7 @@ use super::folders::FoldersService;
 use super::identity::{Caller, Identity};
 use super::{heartbeat, limits};
 use crate::checkpoint::{self, Checkpoint, Checkpoints, Draft, Manifest};
+use crate::checksum::crc32c;
 use crate::large::off_thread;
 use crate::pb::folders_server::FoldersServer;
 use crate::pb::raft_server::{Raft, RaftServer};
@@ -390,7 +391,7 @@ async fn store_snapshot(
 
 fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> Result<Draft, Trouble> {
     for chunk in chunks {
-        if crc32c::crc32c(&chunk.data) != chunk.checksum {
+        if crc32c(&chunk.data) != chunk.checksum {
             let what = format!("chunk {} of unit {} is damaged", chunk.number, chunk.unit);
             return Err(Trouble::Refused(what));
         }

@@ -4,7 +4,7 @@
 //! header       see `file`
 //! units        for each its chunks, one after the other, and then where they are
 //! ```
-//! A chunk is compressed if that makes it smaller; then fewer bytes are stored than it has. At a unit's end
+//! A chunk may be compressed (`compression`); then fewer bytes are stored than it has. At a unit's end
 //! there are 16 bytes for each chunk: where it begins (u64), how many bytes are stored (u32) and a checksum
 //! (u32, crc32c of group, pack, unit and number and of the stored bytes). So any chunk is found with one
 //! more read, however many the unit has. The manifest says where each unit is.
@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 use super::super::file::{HEADER_BYTES, Label, cannot};
 use super::super::manifest::{ByteRange, CHUNK_BYTES, Unit};
+use super::compression::{Compressor, decompress};
+use crate::checksum::{crc32c, crc32c_append};
 use crate::disk::{Disk, File};
 use crate::{GroupId, Trouble, UnitId};
 
@@ -21,8 +23,6 @@ const MAGIC: [u8; 8] = *b"rf-pack\n";
 const SUFFIX: &str = ".pack";
 const ENTRY_BYTES: usize = 16;
 
-/// The cheapest: state is written again and again, and read rarely.
-const COMPRESSION_LEVEL: i32 = 1;
 /// How much is handed to the system in one call.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
 /// How much is written between syncs: a larger one would delay the log's.
@@ -112,7 +112,7 @@ impl Pack {
         if stored.len() == chunk_bytes {
             return Ok(stored);
         }
-        let chunk = zstd::bulk::decompress(&stored, chunk_bytes).map_err(|_| damaged())?;
+        let chunk = decompress(&stored, chunk_bytes).map_err(|_| damaged())?;
         if chunk.len() == chunk_bytes { Ok(chunk) } else { Err(damaged()) }
     }
 
@@ -176,13 +176,13 @@ fn checksum(group: GroupId, pack: u64, id: UnitId, number: u32, stored: &[u8]) -
     owner[4..12].copy_from_slice(&pack.to_le_bytes());
     owner[12..16].copy_from_slice(&id.to_le_bytes());
     owner[16..].copy_from_slice(&number.to_le_bytes());
-    crc32c::crc32c_append(crc32c::crc32c(&owner), stored)
+    crc32c_append(crc32c(&owner), stored)
 }
 
 /// Writes one pack, from its beginning to its end.
 pub(super) struct Writer {
     pack: Arc<Pack>,
-    compressor: zstd::bulk::Compressor<'static>,
+    compressor: Compressor,
     buffer: Vec<u8>,
     /// The file offset of the buffer.
     offset: u64,
@@ -203,7 +203,7 @@ impl Writer {
     ) -> Result<Writer, Trouble> {
         let name = name(group, number);
         let cannot = |error| cannot("make", &**disk, &name, error);
-        let compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL).map_err(cannot)?;
+        let compressor = Compressor::new().map_err(cannot)?;
         if leaves_room {
             check_free_space(&**disk).map_err(cannot)?;
         }
@@ -230,10 +230,9 @@ impl Writer {
     pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> Result<(), Trouble> {
         let offset = self.offset + self.buffer.len() as u64;
         self.unit.get_or_insert((id, offset));
-        let compressed = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
-        let stored = if compressed.len() < data.len() { &compressed } else { data };
-        self.buffer.extend_from_slice(stored);
-        let checksum = checksum(self.pack.group, self.pack.number, id, number, stored);
+        let stored = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
+        self.buffer.extend_from_slice(&stored);
+        let checksum = checksum(self.pack.group, self.pack.number, id, number, &stored);
         let stored = u32::try_from(stored.len()).expect("a chunk has at most 64 KiB");
         self.entries.push(Entry { offset, stored, checksum });
         if self.buffer.len() >= BUFFER_BYTES_MAX { self.write() } else { Ok(()) }

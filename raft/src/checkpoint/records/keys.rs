@@ -14,6 +14,7 @@
 use prost::Message;
 
 use super::Manifest;
+use crate::checksum::{crc32c, crc32c_append};
 use crate::{GroupId, Trouble, UnitId, pb};
 
 /// Never raised: what newer versions write differently goes into packs.
@@ -87,7 +88,7 @@ pub(super) fn chunk_of(key: &[u8]) -> Option<(UnitId, u32)> {
 /// A value as stored: checksum, then the bytes.
 pub(in super::super) fn seal(key: &[u8], bytes: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(4 + bytes.len());
-    value.extend(crc32c::crc32c_append(crc32c::crc32c(key), bytes).to_be_bytes());
+    value.extend(crc32c_append(crc32c(key), bytes).to_be_bytes());
     value.extend_from_slice(bytes);
     value
 }
@@ -96,7 +97,7 @@ pub(in super::super) fn seal(key: &[u8], bytes: &[u8]) -> Vec<u8> {
 pub(in super::super) fn unseal(key: &[u8], mut value: Vec<u8>) -> Option<Vec<u8>> {
     let checksum = u32::from_be_bytes(value.get(..4)?.try_into().ok()?);
     value.drain(..4);
-    (crc32c::crc32c_append(crc32c::crc32c(key), &value) == checksum).then_some(value)
+    (crc32c_append(crc32c(key), &value) == checksum).then_some(value)
 }
 
 /// A manifest as stored: format version, then the message.
