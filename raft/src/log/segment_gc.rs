@@ -16,8 +16,9 @@ use super::segment;
 use super::state::{GroupState, RecordLocation};
 use super::writer::{Effect, Writer};
 
-/// Files kept for reuse; more than one only helps in a burst.
-pub(super) const SPARES_MAX: usize = 2;
+/// Files kept for reuse: as many as the log grows by between two checkpoints, by default. Overwriting a file needs no new
+/// blocks, and no new pages in the kernel's cache.
+pub(super) const SPARES_MAX: usize = 4;
 /// With more segments than this, the last few entries of a quiet group are copied forward, so that they do
 /// not keep the whole log from being reclaimed.
 const SEGMENTS_BEFORE_COPY: usize = 4;

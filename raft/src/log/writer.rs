@@ -26,6 +26,9 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 const WRITE_BYTES_MAX: usize = 1 << 20;
 /// A longer body is written from where it is, in a call of its own, which costs less than to copy it.
 const COPIED_BYTES_MAX: usize = 16 << 10;
+/// A sync of this much lets the file grow by itself. Zeros ahead of such writes would double what the disk has to take,
+/// to save a tenth of a millisecond in the file system's journal.
+const LARGE_SYNC_BYTES: u64 = 128 << 10;
 /// Without [`Fsync::Always`](super::Fsync): after this much was written, a sync begins while writes go on.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 
@@ -183,6 +186,7 @@ impl Writer {
             result?;
         }
         self.write()?;
+        self.grow()?;
         if sync {
             self.sync()?;
         }
@@ -354,30 +358,31 @@ impl Writer {
         Ok(())
     }
 
-    /// Hands bytes to the kernel, and grows the file ahead of the next writes.
+    /// Hands bytes to the kernel.
     fn write_through(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.current.position + bytes.len() as u64;
         let result = self.current.file.write_at(bytes, self.current.position);
         self.add_context_at("write", result)?;
         self.current.position = end;
-        if end > self.current.file_bytes {
-            self.current.file_bytes = match self.sizes.extent_bytes {
-                Some(extent_bytes) => self.grow(end, extent_bytes)?,
-                None => end,
-            };
-        }
+        self.current.file_bytes = self.current.file_bytes.max(end);
         Ok(())
     }
 
-    /// Writes zeros after the log's end, in steps of a mebibyte and not a whole segment at once: nine nodes
-    /// that start on one laptop should not write half a gigabyte before their first entry. They become
-    /// durable in the sync that the write before them needs anyway. Returns their end.
-    fn grow(&self, end: u64, extent_bytes: u64) -> io::Result<u64> {
+    /// Writes zeros after the log's end, once that has reached the file's. In steps of a mebibyte and not a whole
+    /// segment at once: nine nodes that start on one laptop should not write half a gigabyte before their first
+    /// entry. They become durable in the sync that the write before them needs anyway.
+    fn grow(&mut self) -> io::Result<()> {
+        let Some(extent_bytes) = self.sizes.extent_bytes else { return Ok(()) };
+        let Current { position: end, file_bytes, synced, .. } = self.current;
+        if end < file_bytes || end - synced >= LARGE_SYNC_BYTES {
+            return Ok(());
+        }
         let extents = end.next_multiple_of(extent_bytes) + extent_bytes;
         let to = extents.min(self.sizes.segment_bytes).max(end);
         let result = self.current.file.write_zeros(end, to);
         self.add_context_at("grow", result)?;
-        Ok(to)
+        self.current.file_bytes = to;
+        Ok(())
     }
 
     /// Ends this segment and begins the next, in this format. Everything so far becomes durable on the way: a

@@ -10,9 +10,11 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
 use super::super::group_log::{GroupLog, READ_BYTES_MAX};
-use super::super::{DURABLE_BIT, DURABLE_GROUPS, Fsync, Log, LogError, LogOptions};
+use super::super::segment::segment_name;
+use super::super::{DURABLE_BIT, DURABLE_GROUPS, EXTENT_BYTES, Fsync, Log, LogError, LogOptions};
 use super::script::{self, entry};
 use crate::GroupId;
+use crate::disk::Disk;
 use crate::disk::sim::{SimDisk, Survival};
 use crate::types::{Entry, Payload, TypeConfig};
 
@@ -35,6 +37,21 @@ fn filled(index: u64, byte: u8, bytes: usize) -> Entry {
 async fn last_durable(disk: &SimDisk, group: GroupId) -> Option<u64> {
     let log = script::open(&disk.after_crash(Survival::Lost), Fsync::No).unwrap();
     log.group(group).get_log_state().await.unwrap().last_log_id.map(|last| last.index)
+}
+
+#[tokio::test]
+async fn only_small_entries_get_zeros_written_ahead_of_them() {
+    let disk = SimDisk::default();
+    let options = LogOptions { thread: false, ..LogOptions::default() };
+    let log = Log::open(Arc::new(disk.clone()), options).unwrap();
+    let mut group = log.group(1);
+    let file = disk.open(&segment_name(1)).unwrap();
+    for (index, bytes) in (0..).zip([300_000, 300_000, 10, 3_000_000, 10]) {
+        append(&mut group, vec![filled(index, 7, bytes)]).await.unwrap();
+        let has_zeros = file.len().unwrap().is_multiple_of(EXTENT_BYTES);
+        assert_eq!(has_zeros, bytes == 10, "after entry {index}");
+        assert_eq!(last_durable(&disk, 1).await, Some(index));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
