@@ -17,8 +17,8 @@ use crate::tcp::Piece;
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 const FRAME_HEADER_BYTES: usize = 9;
-/// The default limit on a frame's payload; Ringfort's nodes do not raise it.
-const FRAME_BYTES_MAX: usize = 16_384;
+/// The limit on a frame's payload that Ringfort's nodes announce.
+const FRAME_BYTES_MAX: usize = 256 * 1024;
 /// Limit on a call's header block; those of Ringfort's nodes have some 200 bytes.
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 

@@ -116,6 +116,7 @@ pub fn peer_server() -> tonic::transport::Server {
         .http2_keepalive_timeout(Some(limits::KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
+        .max_frame_size(limits::FRAME_BYTES_MAX)
         .max_concurrent_streams(limits::STREAMS_MAX)
         .http2_max_pending_accept_reset_streams(Some(limits::PENDING_RESETS_MAX))
 }
