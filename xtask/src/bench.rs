@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::shell::{TaskResult, cargo, run as run_program, server, target};
 use crate::tools::{self, Tool};
-use crate::verify;
+use crate::{redis, verify};
 
 const OTHER_SERVERS: [Tool; 4] =
     [tools::REDIS_SERVER, tools::REDIS_CLI, tools::REDIS_BENCHMARK, tools::ETCD];
@@ -12,7 +12,7 @@ const OTHER_SERVERS: [Tool; 4] =
 /// The scenarios that need [`tools::PROFILERS`].
 const PROFILES: [&str; 3] = ["instructions", "system-calls", "flames"];
 
-/// The scenario that needs ember.
+/// The scenario that needs more rivals.
 const SINGLE: &str = "single";
 
 /// Runs the scenarios named in `arguments`, or all.
@@ -36,7 +36,8 @@ pub(crate) fn run(arguments: &[String]) -> TaskResult {
     bench.args(["run", "--release", "--quiet", "--package", "compat-tests"]);
     bench.args(["--bin", "bench", "--"]).args(arguments);
     if is_wanted(SINGLE) {
-        bench.env("EMBER_BIN", installed("ember-server", "^0.4", "ember-server")?);
+        redis::install()?;
+        bench.env("KEVY_BIN", installed("kevy", "3.17.3", "kevy")?);
     }
     run_program(bench.env("RINGFORT_BIN", server()).env("PATH", path))
 }

@@ -62,7 +62,7 @@ fn against_redis(
         for command in ["GET", "SET"] {
             let load = Load { command, ..all };
             let sides = ["ringfort", "redis"];
-            let case = Case::measure(command.to_owned(), sides, &[], rounds, |side| {
+            let case = Case::measure(command.to_owned(), sides, goals(&load), rounds, |side| {
                 let mut sample = servers[side].measure(&load)?;
                 let resident = servers[side].process().resident_bytes();
                 sample.insert(Measure::ResidentMib, resident as f64 / f64::from(1 << 20));
@@ -75,6 +75,16 @@ fn against_redis(
         }
     }
     Ok(cases)
+}
+
+/// Only the largest values and the most writers have any.
+fn goals(load: &Load) -> &'static [(Measure, f64)] {
+    match (load.command, load.value_bytes, load.clients) {
+        ("GET", 65_536, _) => &[(Measure::PerSecond, 1.0)],
+        ("SET", 65_536, _) => &[(Measure::PerSecond, 0.7)],
+        ("SET", _, 1_000..) => &[(Measure::P99Ms, 1.0)],
+        _ => &[],
+    }
 }
 
 pub(crate) fn by_replicas(rounds: usize) -> BenchResult<Vec<Case>> {

@@ -57,7 +57,7 @@ struct Scenario {
 const SCENARIOS: [Scenario; 27] = [
     Scenario {
         name: "single",
-        about: "one replica, fsync no, against redis-server without persistence",
+        about: "one replica, fsync no, against Redis, Valkey and kevy without persistence",
         run: single::without_fsync,
     },
     Scenario {

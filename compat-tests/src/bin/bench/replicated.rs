@@ -13,8 +13,6 @@ const MEMBERS: u16 = 3;
 const SIZES: [(usize, &[usize]); 3] = [(64, &[1, 50, 200]), (1024, &[50]), (16 * 1024, &[50])];
 /// Few keys, since etcd keeps every version of each.
 const KEYS: usize = 1_000;
-/// Goals for several clients that write small values.
-const GOALS: [(Measure, f64); 2] = [(Measure::PerSecond, 10.0), (Measure::P99Ms, 1.0)];
 
 pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
     let mut ours = Replicas::start(1, MEMBERS)?;
@@ -29,15 +27,22 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
         for &clients in clients {
             for operation in Operation::ALL {
                 let load = Load { operation, clients, ..all };
-                let has_goal = operation == Operation::Set && clients > 1 && value_bytes == 64;
-                let goals = if has_goal { &GOALS[..] } else { &[] };
-                cases.push(against_etcd(&mut ours, &mut theirs, load, goals, rounds)?);
+                cases.push(against_etcd(&mut ours, &mut theirs, load, goals(load), rounds)?);
             }
         }
         all.check(Target::Node(ours.leader()))?;
         all.check(Target::Etcd(theirs.leader(&runtime)))?;
     }
     Ok(cases)
+}
+
+/// Only several clients that write have any.
+fn goals(load: Load) -> &'static [(Measure, f64)] {
+    match (load.operation, load.clients, load.value_bytes) {
+        (Operation::Set, 2.., 64) => &[(Measure::PerSecond, 10.0), (Measure::P99Ms, 1.0)],
+        (Operation::Set, 2.., 16_384) => &[(Measure::PerSecond, 5.0)],
+        _ => &[],
+    }
 }
 
 /// Runs a load against both leaders in turn.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use compat_tests::process::Process;
-use compat_tests::redis::Redis;
+use compat_tests::redis::{Redis, newer};
 use compat_tests::standalone::Standalone;
 
 use crate::case::{BenchResult, Case, Measure, Sample};
@@ -18,8 +18,9 @@ pub(crate) struct Rival {
     program: Vec<String>,
 }
 
-/// Starts ember with the second argument, the port; ember does not accept redis-server's other arguments.
-const EMBER: &str = r#"exec "$0" --host 127.0.0.1 --port "$2""#;
+/// Starts kevy with the second argument as its port, and the sixth as its folder: it does not accept redis-server's
+/// arguments. With more threads it is slower, as long as they share the cores with the load.
+const KEVY: &str = r#"exec "$0" --port "$2" --dir "$6" --no-aof --threads 1"#;
 
 impl Rival {
     /// Debian's redis-server.
@@ -27,27 +28,21 @@ impl Rival {
         Rival { name: "redis", program: vec!["redis-server".into()] }
     }
 
-    /// Valkey, if `VALKEY_BIN` names its server.
-    pub(crate) fn valkey() -> BenchResult<Option<Rival>> {
-        Ok(program_from_env("VALKEY_BIN")?
-            .map(|program| Rival { name: "valkey", program: vec![program] }))
+    /// The Redis that the tests compare replies with.
+    pub(crate) fn newer_redis() -> Rival {
+        Rival { name: "redis 8.2", program: vec![newer("redis-server").display().to_string()] }
     }
 
-    /// ember, if `EMBER_BIN` names its server.
-    pub(crate) fn ember() -> BenchResult<Option<Rival>> {
-        let through = |program| ["sh".into(), "-c".into(), EMBER.into(), program].into();
-        Ok(program_from_env("EMBER_BIN")?
-            .map(|program| Rival { name: "ember", program: through(program) }))
+    /// The Valkey that the tests compare replies with.
+    pub(crate) fn valkey() -> Rival {
+        Rival { name: "valkey", program: vec![newer("valkey-server").display().to_string()] }
     }
-}
 
-/// The program that an environment variable names, if it is set.
-fn program_from_env(variable: &str) -> BenchResult<Option<String>> {
-    match std::env::var(variable) {
-        Ok(program) if !Path::new(&program).is_file() => {
-            Err(format!("{variable}={program}: no such file"))
-        }
-        program_from_env => Ok(program_from_env.ok()),
+    /// kevy, which `KEVY_BIN` names.
+    pub(crate) fn kevy() -> BenchResult<Rival> {
+        let program = std::env::var("KEVY_BIN").ok().filter(|program| Path::new(program).is_file());
+        let program = program.ok_or("KEVY_BIN names no file: `cargo xtask bench` builds kevy")?;
+        Ok(Rival { name: "kevy", program: ["sh".into(), "-c".into(), KEVY.into(), program].into() })
     }
 }
 

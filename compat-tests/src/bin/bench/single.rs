@@ -1,4 +1,4 @@
-//! One replica against one redis-server, and against Valkey and ember if they are installed.
+//! One replica against one redis-server, and against Redis 8.2, Valkey and kevy.
 
 use crate::case::{BenchResult, Case, Measure};
 use crate::redis_benchmark::Load;
@@ -17,9 +17,8 @@ const LOADS: [(usize, usize, u64); 9] = [
     (500, 64, 1_600_000),
 ];
 
-/// Goals for the ratio of CPU time, by pipeline depth.
-const REDIS_GOALS: [(usize, f64); 3] = [(1, 0.9), (16, 0.6), (64, 0.5)];
-const VALKEY_GOALS: [(usize, f64); 3] = [(1, 1.0), (16, 0.85), (64, 0.9)];
+/// The rivals other than Debian's Redis get only the loads of this many clients, to save time.
+const USUAL_CLIENTS: usize = 50;
 
 /// With fsync, a round has fewer commands by this factor.
 const FSYNC_SLOWER: u64 = 8;
@@ -28,21 +27,37 @@ const FSYNC_GOAL: f64 = 1.2;
 
 /// `fsync no` against no persistence.
 pub(crate) fn without_fsync(rounds: usize) -> BenchResult<Vec<Case>> {
-    let mut rivals = vec![(Rival::redis(), &REDIS_GOALS[..])];
-    rivals.extend(Rival::valkey()?.map(|valkey| (valkey, &VALKEY_GOALS[..])));
-    rivals.extend(Rival::ember()?.map(|ember| (ember, &[][..])));
-    let mut cases = Vec::new();
-    for (rival, goals) in rivals {
-        let loads = LOADS.iter().flat_map(|&(clients, pipeline, requests)| {
-            ["GET", "SET"].map(|command| Load::new(command, clients, pipeline, requests))
-        });
-        let goal = |load: &Load| {
-            let goal = goals.iter().find(|(pipeline, _)| *pipeline == load.pipeline);
-            goal.map(|(_, goal)| (Measure::ServerUs, *goal))
-        };
-        cases.extend(run(&rival, WITHOUT_FSYNC, loads, goal, rounds)?);
+    let loads = LOADS.iter().flat_map(|&(clients, pipeline, requests)| {
+        ["GET", "SET"].map(|command| Load::new(command, clients, pipeline, requests))
+    });
+    let usual = loads.clone().filter(|load| load.clients == USUAL_CLIENTS);
+    let mut cases = run(&Rival::redis(), WITHOUT_FSYNC, loads, goal_beside_redis, rounds)?;
+    for rival in [Rival::newer_redis(), Rival::valkey()] {
+        cases.extend(run(&rival, WITHOUT_FSYNC, usual.clone(), goal_beside_newer, rounds)?);
     }
+    let unpipelined = usual.filter(|load| load.pipeline == 1);
+    let ahead = |_: &Load| Some((Measure::PerSecond, 1.0));
+    cases.extend(run(&Rival::kevy()?, WITHOUT_FSYNC, unpipelined, ahead, rounds)?);
     Ok(cases)
+}
+
+fn goal_beside_redis(load: &Load) -> Option<(Measure, f64)> {
+    Some(match (load.command, load.clients, load.pipeline) {
+        ("SET", 1, 1) => (Measure::PerSecond, 0.9),
+        (.., 1) => (Measure::ServerUs, 0.9),
+        (.., 16) => (Measure::ServerUs, 0.55),
+        _ => (Measure::ServerUs, 0.45),
+    })
+}
+
+fn goal_beside_newer(load: &Load) -> Option<(Measure, f64)> {
+    let ratio = match (load.command, load.pipeline) {
+        (_, 1) => 0.9,
+        (_, 16) => 0.6,
+        ("GET", _) => 0.45,
+        _ => 0.5,
+    };
+    Some((Measure::ServerUs, ratio))
 }
 
 /// Every write is on disk before its reply, on both sides.

@@ -18,7 +18,7 @@ use crate::target::Target;
 const CLIENTS: usize = 50;
 /// Pipeline depths, and goals for the ratio of throughput. One WAIT after the last write covers the whole
 /// pipeline.
-const DEPTHS: [(usize, f64); 3] = [(1, 1.8), (16, 2.5), (64, 3.5)];
+const DEPTHS: [(usize, f64); 3] = [(1, 2.0), (16, 3.0), (64, 4.0)];
 const KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 64;
 const SYNCED_LIMIT: Duration = Duration::from_secs(30);
