@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// A task's result; the error is a message for the terminal.
@@ -93,6 +93,33 @@ pub(crate) fn run(command: &mut Command) -> TaskResult {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{shown}: {status}")),
         Err(error) => Err(format!("{shown}: {error}")),
+    }
+}
+
+/// A command that runs with the lowest priority, while others run.
+pub(crate) struct Background {
+    shown: String,
+    child: Child,
+}
+
+impl Background {
+    /// Starts it; its output is kept until [`Background::finish`].
+    pub(crate) fn start(wanted: &Command) -> TaskResult<Background> {
+        let shown = shown(wanted);
+        let mut nice = command("nice");
+        nice.args(["-n", "19"]).arg(wanted.get_program()).args(wanted.get_args());
+        nice.envs(wanted.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        let child = nice.stdout(Stdio::piped()).spawn();
+        Ok(Background { child: child.map_err(|error| format!("{shown}: {error}"))?, shown })
+    }
+
+    /// Waits for its end and prints its output; fails unless it succeeded.
+    pub(crate) fn finish(self) -> TaskResult {
+        let Background { shown, child } = self;
+        eprintln!("$ {shown}");
+        let ended = child.wait_with_output().map_err(|error| format!("{shown}: {error}"))?;
+        print!("{}", String::from_utf8_lossy(&ended.stdout));
+        if ended.status.success() { Ok(()) } else { Err(format!("{shown}: {}", ended.status)) }
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
         (None, Some(_)) => "planted_bugs_are_found",
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
-    let mut tests = suite::tests(&["--test", "sim"]);
+    let mut tests = suite::tests(&suite::SIMULATION);
     tests.args(["--quiet", "--", "--exact", &format!("runs::{test}"), "--nocapture"]);
     tests.env("SIM_SEEDS", options.seeds.to_string()).env("SIM_FIRST", options.first.to_string());
     tests.env("SIM_SECONDS", options.seconds.to_string());
