@@ -74,7 +74,7 @@ fn check(body: Vec<u8>) -> Result<(), TestCaseError> {
         reply if reply == OK => {
             let dumped = dump(&mut world, b"r").expect("restored just now");
             prop_assert_eq!(restore(&mut world, b"again", &dumped), OK);
-            prop_assert_eq!(dump(&mut world, b"again"), Some(dumped));
+            prop_assert_eq!(content(&mut world, b"again"), content(&mut world, b"r"));
             let mut restored = world.restored();
             prop_assert_eq!(dump(&mut restored, b"r"), dump(&mut world, b"r"));
             exercise(&mut world);
@@ -86,6 +86,24 @@ fn check(body: Vec<u8>) -> Result<(), TestCaseError> {
         }
     }
     Ok(())
+}
+
+/// A key's payload, or the sorted members of a set: RESTORE sorts the integers that a set begins with.
+fn content(world: &mut World, key: &[u8]) -> Reply<'static> {
+    let is_set = matches!(world.run(&[b"SCARD", key]), Reply::Integer(_));
+    if is_set { world.run(&[b"SORT_RO", key, b"ALPHA"]) } else { world.run(&[b"DUMP", key]) }
+}
+
+#[test]
+fn a_set_may_be_restored_in_another_order() {
+    let mut world = World::new(1);
+    for command in ["SADD s first 865 1 last", "SREM s first"] {
+        world.words(command);
+    }
+    let payload = dump(&mut world, b"s").unwrap();
+    assert_eq!(restore(&mut world, b"again", &payload), OK);
+    assert_ne!(dump(&mut world, b"again"), Some(payload));
+    assert_eq!(content(&mut world, b"again"), content(&mut world, b"s"));
 }
 
 proptest! {
