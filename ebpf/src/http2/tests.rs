@@ -170,3 +170,13 @@ fn another_protocol_is_recognised() {
     let tls = [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc];
     assert!(!FrameReader::from_start(true).read(Piece::Bytes(&tls), &mut |_| {}));
 }
+
+#[test]
+fn a_frame_of_a_large_entry_is_read_from_many_segments() {
+    let data = vec![7; 256 * 1024];
+    let (mut reader, mut frames) = (FrameReader::mid_stream(), Frames::default());
+    for segment in frame(DATA, 0, 1, &data).chunks(60_000) {
+        reader.read(Piece::Bytes(segment), &mut |frame| frames.take(frame));
+    }
+    assert!(frames.0 == [Received::Data(1, data, false)]);
+}
