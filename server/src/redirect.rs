@@ -42,8 +42,9 @@ pub fn redirection(
     grouping: RequestGrouping,
 ) -> Option<Reply<'static>> {
     let is_ours = shard == node.shard.id;
-    let is_served_here =
-        || !node.drain.has_begun() && !client.is_some_and(|c| knows_former_leader(node, c));
+    let is_served_here = || {
+        !node.drain.has_begun() && !client.is_some_and(|c| knows_former_leader(node, c, grouping))
+    };
     if is_ours && is_served_here() || node.config.settings.redirect() == Redirect::Forward {
         return None;
     }
@@ -68,11 +69,14 @@ pub fn redirection(
 
 /// Whether a client connected while this node led its shard, and has had time to learn that another one
 /// does.
-fn knows_former_leader(node: &Node, client: &Client) -> bool {
+fn knows_former_leader(node: &Node, client: &Client, grouping: RequestGrouping) -> bool {
+    // Nothing has told the client until a single command is redirected, so its other commands wait for that.
+    let grace =
+        if grouping == RequestGrouping::Alone { TOPOLOGY_GRACE } else { 2 * TOPOLOGY_GRACE };
     node.shard.blocked.led_until_ms().is_some_and(|led_until_ms| {
         client.connected_at_ms < led_until_ms
             && !client.readonly.load(Ordering::Relaxed)
-            && u128::from(unix_ms().saturating_sub(led_until_ms)) > TOPOLOGY_GRACE.as_millis()
+            && u128::from(unix_ms().saturating_sub(led_until_ms)) > grace.as_millis()
     })
 }
 

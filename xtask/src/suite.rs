@@ -21,9 +21,10 @@ pub(crate) const SIMULATION: [&str; 2] = ["--test", "sim"];
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
 /// Black-box tests that mostly wait, and set no tight limit on a time, by parts of their names. They run side by side.
-const WAITING: [&str; 11] = [
+const WAITING: [&str; 12] = [
     "archive::",
     "cluster::databases::nodes_with_other_settings",
+    "cluster::routing::a_client_that_takes_a_follower",
     "cluster::scale::impossible_requests",
     "comparison::events::",
     "comparison::random::",

@@ -217,6 +217,13 @@ fn a_client_that_takes_a_follower_for_the_leader_is_redirected_after_some_second
     wait::until_true("a redirection", Duration::from_secs(30), || {
         client.call(&["SET", "k", "v"]).to_string() == moved
     });
+    let mut pipeline = Vec::new();
+    (0..2).for_each(|_| resp::request(&["SET", "k", "v"], &mut pipeline));
+    let replies = client.pipeline(&pipeline, 2).unwrap();
+    assert_eq!(replies, [b"+OK\r\n"; 2], "a single command tells it before a pipeline does");
+    wait::until_true("a redirection of a pipeline", Duration::from_secs(30), || {
+        client.pipeline(&pipeline, 2).unwrap()[0].starts_with(moved.as_bytes())
+    });
     assert_eq!(readonly.call(&["GET", "k"]).text(), "v", "a replica serves reads");
     // A client without cluster support may connect to any node.
     assert_eq!(cluster.client(leader).call(&["SET", "k", "w"]).text(), "OK");
