@@ -1,7 +1,7 @@
 //! CRC-32C, the checksum of every record, message and chunk.
 //!
-//! Each byte that a client writes passes it five times or more on its way through log, network and checkpoint. So this
-//! uses `crc-fast`, whose carry-less multiplication is several times faster than the processor's instruction for it.
+//! Each byte that a client writes passes it in the log, on the network and in a checkpoint. So this uses `crc-fast`,
+//! which has code for the processor's vector instructions.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
