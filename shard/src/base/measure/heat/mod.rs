@@ -12,7 +12,7 @@ pub mod session;
 mod slot_heat;
 
 use std::cell::Cell;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use keyspace::Call;
 use keyspace::slot::slot_of;
@@ -23,7 +23,7 @@ use self::hot_keys::HotKeys;
 pub use self::slot_heat::{slot_counts, slot_rates};
 
 /// Enough to find a key with a thousandth of the commands within seconds.
-const SAMPLES_PER_SECOND: u64 = 1_000;
+const SAMPLES_PER_SECOND: u32 = 1_000;
 
 /// Most commands that one sample counts for. After a busy time, a thread that gets few commands needs this many
 /// to notice it.
@@ -66,7 +66,17 @@ struct Sampler {
     /// Fraction of 2^32; spreads the gaps evenly around their mean, so that no pattern in a pipeline is always or
     /// never met.
     phase: Cell<u32>,
-    sampled_at: Cell<Option<Instant>>,
+    window: Cell<Option<Window>>,
+}
+
+/// The time over which the rate of commands is measured: a second, or less if its samples are used up earlier.
+///
+/// It spans many samples, since the commands of a pipeline follow each other far faster than their mean rate.
+#[derive(Clone, Copy)]
+struct Window {
+    start: Instant,
+    samples: u32,
+    commands: u64,
 }
 
 thread_local! {
@@ -143,7 +153,7 @@ impl Sampler {
             gap: Cell::new(1),
             mean_gap: Cell::new(1),
             phase: Cell::new(0),
-            sampled_at: Cell::new(None),
+            window: Cell::new(None),
         }
     }
 
@@ -160,74 +170,94 @@ impl Sampler {
         /// The golden ratio: its multiples are spread evenly, however many there are.
         const STEP: u32 = 0x9e37_79b9;
         let gap = self.gap.get();
-        let mean = match self.sampled_at.replace(Some(now)) {
-            None => 1,
-            Some(before) => {
-                let ns = saturating_ns(now, before).max(1);
-                let wanted = u64::from(gap) * (1_000_000_000 / SAMPLES_PER_SECOND) / ns;
-                let wanted = u32::try_from(wanted).unwrap_or(GAP_MAX).min(GAP_MAX);
-                // Rounded towards the wanted gap, or it would never be reached.
-                let mean = self.mean_gap.get();
-                let sum = 3 * mean + wanted;
-                let next = if wanted < mean { sum / 4 } else { sum.div_ceil(4) };
-                next.clamp(1, GAP_MAX)
-            }
-        };
-        let mean = session::ratio().unwrap_or(mean);
+        self.adapt_mean_gap(gap, now);
+        let mean = session::ratio().unwrap_or(self.mean_gap.get());
         let phase = self.phase.get().wrapping_add(STEP);
         // From 1 to 2 * mean - 1.
         let spread = ((2 * u64::from(mean) - 1) * u64::from(phase)) >> 32;
         let next = 1 + u32::try_from(spread).unwrap_or(u32::MAX - 1);
-        self.mean_gap.set(mean.min(GAP_MAX));
         self.phase.set(phase);
         self.gap.set(next);
         self.left.set(next);
         gap
     }
+
+    /// Adds a sample to the window, and sets the mean gap when the window ends.
+    fn adapt_mean_gap(&self, commands: u32, now: Instant) {
+        let empty = Window { start: now, samples: 0, commands: 0 };
+        let mut window = self.window.get().unwrap_or(empty);
+        window.samples += 1;
+        window.commands += u64::from(commands);
+        let elapsed = now.saturating_duration_since(window.start);
+        if elapsed >= Duration::from_secs(1) || window.samples >= SAMPLES_PER_SECOND {
+            let wanted_samples = elapsed.as_secs_f64() * f64::from(SAMPLES_PER_SECOND);
+            let mean = (window.commands as f64 / wanted_samples).round() as u32;
+            self.mean_gap.set(mean.clamp(1, GAP_MAX));
+            window = empty;
+        }
+        self.window.set(Some(window));
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
-    /// Sends commands at a constant rate, and returns the samples and what they count for.
-    fn run(sampler: &Sampler, commands: u32, every: Duration) -> (u32, u32) {
-        let mut now = Instant::now();
-        let (mut samples, mut counted) = (0, 0);
-        for _ in 0..commands {
-            now += every;
-            if sampler.count_down() {
-                samples += 1;
-                counted += sampler.next_gap(now);
-            }
+    /// A sampler with a clock.
+    struct Thread {
+        sampler: Sampler,
+        now: Instant,
+    }
+
+    impl Thread {
+        fn new() -> Thread {
+            Thread { sampler: Sampler::new(), now: Instant::now() }
         }
-        (samples, counted)
+
+        /// Answers a command after a pause. Returns what it counts for if it is a sample.
+        fn answer(&mut self, pause: Duration) -> Option<u32> {
+            self.now += pause;
+            self.sampler.count_down().then(|| self.sampler.next_gap(self.now))
+        }
+
+        /// Answers commands at a constant rate, and returns the samples and what they count for.
+        fn run(&mut self, commands: u32, every: Duration) -> (u32, u32) {
+            let samples = (0..commands).filter_map(|_| self.answer(every));
+            samples.fold((0, 0), |(samples, counted), gap| (samples + 1, counted + gap))
+        }
     }
 
     #[test]
     fn few_commands_are_all_samples_and_many_are_not() {
-        let sampler = Sampler::new();
-        assert_eq!(run(&sampler, 1_000, Duration::from_millis(10)).0, 1_000);
-        let (samples, counted) = run(&sampler, 1_000_000, Duration::from_micros(1));
-        assert!((7_000..9_000).contains(&samples), "{samples} samples");
+        let mut thread = Thread::new();
+        assert_eq!(thread.run(1_000, Duration::from_millis(10)).0, 1_000);
+        let (samples, counted) = thread.run(1_000_000, Duration::from_micros(1));
+        assert!((7_000..10_000).contains(&samples), "{samples} samples");
         assert!(counted.abs_diff(1_000_000) <= 2 * GAP_MAX, "{counted} counted");
         // It notices soon that there are few commands again.
-        assert!(run(&sampler, 2_000, Duration::from_millis(10)).0 > 1_000);
+        assert!(thread.run(2_000, Duration::from_millis(10)).0 > 1_000);
+    }
+
+    #[test]
+    fn pipelines_with_pauses_get_as_many_samples_as_steady_commands() {
+        let mut thread = Thread::new();
+        let mut samples = 0;
+        // Ten seconds.
+        for _ in 0..1_000 {
+            samples += thread.run(1, Duration::from_millis(10)).0;
+            samples += thread.run(49, Duration::from_micros(1)).0;
+        }
+        assert!((9_000..12_000).contains(&samples), "{samples} samples");
     }
 
     #[test]
     fn samples_meet_every_position_of_a_repeated_pipeline() {
-        let sampler = Sampler::new();
-        run(&sampler, 100_000, Duration::from_micros(10));
+        let mut thread = Thread::new();
+        let every = Duration::from_micros(10);
+        thread.run(100_000, every);
         let mut met = [0; 16];
-        let mut now = Instant::now();
         for command in 0..160_000 {
-            now += Duration::from_micros(10);
-            if sampler.count_down() {
-                met[command % 16] += sampler.next_gap(now);
-            }
+            met[command % 16] += thread.answer(every).unwrap_or(0);
         }
         assert!(met.iter().all(|count| (7_000..13_000).contains(count)), "{met:?}");
     }
