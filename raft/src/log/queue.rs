@@ -15,7 +15,7 @@ use std::time::Instant;
 
 use openraft::EntryPayload;
 use openraft::storage::IOFlushed;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::writer::{Item, Op, Writer};
@@ -154,17 +154,19 @@ impl Shared {
             if writer.fits(queue.bytes as u64) {
                 let items = take(&mut queue);
                 let finish = self.write(&mut writer, items, false);
-                if !queue.syncing && writer.is_sync_due() {
-                    self.request_thread(&mut queue);
-                }
+                let is_sync_due = !queue.syncing && writer.is_sync_due();
                 drop(writer);
-                drop(queue);
+                match is_sync_due {
+                    true => self.request_thread(queue),
+                    false => drop(queue),
+                }
                 finish.fire();
             } else {
-                self.request_thread(&mut queue);
+                drop(writer);
+                self.request_thread(queue);
             }
         } else {
-            self.request_thread(&mut queue);
+            self.request_thread(queue);
         }
         Ok(())
     }
@@ -210,10 +212,13 @@ impl Shared {
         }
     }
 
-    fn request_thread(&self, queue: &mut Queue) {
+    fn request_thread(&self, mut queue: MutexGuard<'_, Queue>) {
         let was_urgent = std::mem::replace(&mut queue.urgent, true);
         if !was_urgent && !queue.busy {
             queue.dormant = false;
+            // Otherwise the mutex would be handed to the thread while it still sleeps, and the next request would
+            // spin until it runs.
+            drop(queue);
             self.wake_writer();
         }
     }
