@@ -71,7 +71,8 @@ impl Keyspace {
         let (mut left, mut checked) = (limit, 0);
         for db in (0..self.databases()).chain([KEPT_REPLIES]) {
             let database = self.database(db);
-            let Some(slots) = database.slots() else { continue };
+            let has_expiries = database.volatile_len() > 0 || database.timed_len() > 0;
+            let Some(slots) = database.slots().filter(|_| has_expiries) else { continue };
             let units = (0..SLOTS).map(|slot| Unit::new(db, slot)).zip(slots);
             for (unit, slot) in units.filter(|(unit, _)| unit.0 >= cursor) {
                 // A key lives through the millisecond of its expiry.
