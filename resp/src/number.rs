@@ -16,6 +16,18 @@ pub(crate) fn strict_integer(text: &[u8]) -> Option<i64> {
 /// `None` does not mean an error: the line has to be parsed by the slow path.
 #[inline]
 pub(crate) fn parse_line_fast(line: &[u8]) -> Option<(usize, usize)> {
+    // Most numbers have one or two digits.
+    match *line {
+        [ones @ b'1'..=b'9', b'\r', _, ..] => Some((usize::from(ones - b'0'), 3)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((usize::from(tens - b'0') * 10 + usize::from(ones - b'0'), 4))
+        }
+        _ => parse_long_line(line),
+    }
+}
+
+#[inline(never)]
+fn parse_long_line(line: &[u8]) -> Option<(usize, usize)> {
     /// Ten digits stay below 2^34, so that `value` cannot overflow.
     const DIGITS_MAX: usize = 10;
 

@@ -99,8 +99,15 @@ impl Dispatch {
     }
 }
 
-/// Returns an empty buffer to this thread's pool.
-fn keep_buffer(mut buffer: BytesMut) {
+/// Returns a buffer to this thread's pool, if it is empty.
+fn release_buffer(buffer: &mut BytesMut) {
+    if !buffer.is_empty() {
+        return;
+    }
+    let mut buffer = std::mem::take(buffer);
+    if buffer.capacity() == 0 {
+        return;
+    }
     // Reclaim the space of the bytes that were consumed.
     if buffer.try_reclaim(READ_BYTES) && buffer.capacity() < BUFFER_KEEP_BYTES {
         BUFFERS.with_borrow_mut(|buffers| {
@@ -285,12 +292,8 @@ impl Connection {
 
     /// Returns empty buffers to the pool.
     fn release_buffers(&mut self) {
-        if self.input.is_empty() {
-            keep_buffer(std::mem::take(&mut self.input));
-        }
-        if self.dispatch.out.is_empty() {
-            keep_buffer(std::mem::take(&mut self.dispatch.out));
-        }
+        release_buffer(&mut self.input);
+        release_buffer(&mut self.dispatch.out);
     }
 
     /// Processes everything that was read.

@@ -246,7 +246,8 @@ impl Batcher {
         let mut proposed_at = Instant::now();
         loop {
             let has_held = self.return_held(&proposer.group);
-            let is_slow = proposed_at.elapsed() >= PIPELINE_AFTER;
+            let now = Instant::now();
+            let is_slow = now >= proposed_at + PIPELINE_AFTER;
             // While a segment that must run alone is next, propose nothing, not even evictions, or
             // it could starve.
             let may_propose = in_flight.is_empty()
@@ -254,7 +255,7 @@ impl Batcher {
                     && in_flight.len() < IN_FLIGHT_MAX
                     && !proposer.runs_alone
                     && !self.queue.lock().front().is_some_and(must_run_alone));
-            let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger);
+            let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger, now);
             if may_propose
                 && !lingers
                 && proposer.is_ready().await
@@ -269,7 +270,7 @@ impl Batcher {
             let deadlines = [
                 lingers.then_some(linger.until),
                 (!is_slow && !in_flight.is_empty()).then_some(proposed_at + PIPELINE_AFTER),
-                has_held.then(|| Instant::now() + HELD_CHECK_INTERVAL),
+                has_held.then(|| now + HELD_CHECK_INTERVAL),
             ];
             let next_check = deadlines.into_iter().flatten().min();
             tokio::select! {
@@ -277,8 +278,8 @@ impl Batcher {
                 Some((batch, result)) = in_flight.next() => {
                     proposer.runs_alone = false;
                     self.completed(batch, result);
-                    let (waiting, round) = (self.queue.lock().len(), proposed_at.elapsed());
-                    linger.completed(proposer.last_batch_len, waiting, round, Instant::now());
+                    let (waiting, now) = (self.queue.lock().len(), Instant::now());
+                    linger.completed(proposer.last_batch_len, waiting, now - proposed_at, now);
                 }
                 () = self.arrived.notified(), if may_propose => {}
                 () = self.quorum.changed() => {}

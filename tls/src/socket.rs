@@ -6,6 +6,7 @@
 //! Reads and writes never wait, like tokio's `try_read` and `try_write`. On a node without
 //! certificates the overhead is one check of an `Option`.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -249,7 +250,8 @@ impl Tcp {
             self.is_full.store(false, Ordering::Relaxed);
             tokio::task::yield_now().await;
         }
-        self.stream.readable().await
+        // Cheaper than `readable`, which lets several tasks wait at once.
+        poll_fn(|context| self.stream.poll_read_ready(context)).await
     }
 
     fn read_buf(&self, buffer: &mut BytesMut) -> io::Result<usize> {

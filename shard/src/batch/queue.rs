@@ -49,8 +49,8 @@ impl Queue {
     }
 
     /// Whether the next batch lingers for more segments.
-    pub(super) fn lingers(&mut self, linger: &mut Linger) -> bool {
-        self.wanted = linger.wanted(self.waiting.len(), Instant::now());
+    pub(super) fn lingers(&mut self, linger: &mut Linger, now: Instant) -> bool {
+        self.wanted = linger.wanted(self.waiting.len(), now);
         self.wanted > 0
     }
 

@@ -296,7 +296,10 @@ impl<'a> Applying<'a> {
         {
             keys.push(KeyRef { db, key });
         }
-        keyspace.prefetch(&keys);
+        // One key has no others whose waits could overlap with its own.
+        if keys.len() > 1 {
+            keyspace.prefetch(&keys);
+        }
         // This record is one of them.
         self.prefetched = keys.len().max(PREFETCH_KEYS_MAX / 2) - 1;
     }
