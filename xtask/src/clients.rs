@@ -17,6 +17,8 @@ const CC: Tool = Tool::new("cc", "gcc");
 const JAVAC: Tool = Tool::new("javac", "default-jdk-headless");
 const SIDEKIQ: Tool = Tool::new("sidekiq", "ruby-sidekiq");
 const MAVEN: Tool = Tool::new("mvn", "maven");
+/// Turns off the JVM's optimising compiler, which costs more than it saves in a few seconds.
+const SHORT_LIVED_JVM: &str = "-XX:TieredStopAtLevel=1";
 /// Required by go-redis; Debian's own version is older.
 const GO: (u32, &str) = (26, "Go 1.26 or newer");
 
@@ -197,10 +199,13 @@ fn java(folder: &Path) -> TaskResult {
     // Remove other versions; the folder may be missing.
     let _ = std::fs::remove_dir_all(&jars);
     let mut maven = command("mvn");
+    let options = std::env::var("MAVEN_OPTS").unwrap_or_default();
+    maven.env("MAVEN_OPTS", format!("{SHORT_LIVED_JVM} {options}"));
     maven.args(["--quiet", "--batch-mode", "--file"]).arg(source("java/pom.xml"));
     maven.arg("dependency:copy-dependencies");
     run(maven.arg(format!("-DoutputDirectory={}", jars.display())))?;
     let mut javac = command("javac");
+    javac.arg(format!("-J{SHORT_LIVED_JVM}"));
     javac.args(["-nowarn", "-Xlint:none", "-d"]).arg(&classes);
     javac.arg("-cp").arg(jars.join("*"));
     run(javac.args(

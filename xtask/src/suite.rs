@@ -1,12 +1,14 @@
 //! `cargo xtask test`: runs all tests with one command.
 //!
-//! Everything comes from one build; meanwhile Redis 8.2 and the client libraries are installed. The
-//! crates' own tests run first, since their failures are easy to locate. The black-box tests follow,
-//! most of them one at a time, since they measure times on few cores.
+//! Everything comes from one build. The crates' own tests run first, since their failures are easy to locate. The
+//! black-box tests follow, most of them one at a time, since they measure times on few cores.
+//!
+//! Many tests wait more than they compute. Work without time limits uses the idle processors meanwhile, with the lowest
+//! priority: first the installation of the client libraries, then the simulation.
 
 use std::process::Command;
 
-use crate::shell::{Background, Steps, TaskResult, cargo, root, run as run_program};
+use crate::shell::{Background, Steps, TaskResult, cargo, command, root, run as run_program};
 use crate::{clients, dashboard, redis, releases, tools};
 
 /// The packages to build and test. Always the same selection, since cargo would rebuild
@@ -21,31 +23,46 @@ pub(crate) const SIMULATION: [&str; 2] = ["--test", "sim"];
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
 /// Black-box tests that mostly wait, and set no tight limit on a time, by parts of their names. They run side by side.
-const WAITING: [&str; 12] = [
+const WAITING: [&str; 17] = [
     "archive::",
+    "caching::cluster::",
     "cluster::databases::nodes_with_other_settings",
     "cluster::routing::a_client_that_takes_a_follower",
     "cluster::scale::impossible_requests",
     "comparison::events::",
     "comparison::random::",
     "comparison::stories::",
+    "dashboard::a_key_with",
     "dashboard::large_keys",
     "faults::trials::a_node_with_an",
+    "faults::trials::a_standalone_node_keeps",
+    "faults::trials::commands_resent",
     "faults::trials::replicas_are_equal",
+    "programs::frameworks_lose_nothing_when_their_node_restarts",
     "releases::folders::",
     "tools::",
 ];
-/// So many of them keep about one core busy.
-const WAITING_AT_ONCE: &str = "--test-threads=3";
+/// So many of them keep less than two cores busy.
+const WAITING_AT_ONCE: &str = "--test-threads=4";
 
 /// Runs the suite, or the black-box tests whose names contain `filter`. Continues after a failure, so that one run
 /// shows all of them.
 pub(crate) fn run(filter: Option<&str>) -> TaskResult {
     let mut steps = Steps::default();
-    let not_installed = steps.run_required("building, and installing clients", prepare)?;
+    let installing = steps.run_required("building", prepare)?;
+    if filter.is_none() {
+        steps.run("the crates' tests", || run_program(own_tests().arg("--no-fail-fast")));
+    }
+    let mut not_installed = Vec::new();
+    steps.run("the rest of installing clients", || {
+        installing.finish()?;
+        // Installs nothing more, and returns what is missing.
+        not_installed = clients::install()?;
+        Ok(())
+    });
     match filter {
         Some(filter) => steps.run("black-box tests", || black_box(["--test-threads=1", filter])),
-        None => run_all(&mut steps)?,
+        None => run_others(&mut steps)?,
     }
     for clients in not_installed {
         println!("NOT RUN: {clients}");
@@ -60,32 +77,37 @@ pub(crate) fn run(filter: Option<&str>) -> TaskResult {
     steps.finish()
 }
 
-/// Builds and installs what the tests need. Returns the clients that could not be installed.
-fn prepare() -> TaskResult<Vec<String>> {
+/// Builds and installs what the crates' tests need. Returns the installation of the clients, which goes on.
+fn prepare() -> TaskResult<Background> {
     tools::ensure(&[tools::REDIS_SERVER, tools::REDIS_CLI, tools::REDIS_BENCHMARK])?;
     tools::ensure(&tools::FOR_FAULTS)?;
     tools::ensure(&tools::PROFILERS)?;
-    // Both mostly wait for package registries, and may call apt, so one follows the other.
-    let installing = || redis::install().and_then(|()| clients::install());
-    let (clients, built) = std::thread::scope(|scope| {
-        let clients = scope.spawn(installing);
+    let xtask = std::env::current_exe().map_err(|error| format!("cannot find xtask: {error}"))?;
+    // Both may call apt, so one follows the other.
+    let install =
+        || redis::install().and_then(|()| Background::start(command(xtask).arg("clients")));
+    std::thread::scope(|scope| {
+        let installing = scope.spawn(install);
         let built = build();
-        (clients.join().expect("no panic"), built)
-    });
-    built.and(clients)
+        let installing = installing.join().expect("no panic")?;
+        match built {
+            Ok(()) => Ok(installing),
+            // An installation that is cut off may leave apt's packages half configured.
+            Err(error) => installing.finish().and(Err(error)),
+        }
+    })
 }
 
-fn run_all(steps: &mut Steps) -> TaskResult {
-    // Its time is simulated, so it can take whatever the other tests leave of the processors.
+/// Runs everything but the crates' own tests.
+fn run_others(steps: &mut Steps) -> TaskResult {
     let simulation = Background::start(tests(&SIMULATION).arg("--quiet"))?;
-    steps.run("the crates' tests", || run_program(own_tests().arg("--no-fail-fast")));
     steps.run("the dashboard's page", dashboard::test);
-    steps.run("the rest of the simulation", || simulation.finish());
     steps.run("black-box tests that wait", || {
         black_box(WAITING.into_iter().chain([WAITING_AT_ONCE]))
     });
     let skipped = WAITING.into_iter().flat_map(|name| ["--skip", name]);
     steps.run("other black-box tests", || black_box(skipped.chain(["--test-threads=1"])));
+    steps.run("the rest of the simulation", || simulation.finish());
     Ok(())
 }
 
