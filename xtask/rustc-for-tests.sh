@@ -1,8 +1,19 @@
 #!/bin/sh
-# Cargo calls this with rustc's command line when `cargo xtask` builds the tests.
-#
-# A crate's unit tests are the whole crate once more, and optimising that takes minutes to save seconds. A profile
-# cannot tell them from the library, which the programs need optimised. The simulation is the exception: it computes.
+# Cargo calls this with rustc's command line when `cargo xtask` builds the tests. It does what a profile cannot.
+
+# A first build has nothing to reuse. A crate in one piece takes up to a third less time than an incremental one, and
+# cargo still takes it for up to date.
+if [ -n "${RINGFORT_FIRST_BUILD:-}" ]; then
+    for argument; do
+        shift
+        case $argument in incremental=*) argument=codegen-units=1 ;; esac
+        set -- "$@" "$argument"
+    done
+    set -- "$@" -C codegen-units=1
+fi
+
+# A crate's unit tests are the whole crate once more, and optimising that takes minutes to save seconds. The simulation
+# is the exception: it computes.
 case " $* " in
 *" --crate-name sim "*) exec "$@" ;;
 *" --test "*) exec "$@" -C opt-level=0 ;;

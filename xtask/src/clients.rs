@@ -191,6 +191,8 @@ pub(crate) fn install_packages(named_in: &Path, folder: &Path) -> TaskResult {
 
 fn go(folder: &Path) -> TaskResult {
     let mut build = command("go");
+    // Saves compiling the C parts of the standard library.
+    build.env("CGO_ENABLED", "0");
     run(build.arg("build").arg("-o").arg(folder.join("clients")).arg(".").current_dir(source("go")))
 }
 

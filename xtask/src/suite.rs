@@ -8,7 +8,9 @@
 
 use std::process::Command;
 
-use crate::shell::{Background, Steps, TaskResult, cargo, command, root, run as run_program};
+use crate::shell::{
+    Background, Steps, TaskResult, cargo, command, root, run as run_program, target,
+};
 use crate::{clients, dashboard, redis, releases, tools};
 
 /// The packages to build and test. Always the same selection, since cargo would rebuild
@@ -23,7 +25,7 @@ pub(crate) const SIMULATION: [&str; 2] = ["--test", "sim"];
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
 /// Black-box tests that mostly wait, and set no tight limit on a time, by parts of their names. They run side by side.
-const WAITING: [&str; 17] = [
+const WAITING: [&str; 16] = [
     "archive::",
     "caching::cluster::",
     "cluster::databases::nodes_with_other_settings",
@@ -32,14 +34,13 @@ const WAITING: [&str; 17] = [
     "comparison::events::",
     "comparison::random::",
     "comparison::stories::",
-    "dashboard::a_key_with",
-    "dashboard::large_keys",
+    "dashboard::",
     "faults::trials::a_node_with_an",
     "faults::trials::a_standalone_node_keeps",
     "faults::trials::commands_resent",
     "faults::trials::replicas_are_equal",
     "programs::frameworks_lose_nothing_when_their_node_restarts",
-    "releases::folders::",
+    "releases::",
     "tools::",
 ];
 /// So many of them keep less than two cores busy.
@@ -118,7 +119,12 @@ fn black_box<'a>(arguments: impl IntoIterator<Item = &'a str>) -> TaskResult {
 /// Builds all tests and programs. In one command, since the largest crates come last and each of
 /// them is built on one core.
 pub(crate) fn build() -> TaskResult {
-    run_program(tests(&OWN_TESTS).args(SIMULATION).args(BLACK_BOX).arg("--no-run"))?;
+    let mut all = tests(&OWN_TESTS);
+    if !target().join("debug/ringfort").exists() {
+        // For `rustc-for-tests.sh`.
+        all.env("RINGFORT_FIRST_BUILD", "1");
+    }
+    run_program(all.args(SIMULATION).args(BLACK_BOX).arg("--no-run"))?;
     // The programs that are not started by a test of their own crate.
     let mut programs = cargo();
     programs.arg("build").args(PACKAGES).arg("--bins").args(BLACK_BOX);
