@@ -1,8 +1,8 @@
 #!/bin/sh
 # Cargo calls this with rustc's command line when `cargo xtask` builds the tests. It does what a profile cannot.
 
-# A first build has nothing to reuse. A crate in one piece takes up to a third less time than an incremental one, and
-# cargo still takes it for up to date.
+# A first build has nothing to reuse. A crate compiles up to a third faster as one codegen unit than incrementally.
+# Cargo does not see these flags, so it does not rebuild the crate next time.
 if [ -n "${RINGFORT_FIRST_BUILD:-}" ]; then
     for argument; do
         shift

@@ -104,6 +104,7 @@ fn release_buffer(buffer: &mut BytesMut) {
     if !buffer.is_empty() {
         return;
     }
+    // Taken even without capacity: a buffer that was consumed to its end still owns its memory.
     let mut buffer = std::mem::take(buffer);
     if buffer.capacity() == 0 {
         return;

@@ -43,7 +43,7 @@ const WAITING: [&str; 16] = [
     "releases::",
     "tools::",
 ];
-/// So many of them keep less than two cores busy.
+/// Few enough to leave some time of two cores idle.
 const WAITING_AT_ONCE: &str = "--test-threads=4";
 
 /// Runs the suite, or the black-box tests whose names contain `filter`. Continues after a failure, so that one run

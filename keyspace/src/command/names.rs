@@ -62,8 +62,8 @@ impl NameIndex {
     }
 }
 
-/// The last eight bytes of a name in lower case. A shorter name has the byte 1 before it, which is in no command's
-/// name: so its fingerprint alone identifies it.
+/// The last eight bytes of a name in lower case. A shorter name is preceded by the byte 1, which no command's name
+/// contains. So a shorter name needs no further comparison.
 #[inline]
 fn fingerprint(name: &[u8]) -> u64 {
     name.iter().fold(1, |bytes, byte| bytes << 8 | u64::from(byte.to_ascii_lowercase()))

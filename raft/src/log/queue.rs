@@ -216,8 +216,8 @@ impl Shared {
         let was_urgent = std::mem::replace(&mut queue.urgent, true);
         if !was_urgent && !queue.busy {
             queue.dormant = false;
-            // Otherwise the mutex would be handed to the thread while it still sleeps, and the next request would
-            // spin until it runs.
+            // Unlock first. Otherwise parking_lot hands the mutex to the sleeping thread, and the next request spins
+            // until that thread runs.
             drop(queue);
             self.wake_writer();
         }

@@ -296,7 +296,7 @@ impl<'a> Applying<'a> {
         {
             keys.push(KeyRef { db, key });
         }
-        // One key has no others whose waits could overlap with its own.
+        // Prefetching pays by overlapping cache misses, so it needs several keys.
         if keys.len() > 1 {
             keyspace.prefetch(&keys);
         }
