@@ -25,7 +25,7 @@ pub(crate) const SIMULATION: [&str; 2] = ["--test", "sim"];
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
 /// Black-box tests that mostly wait, and set no tight limit on a time, by parts of their names. They run side by side.
-const WAITING: [&str; 16] = [
+const WAITING: [&str; 15] = [
     "archive::",
     "caching::cluster::",
     "cluster::databases::nodes_with_other_settings",
@@ -33,7 +33,6 @@ const WAITING: [&str; 16] = [
     "cluster::scale::impossible_requests",
     "comparison::events::",
     "comparison::random::",
-    "comparison::stories::",
     "dashboard::",
     "faults::trials::a_node_with_an",
     "faults::trials::a_standalone_node_keeps",
