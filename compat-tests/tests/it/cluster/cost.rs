@@ -1,6 +1,8 @@
 //! What a command costs, in counts that hardly depend on the machine. The limits leave room for what varies, so they
 //! show a change that makes commands clearly more expensive, and not one more system call.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 
 use compat_tests::client::Client;
@@ -41,7 +43,8 @@ fn a_replicated_write_takes_few_system_calls_and_wake_ups() {
             of_follower = kernel_events(nodes[1], [SYSTEM_CALLS], || {
                 let before = nodes.map(sleeps);
                 send(&mut client, &["SET", "k", "v"], 1, COMMANDS / ROUNDS);
-                wakeups = [0, 1].map(|node| wakeups[node] + sleeps(nodes[node]) - before[node]);
+                wakeups =
+                    [0, 1].map(|node| wakeups[node] + sleeps_since(nodes[node], &before[node]));
                 Ok(())
             })?;
             Ok(())
@@ -69,7 +72,7 @@ fn a_write_of_a_standalone_node_takes_four_system_calls_on_one_thread() {
         Ok(())
     });
     let [calls] = calls.expect("perf counts");
-    let sleeps = sleeps(process) - before;
+    let sleeps = sleeps_since(process, &before);
     println!("{sleeps} wake-ups and {calls} system calls for {COMMANDS} writes");
     assert!(sleeps < COMMANDS * 3 / 2, "{sleeps} wake-ups for {COMMANDS} writes");
     assert!(calls < COMMANDS * 9 / 2, "{calls} system calls for {COMMANDS} writes");
@@ -110,14 +113,19 @@ fn process(port: u16) -> u32 {
     id.parse().expect("a number")
 }
 
-/// How often the threads of a process went to sleep.
-fn sleeps(process: u32) -> u64 {
+/// How often the threads of a process went to sleep since `before`. A thread that has ended meanwhile is left out.
+fn sleeps_since(process: u32, before: &BTreeMap<OsString, u64>) -> u64 {
+    sleeps(process).iter().map(|(thread, now)| now - before.get(thread).unwrap_or(&0)).sum()
+}
+
+/// How often each thread of a process went to sleep, by its id.
+fn sleeps(process: u32) -> BTreeMap<OsString, u64> {
     let threads = fs::read_dir(format!("/proc/{process}/task")).expect("it runs");
     let sleeps_of = |thread: fs::DirEntry| {
         let status = fs::read_to_string(thread.path().join("status")).ok()?;
-        status.lines().find_map(|line| {
-            line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse::<u64>().ok()
-        })
+        let count =
+            status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
+        Some((thread.file_name(), count.trim().parse().ok()?))
     };
-    threads.flatten().filter_map(sleeps_of).sum()
+    threads.flatten().filter_map(sleeps_of).collect()
 }
