@@ -105,9 +105,10 @@ fn run_others(steps: &mut Steps) -> TaskResult {
     steps.run("black-box tests that wait", || {
         black_box(WAITING.into_iter().chain([WAITING_AT_ONCE]))
     });
+    // Even with the lowest priority it would disturb the tests that measure times.
+    steps.run("the rest of the simulation", || simulation.finish());
     let skipped = WAITING.into_iter().flat_map(|name| ["--skip", name]);
     steps.run("other black-box tests", || black_box(skipped.chain(["--test-threads=1"])));
-    steps.run("the rest of the simulation", || simulation.finish());
     Ok(())
 }
 
