@@ -23,6 +23,7 @@ use crate::long_work::{LongWork, LongWorkHost};
 use crate::once::KEPT_REPLIES;
 use crate::pin::{Form, Pin, Pins};
 use crate::replay;
+use crate::saved_slot::Scope;
 use crate::script::{Catalog, CopyCache, CurrentScript};
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
@@ -737,15 +738,16 @@ impl Keyspace {
         hash(count, &now_ms.to_le_bytes())
     }
 
-    /// Changes a slot's data: saves a copy for open pins first, and updates the database's counts
-    /// after.
+    /// Changes what `scope` names in a slot's data: saves it for open pins first, and updates the
+    /// database's counts after.
     pub(crate) fn change<R>(
         &self,
         writer: &mut Writer,
         held: &mut Held<'_>,
+        scope: Scope,
         edit: impl FnOnce(&mut SlotData) -> R,
     ) -> R {
-        writer.pins.save(held, &self.long_work);
+        writer.pins.save(held, scope, &self.long_work);
         let before = held.data.counts();
         let result = edit(&mut held.data);
         let database = self.stored(held.unit.stored());
@@ -754,10 +756,10 @@ impl Keyspace {
     }
 
     pub(crate) fn replace(&self, writer: &mut Writer, held: &mut Held<'_>, data: SlotData) {
-        self.change(writer, held, |slot| {
-            let changed_epoch = slot.changed_epoch;
+        self.change(writer, held, Scope::Slot, |slot| {
+            let epochs = slot.epochs;
             *slot = data;
-            slot.changed_epoch = changed_epoch;
+            slot.epochs = epochs;
         });
     }
 
@@ -769,15 +771,15 @@ impl Keyspace {
         self.hash_seed.load(Ordering::Relaxed)
     }
 
-    /// Rehashes every table with another seed. Their contents do not change, so pins need no
-    /// copies.
-    fn set_hash_seed(&self, _: &mut Writer, hash_seed: u64) {
+    /// Rehashes every table with another seed. Their contents do not change.
+    fn set_hash_seed(&self, writer: &mut Writer, hash_seed: u64) {
         if self.hash_seed() == hash_seed {
             return;
         }
         let mut locks = Locks::all(self);
         self.hash_seed.store(hash_seed, Ordering::Relaxed);
         for held in locks.held_mut() {
+            writer.pins.save_before_rehash(held, &self.long_work);
             let before = held.data.counts();
             held.data.rehash(hash_seed);
             let database = self.stored(held.unit.stored());

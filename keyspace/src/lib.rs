@@ -59,6 +59,7 @@ mod psync;
 mod random_sample;
 mod rdb;
 mod replay;
+mod saved_slot;
 mod scan;
 mod scan_options;
 pub mod script;

@@ -1,9 +1,9 @@
 //! Pins: copy-on-write snapshots of the whole state, read slot by slot while writes go on.
 //!
-//! Each pin starts an epoch, and each slot remembers the epoch in which it last changed. Before the
-//! first change of a slot in an epoch, its bytes are saved for every pin that has not yet returned
-//! it; all other changes cost one comparison. Under the slot's lock, a pin takes either the saved
-//! bytes or the slot's current state.
+//! Each pin starts an epoch, and each slot remembers the epoch in which it last changed. Before a
+//! change, what it overwrites is saved for every pin that has not yet returned the slot (`saved_slot`).
+//! Once no pin needs more of a slot, its changes cost one comparison. Under the slot's lock, a pin
+//! takes what was saved, and the rest from the slot's current state.
 //!
 //! Any number of pins may be open. Saved bytes are freed as the pin returns them. A slow reader
 //! costs memory: at worst a copy of every slot. A collection of many megabytes is copied as a
@@ -20,6 +20,7 @@ use crate::keyspace::{Keyspace, UnitId};
 use crate::locks::{Held, Unit};
 use crate::long_work::{LongWork, LongWorkHost};
 use crate::once::KEPT_REPLIES;
+use crate::saved_slot::{SavedSlot, Scope};
 use crate::slot::SLOTS;
 use crate::slot_data::SlotData;
 use crate::unit::encode_slot;
@@ -53,7 +54,16 @@ pub(crate) struct PinState {
     /// The next unit to return; advances under that unit's lock.
     next: AtomicU32,
     /// Units that have changed since the pin, as they were then.
-    saved: Mutex<BTreeMap<u32, Vec<u8>>>,
+    saved: Mutex<BTreeMap<u32, SavedSlot>>,
+}
+
+/// What the pins note in each slot: two of their epochs; 0: none.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Epochs {
+    /// The slot last changed in this one.
+    changed: u32,
+    /// In this one, no pin needs anything more of the slot.
+    saved: u32,
 }
 
 /// The open pins, as the writer knows them.
@@ -98,33 +108,58 @@ impl Pins {
         state
     }
 
-    /// Saves a slot for the open pins. Called before every change of the slot.
-    pub(crate) fn save(&self, held: &mut Held<'_>, long_work: &LongWorkHost) {
-        if held.data.changed_epoch != self.epoch {
-            self.save_now(held, long_work);
+    /// Saves what is about to change for the open pins. Called before every change of the slot.
+    pub(crate) fn save(&self, held: &mut Held<'_>, scope: Scope, long_work: &LongWorkHost) {
+        if held.data.epochs.saved != self.epoch {
+            self.save_now(held, scope, long_work);
         }
     }
 
     #[cold]
-    fn save_now(&self, held: &mut Held<'_>, long_work: &LongWorkHost) {
+    fn save_now(&self, held: &mut Held<'_>, scope: Scope, long_work: &LongWorkHost) {
+        let mut is_needed = false;
         for pin in &self.open {
-            if pin.includes_current(held.unit, &held.data) {
-                let bytes =
-                    long_work.run(LongWork::Write, held.data.counts().bytes, || match pin.form {
-                        Form::Bytes => encode_slot(&held.data),
-                        Form::Digest => slot_digest_bytes(&held.data, true),
-                    });
-                pin.saved.lock().insert(held.unit.0, bytes);
+            is_needed |= pin.save(held, scope, long_work);
+        }
+        let saved = if is_needed { 0 } else { self.epoch };
+        held.data.epochs = Epochs { changed: self.epoch, saved };
+    }
+
+    /// Saves the rest of a slot of which pins have single keys, since the keys are about to get other
+    /// hashes.
+    pub(crate) fn save_before_rehash(&self, held: &Held<'_>, long_work: &LongWorkHost) {
+        for pin in &self.open {
+            if pin.saved.lock().contains_key(&held.unit.0) {
+                pin.save(held, Scope::Slot, long_work);
             }
         }
-        held.data.changed_epoch = self.epoch;
     }
 }
 
 impl PinState {
+    /// Saves what is about to change, if the pin needs it. Returns whether it still needs other keys of
+    /// the slot.
+    fn save(&self, held: &Held<'_>, scope: Scope, long_work: &LongWorkHost) -> bool {
+        let data = &*held.data;
+        // Taken out, so that the reader of other slots does not wait for a long copy.
+        let before = self.saved.lock().remove(&held.unit.0);
+        let saved = match (before, self.form) {
+            (Some(before), _) => before.save(data, scope, long_work),
+            (None, _) if !self.includes_current(held.unit, data) => return false,
+            (None, Form::Bytes) => SavedSlot::new().save(data, scope, long_work),
+            (None, Form::Digest) => {
+                let digest = || slot_digest_bytes(data, true);
+                SavedSlot::Whole(long_work.run(LongWork::Write, data.counts().bytes, digest))
+            }
+        };
+        let needs_more = matches!(saved, SavedSlot::Keys(_));
+        self.saved.lock().insert(held.unit.0, saved);
+        needs_more
+    }
+
     /// Whether the current state of the slot belongs to the pin and has not been returned yet.
     fn includes_current(&self, unit: Unit, data: &SlotData) -> bool {
-        let changed = data.changed_epoch;
+        let changed = data.epochs.changed;
         unit.0 >= self.next.load(Ordering::Relaxed)
             && self.since < changed
             && changed <= self.epoch
@@ -194,7 +229,7 @@ impl Pin {
             }
             let data = slots[usize::from(unit.slot())].data.lock();
             let saved = self.state.saved.lock().remove(&unit.0);
-            let bytes = saved.or_else(|| {
+            let bytes = saved.map(|saved| saved.into_bytes(&data)).or_else(|| {
                 self.state.includes_current(unit, &data).then(|| match self.state.form {
                     Form::Bytes => encode_slot(&data),
                     Form::Digest => slot_digest_bytes(&data, false),

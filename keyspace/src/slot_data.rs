@@ -9,14 +9,15 @@ use crate::access_data;
 use crate::hashing::hash;
 use crate::object::{Data, Object};
 use crate::packed::{EMBEDDED_BYTES_MAX, NewValue, Packed, Value};
+use crate::pin::Epochs;
 use crate::table::{self, Bucket, Table};
 use crate::value::{StringValue, Ttl, WrongType};
 
 /// One slot's keys, with their counts.
 pub(crate) struct SlotData {
     table: Table,
-    /// The pins' epoch in which the slot last changed; 0: never.
-    pub(crate) changed_epoch: u32,
+    /// They belong to the slot, and stay when its keys are replaced.
+    pub(crate) epochs: Epochs,
     /// Bytes of the keys and values, without the table.
     packed_bytes: usize,
     /// No key and no field of a hash expires before this; exact after `tighten_expiry`, else a
@@ -103,7 +104,7 @@ impl Default for SlotData {
     fn default() -> SlotData {
         SlotData {
             table: Table::default(),
-            changed_epoch: 0,
+            epochs: Epochs::default(),
             packed_bytes: 0,
             next_expiry_ms: u64::MAX,
             volatile: 0,
@@ -404,7 +405,7 @@ impl SlotData {
 
     /// Empties the slot and returns its contents.
     pub(crate) fn take(&mut self) -> SlotData {
-        let empty = SlotData { changed_epoch: self.changed_epoch, ..SlotData::default() };
+        let empty = SlotData { epochs: self.epochs, ..SlotData::default() };
         std::mem::replace(self, empty)
     }
 

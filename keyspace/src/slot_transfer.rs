@@ -3,6 +3,7 @@
 use crate::keyspace::{Clock, Keyspace, Observer, Writer};
 use crate::locks::{Held, Unit};
 use crate::once::KEPT_REPLIES;
+use crate::saved_slot::Scope;
 use crate::slot::SLOTS;
 use crate::slot_data::SlotData;
 
@@ -29,12 +30,13 @@ impl Keyspace {
                     continue;
                 }
                 let mut held = Held { unit: Unit::new(from_stored, slot), data };
-                let mut taken = from.change(&mut from_writer, &mut held, SlotData::take);
+                let mut taken =
+                    from.change(&mut from_writer, &mut held, Scope::Slot, SlotData::take);
                 drop(held);
                 taken.rehash(self.hash_seed());
                 let target = &self.stored(stored).slots_or_make()[usize::from(slot)];
                 let mut held = Held { unit: Unit::new(stored, slot), data: target.data.lock() };
-                tables.push(self.change(&mut writer, &mut held, SlotData::clear));
+                tables.push(self.change(&mut writer, &mut held, Scope::Slot, SlotData::clear));
                 self.replace(&mut writer, &mut held, taken);
             }
         }
@@ -62,7 +64,7 @@ impl Keyspace {
                 let data = all_slots[usize::from(slot)].data.lock();
                 if data.table().len() > 0 {
                     let mut held = Held { unit: Unit::new(stored, slot), data };
-                    tables.push(self.change(&mut writer, &mut held, SlotData::clear));
+                    tables.push(self.change(&mut writer, &mut held, Scope::Slot, SlotData::clear));
                 }
             }
         }

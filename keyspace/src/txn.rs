@@ -12,6 +12,7 @@ use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::object::{Data, Object};
 use crate::packed::Packed;
+use crate::saved_slot::Scope;
 use crate::script::Catalog;
 use crate::slot::slot_of;
 pub(crate) use crate::slot_data::Edit;
@@ -70,8 +71,8 @@ impl<'a> Txn<'a> {
     /// Sets `key` to a string, replacing any value.
     pub fn set(&mut self, key: &[u8], value: StringValue<'_>, ttl: Ttl) {
         let key_ref = self.key_ref(key);
-        let (hashed, now_ms) = (self.view.keyspace.hashed(key), self.view.now_ms());
-        let before = self.change(key_ref, |data| data.set(hashed, value, ttl, now_ms));
+        let now_ms = self.view.now_ms();
+        let before = self.change(key_ref, |data, hashed| data.set(hashed, value, ttl, now_ms));
         self.discard(before);
     }
 
@@ -90,8 +91,7 @@ impl<'a> Txn<'a> {
         self.remove_expired(key);
         let exists = self.view.contains(key);
         if exists {
-            let hashed = self.view.keyspace.hashed(key);
-            self.change(key_ref, |data| data.set_expiry(hashed, expires_at_ms));
+            self.change(key_ref, |data, hashed| data.set_expiry(hashed, expires_at_ms));
         }
         exists
     }
@@ -119,7 +119,7 @@ impl<'a> Txn<'a> {
         }
         let key_ref = self.key_ref(key);
         let (hashed, now_ms) = (self.view.keyspace.hashed(key), self.view.now_ms());
-        self.change(key_ref, |data| data.string_mut(hashed, len_min, now_ms).map(|_| ()))?;
+        self.change(key_ref, |data, _| data.string_mut(hashed, len_min, now_ms).map(|_| ()))?;
         // The counts are up to date now; this second call finds the string long enough and changes
         // nothing.
         let held = self.view.locks.get_mut(self.view.keyspace, key_ref);
@@ -149,8 +149,8 @@ impl<'a> Txn<'a> {
     /// Sets `key` to a string that is encoded as `raw` however short it is (BITOP).
     pub(crate) fn set_raw(&mut self, key: &[u8], bytes: Vec<u8>, ttl: Ttl) {
         let key_ref = self.key_ref(key);
-        let (hashed, context) = (self.view.keyspace.hashed(key), self.access_context());
-        let before = self.change(key_ref, |data| data.set_raw(hashed, bytes, ttl, context));
+        let context = self.access_context();
+        let before = self.change(key_ref, |data, hashed| data.set_raw(hashed, bytes, ttl, context));
         self.discard(before);
     }
 
@@ -189,8 +189,8 @@ impl<'a> Txn<'a> {
     /// The same for an object of any type (RESTORE).
     pub(crate) fn put_object(&mut self, key: &[u8], object: Object, ttl: Ttl) {
         let key_ref = self.key_ref(key);
-        let (hashed, context) = (self.view.keyspace.hashed(key), self.access_context());
-        let before = self.change(key_ref, |slot| slot.put(hashed, object, ttl, context));
+        let context = self.access_context();
+        let before = self.change(key_ref, |slot, hashed| slot.put(hashed, object, ttl, context));
         self.discard(before);
     }
 
@@ -304,8 +304,7 @@ impl<'a> Txn<'a> {
             None => false,
         };
         if has_expired {
-            let hashed = self.view.keyspace.hashed(key);
-            let before = self.change(key_ref, |data| data.remove(hashed));
+            let before = self.change(key_ref, SlotData::remove);
             self.discard(before);
         }
         has_expired
@@ -328,7 +327,8 @@ impl<'a> Txn<'a> {
         let held = held.expect("the command's row declares this key");
         let hashed = keyspace.hashed(key);
         let Some((result, changed)) =
-            keyspace.change(self.writer, held, |data| edit(data, hashed))?
+            keyspace
+                .change(self.writer, held, Scope::Key(hashed.hash), |data| edit(data, hashed))?
         else {
             return Ok(None);
         };
@@ -354,14 +354,12 @@ impl<'a> Txn<'a> {
     /// Removes the entry from its table; `None` if there was none or it had expired.
     fn take(&mut self, key_ref: KeyRef<'_>) -> Option<Packed> {
         self.stored(key_ref)?;
-        let hashed = self.view.keyspace.hashed(key_ref.key);
-        let packed = self.change(key_ref, |data| data.remove(hashed))?;
+        let packed = self.change(key_ref, SlotData::remove)?;
         is_live(&packed, self.view.now_ms()).then_some(packed)
     }
 
     fn insert(&mut self, key_ref: KeyRef<'_>, packed: Packed) {
-        let hash = self.view.keyspace.hashed(key_ref.key).hash;
-        let before = self.change(key_ref, |data| data.insert(hash, packed));
+        let before = self.change(key_ref, |data, hashed| data.insert(hashed.hash, packed));
         self.discard(before);
     }
 
@@ -381,7 +379,7 @@ impl<'a> Txn<'a> {
             if held.data.table().len() == 0 || !is_meant {
                 continue;
             }
-            let table = keyspace.change(self.writer, held, SlotData::clear);
+            let table = keyspace.change(self.writer, held, Scope::Slot, SlotData::clear);
             for packed in table.iter() {
                 keyspace.copy_cache().touched(db, packed.key());
                 self.observer.touched(db, slot, packed.key());
@@ -391,12 +389,18 @@ impl<'a> Txn<'a> {
         keyspace.discards().slots(tables);
     }
 
-    /// Changes the data of the key's slot, which must be locked.
-    fn change<R>(&mut self, key_ref: KeyRef<'_>, edit: impl FnOnce(&mut SlotData) -> R) -> R {
+    /// Changes a key in its slot, which must be locked. `edit` must change no other key.
+    fn change<R>(
+        &mut self,
+        key_ref: KeyRef<'_>,
+        edit: impl FnOnce(&mut SlotData, Hashed<'_>) -> R,
+    ) -> R {
         let keyspace = self.view.keyspace;
         let held = self.view.locks.get_mut(keyspace, key_ref);
         let held = held.expect("the command's row declares this key");
-        let result = keyspace.change(self.writer, held, edit);
+        let hashed = keyspace.hashed(key_ref.key);
+        let scope = Scope::Key(hashed.hash);
+        let result = keyspace.change(self.writer, held, scope, |data| edit(data, hashed));
         self.changes += 1;
         keyspace.copy_cache().touched(key_ref.db, key_ref.key);
         self.observer.touched(key_ref.db, held.unit.slot(), key_ref.key);

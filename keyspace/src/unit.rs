@@ -145,18 +145,21 @@ impl Meta {
 
 /// The serialized form of a slot; no bytes if it is empty.
 pub(crate) fn encode_slot(data: &SlotData) -> Vec<u8> {
-    if data.table().len() == 0 {
-        return Vec::new();
-    }
-    let mut out = Vec::with_capacity(data.counts().bytes);
-    out.push(SLOT_VERSION);
-    for packed in data.table().iter() {
-        encode_key(packed, &mut out);
-    }
-    out
+    encode_slot_by(data.counts().bytes, |out| {
+        data.table().iter().for_each(|packed| encode_key(packed, out));
+    })
 }
 
-fn encode_key(packed: &Packed, out: &mut Vec<u8>) {
+/// The serialized form of a slot whose keys `encode_keys` appends; no bytes if it appends none.
+pub(crate) fn encode_slot_by(capacity: usize, encode_keys: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut out = Vec::with_capacity(capacity);
+    out.push(SLOT_VERSION);
+    encode_keys(&mut out);
+    if out == [SLOT_VERSION] { Vec::new() } else { out }
+}
+
+/// Appends a key with its value.
+pub(crate) fn encode_key(packed: &Packed, out: &mut Vec<u8>) {
     let expires_at_ms = packed.expires_at_ms();
     let mut form = match packed.value() {
         Value::Int(_) => KIND_INTEGER,

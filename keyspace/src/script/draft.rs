@@ -25,8 +25,9 @@ use crate::locks::{self, Locks};
 use crate::number::parse_i64;
 use crate::once::KEPT_REPLIES;
 use crate::packed::Packed;
+use crate::saved_slot::Scope;
 use crate::slot::slot_of;
-use crate::slot_data::SlotData;
+use crate::slot_data::{Hashed, SlotData};
 
 /// See the module's documentation.
 pub(crate) struct Draft {
@@ -377,21 +378,24 @@ impl Keyspace {
     }
 
     fn insert_packed(&self, db: u8, packed: Packed) {
-        let hash = self.hashed(packed.key()).hash;
         let key = packed.key().to_vec();
-        self.change_at(KeyRef { db, key: &key }, |data| data.insert(hash, packed));
+        self.change_at(KeyRef { db, key: &key }, |data, hashed| data.insert(hashed.hash, packed));
     }
 
     fn remove_packed(&self, db: u8, key: &[u8]) -> Option<Packed> {
-        let name = self.hashed(key);
-        self.change_at(KeyRef { db, key }, |data| data.remove(name))
+        self.change_at(KeyRef { db, key }, SlotData::remove)
     }
 
-    fn change_at<R>(&self, place: KeyRef<'_>, change: impl FnOnce(&mut SlotData) -> R) -> R {
+    fn change_at<R>(
+        &self,
+        place: KeyRef<'_>,
+        change: impl FnOnce(&mut SlotData, Hashed<'_>) -> R,
+    ) -> R {
         let mut writer = self.writer();
         let unit = self.unit(place);
         let slot = &self.stored(unit.stored()).slots_or_make()[usize::from(unit.slot())];
         let mut held = locks::Held { unit, data: slot.data.lock() };
-        self.change(&mut writer, &mut held, change)
+        let hashed = self.hashed(place.key);
+        self.change(&mut writer, &mut held, Scope::Key(hashed.hash), |data| change(data, hashed))
     }
 }

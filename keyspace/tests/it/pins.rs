@@ -34,6 +34,12 @@ fn turn() -> impl Strategy<Value = Turn> {
     ]
 }
 
+/// Adds keys to the slots of those that steps write. Pins save the keys of a crowded slot one by one.
+fn crowd(db: u8, neighbours: usize) -> Turn {
+    let pairs = (0..neighbours).map(|n| format!(" {{a}}n{n} 0 {{b}}n{n} 0 {{c}}n{n} 0"));
+    Turn::Step(Step::Run(db, format!("mset d 0{}", pairs.collect::<String>())))
+}
+
 /// The contents of a checkpoint store.
 type Store = BTreeMap<UnitId, Vec<u8>>;
 
@@ -92,7 +98,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn a_pin_returns_the_state_when_it_was_taken(turns in prop::collection::vec(turn(), 1..80)) {
+    fn a_pin_returns_the_state_when_it_was_taken(
+        neighbours in prop::sample::select(&[0, 20, 60][..]),
+        mut turns in prop::collection::vec(turn(), 1..80),
+    ) {
+        turns.splice(0..0, (0..2).map(|db| crowd(db, neighbours)));
         let mut world = World::new(2);
         let mut readings: Vec<Reading> = Vec::new();
         // The latest complete checkpoint.
@@ -130,6 +140,26 @@ proptest! {
             check(&reading, &turns, &world);
         }
     }
+}
+
+#[test]
+fn a_pin_keeps_its_keys_when_they_get_other_hashes() {
+    let mut source = World::new(1);
+    source.words(&format!("mset{}", (0..60).map(|n| format!(" {{a}}{n} 0")).collect::<String>()));
+    let units: Store = {
+        let mut pin = source.keyspace.pin(None);
+        std::iter::from_fn(|| pin.next_unit()).collect()
+    };
+    let mut other = World::new(1);
+    other.entries = 7;
+    other.words("set b 1");
+    let (meta_unit, other_meta) = other.keyspace.pin(None).next_unit().unwrap();
+
+    let mut pin = source.keyspace.pin(None);
+    source.words("set {a}1 changed");
+    source.keyspace.load_unit(meta_unit, &other_meta).unwrap();
+    source.words("set {a}2 changed");
+    assert_eq!(std::iter::from_fn(|| pin.next_unit()).collect::<Store>(), units);
 }
 
 #[test]
