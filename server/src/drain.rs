@@ -1,8 +1,8 @@
 //! Takes a node out of service on shutdown, without errors for its clients.
 //!
-//! The node accepts no new clients, and hands leadership to a replica that has caught up. From then
-//! on, it redirects the remaining clients to the new leader (`MOVED`), or forwards their commands
-//! if they cannot be redirected. It closes clients that have become idle and, at the end of
+//! The node hands leadership to a replica that has caught up. From then on, it redirects its clients
+//! to the new leader (`MOVED`), or forwards their commands if they cannot be redirected. Once the
+//! other nodes no longer name it as the leader, it accepts no new clients. It closes clients that have become idle and, at the end of
 //! `shutdown-timeout`, all others. The groups stop last, so that the node votes and acknowledges
 //! until then.
 //!
@@ -20,7 +20,7 @@ use raft::{Group, NodeId};
 use shard::base::clock::unix_ms;
 use shard::base::settings::Redirect;
 use shard::blocked::Ending;
-use tokio::sync::Notify;
+use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -33,8 +33,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// learn of a new leader only from a redirection, and report a closed connection as an error.
 const IDLE_MS: u64 = 2_000;
 
-/// How long a node stays at least after it handed over leadership. The nodes that forward to it
-/// learn of the new leader within a round trip, but may be busy.
+/// How long a node stays and accepts clients after it handed over leadership. The nodes that send
+/// commands and clients to it learn of the new leader within a round trip, but may be busy.
 const STAY_MIN: Duration = Duration::from_millis(500);
 
 /// Attempts to hand over leadership. Each successor is asked first, so a second attempt is seldom
@@ -55,7 +55,7 @@ const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Drain {
     begun: OnceLock<Instant>,
-    started: Notify,
+    refuses_clients: SetOnce<()>,
 }
 
 impl Drain {
@@ -69,18 +69,19 @@ impl Drain {
         self.begun.get().is_some_and(|begun| begun.elapsed() < age)
     }
 
-    /// Waits until draining begins.
-    pub async fn begun(&self) {
-        let started = self.started.notified();
-        if !self.has_begun() {
-            started.await;
-        }
+    /// Waits until the node accepts no more clients.
+    pub async fn refuses_clients(&self) {
+        self.refuses_clients.wait().await;
     }
 
     fn begin(&self) {
         // An error means that it has already begun.
         let _ = self.begun.set(Instant::now());
-        self.started.notify_waiters();
+    }
+
+    fn refuse_clients(&self) {
+        // An error means that it does already.
+        let _ = self.refuses_clients.set(());
     }
 }
 
@@ -100,12 +101,16 @@ pub async fn run(node: &Arc<Node>) {
         redirect_blocked_clients(node);
         close_idle_clients(node, begun_ms);
         let now = Instant::now();
+        if now >= leave_at {
+            node.drain.refuse_clients();
+        }
         let has_no_clients = node.clients.len() == 0 && now >= leave_at;
         if has_no_clients || now >= deadline || has_no_successor(node) {
             break;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
+    node.drain.refuse_clients();
     close_all_clients(node).await;
     shut_down(node).await;
 }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
+use compat_tests::wait;
+use rustix::process::Signal;
 
 use super::expect_no_disruption;
 use super::steady::SteadyLoad;
@@ -27,4 +30,20 @@ fn clients_work_undisturbed_during_a_rolling_restart() {
     cluster.wait_until_replicas_agree();
     let slowest = stops.iter().map(|(_, _, took)| *took).max().expect("nodes were stopped");
     assert!(slowest < STOP_MAX, "a node took {slowest:.1?} to stop");
+}
+
+/// Some clients never ask for the slots again after a refused connection.
+#[test]
+fn a_stopping_leader_accepts_clients_until_the_others_name_its_successor() {
+    let cluster = Cluster::start(1, 3, &[]);
+    let leader = cluster.leader(0);
+    let port = cluster.nodes[leader].port;
+    let mut follower = cluster.client((leader + 1) % 3);
+    // The handover waits a second for this node's answer.
+    cluster.signal((leader + 2) % 3, Signal::STOP);
+    cluster.signal(leader, Signal::TERM);
+    wait::until_true("a refused connection", STOP_MAX, || Client::connect(port).is_err());
+    let slots = follower.call(&["CLUSTER", "SLOTS"]);
+    let master_port = slots.items()[0].items()[2].items()[1].integer();
+    assert_ne!(master_port, i64::from(port));
 }
