@@ -17,8 +17,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 fn a_resumed_leader_does_not_execute_commands_of_clients_that_disconnected() {
     let cluster = Cluster::start(1, 3, &["redirect=forward"]);
     let frozen = cluster.leader(0);
-    let mut gives_up =
-        Client::connect_within(cluster.nodes[frozen].port, CLIENT_TIMEOUT).expect("it runs");
+    let mut gives_up = impatient_client(&cluster, frozen);
     let mut waits = cluster.client(frozen);
     let gone = gives_up.call(&["CLIENT", "ID"]).to_string();
     let gone = format!("id={} ", gone.trim_start_matches(':'));
@@ -45,40 +44,50 @@ fn a_resumed_leader_does_not_execute_commands_of_clients_that_disconnected() {
     );
 }
 
-/// Jedis sends a command again after two seconds, so it must have an answer before.
+/// A client that gives up when Jedis would send its command again.
+fn impatient_client(cluster: &Cluster, node: usize) -> Client {
+    Client::connect_within(cluster.nodes[node].port, CLIENT_TIMEOUT).expect("it runs")
+}
+
+/// Sends a signal to the two other nodes.
+fn signal_others(cluster: &Cluster, node: usize, signal: Signal) {
+    (1..3).for_each(|distance| cluster.signal((node + distance) % 3, signal));
+}
+
 #[test]
-fn commands_without_a_leader_or_a_quorum_are_answered_before_clients_repeat_them() {
+fn commands_without_a_leader_are_answered_before_clients_repeat_them() {
     let cluster = Cluster::start(1, 3, &[]);
-    let connect = |node: usize| {
-        Client::connect_within(cluster.nodes[node].port, CLIENT_TIMEOUT).expect("it runs")
-    };
-    let signal = |nodes: [usize; 2], signal| {
-        nodes.iter().for_each(|node| cluster.signal(*node, signal));
-    };
-    let leader = cluster.leader(0);
-    let [follower, other] = [(leader + 1) % 3, (leader + 2) % 3];
-    let mut client = connect(follower);
-    signal([leader, other], Signal::STOP);
+    let follower = (cluster.leader(0) + 1) % 3;
+    let mut client = impatient_client(&cluster, follower);
+    signal_others(&cluster, follower, Signal::STOP);
     for _ in 0..2 {
         let answer = client.call(&["INCR", "n"]).to_string();
-        let is_error = ["-UNKNOWN ", "-CLUSTERDOWN "].iter().any(|word| answer.starts_with(word));
-        assert!(is_error, "without a leader: {answer}");
+        assert!(is_error_of_outage(&answer), "{answer}");
     }
-    signal([leader, other], Signal::CONT);
+}
 
+#[test]
+fn commands_without_a_quorum_are_answered_before_clients_repeat_them() {
+    let cluster = Cluster::start(1, 3, &[]);
     let leader = cluster.leader(0);
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    let mut client = connect(leader);
-    wait::until_true("a quorum", LIMIT, || client.call(&["SET", "m", "1"]).text() == "OK");
-    signal(followers, Signal::STOP);
-    let in_log = client.call(&["INCR", "m"]).to_string();
-    assert!(in_log.starts_with("-UNKNOWN "), "{in_log}");
+    let mut client = impatient_client(&cluster, leader);
+    assert_eq!(client.call(&["SET", "m", "1"]).text(), "OK");
+    signal_others(&cluster, leader, Signal::STOP);
+    // It gets into the log, unless the leader has noticed the silence by now.
+    let first = client.call(&["INCR", "m"]).to_string();
+    assert!(is_error_of_outage(&first), "{first}");
     let refused = client.call(&["INCR", "m"]).to_string();
     assert!(refused.starts_with("-CLUSTERDOWN "), "{refused}");
-    signal(followers, Signal::CONT);
-    wait::until_true("a quorum", LIMIT, || !connect(leader).call(&["GET", "m"]).is_error());
-    let count = connect(leader).call(&["GET", "m"]).text();
-    assert!(["1", "2"].contains(&&*count), "what was refused was executed: {count}");
+    signal_others(&cluster, leader, Signal::CONT);
+    let count = wait::until("a quorum", LIMIT, || {
+        Some(cluster.client(leader).call(&["GET", "m"])).filter(|count| !count.is_error())
+    });
+    let possible: &[&str] = if first.starts_with("-UNKNOWN ") { &["1", "2"] } else { &["1"] };
+    assert!(possible.contains(&&*count.text()), "what was refused was executed: {count}");
+}
+
+fn is_error_of_outage(answer: &str) -> bool {
+    ["-UNKNOWN ", "-CLUSTERDOWN "].iter().any(|word| answer.starts_with(word))
 }
 
 #[test]
