@@ -115,8 +115,6 @@ fn two_redis_servers_answer_random_commands_alike() {
     let total =
         number_from("COMPAT_COMMANDS").map_or(COMMANDS_TO_TWO_REDIS, |total| total as usize);
     compare(servers.each_ref().map(|redis| redis.port), &rows, total);
-    println!("{}", one.call(&["INFO", "commandstats"]).text());
-    println!("{}", one.call(&["INFO", "errorstats"]).text());
 }
 
 /// A follower forwards commands to the leader, so its replies take another path than those of a leader.
