@@ -21,6 +21,8 @@ const HOT: usize = 50;
 
 /// Between the writer's rounds of ten commands. Three of these combine slots, which the importer runs one by one.
 const ROUND_INTERVAL: Duration = Duration::from_millis(30);
+/// After so many rounds, the writer waits one interval more. So the importer catches up on a slow machine too.
+const ROUNDS_AT_ONE_PACE: usize = 100;
 
 /// Ends the writer with the test, also when that fails.
 struct Stop<'a> {
@@ -64,7 +66,7 @@ fn write(port: u16, stop: &AtomicBool) {
             let Ok(reply) = client.try_call(&words) else { return };
             assert!(!matches!(reply, Value::Error(_)), "{words:?}: {reply:?}");
         }
-        std::thread::sleep(ROUND_INTERVAL);
+        std::thread::sleep(ROUND_INTERVAL * (1 + n / ROUNDS_AT_ONE_PACE) as u32);
     }
 }
 

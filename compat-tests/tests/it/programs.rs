@@ -17,6 +17,7 @@ use compat_tests::section::Section;
 use compat_tests::standalone::{Standalone, is_ready};
 use compat_tests::up::Up;
 use compat_tests::wait;
+use rustix::process::Signal;
 
 /// Jobs that every framework has to run before the event, and again after it.
 const JOBS: usize = 10;
@@ -129,7 +130,15 @@ fn run_through(mut runs: Vec<Run>, event: impl FnOnce()) {
         run.wait_until("jobs to run", |run| run.numbers("done").len() >= JOBS);
     }
     println!("{:.1?}: all work", started.elapsed());
-    wait::until_true("a pause between two jobs", LIMIT, || {
+    // Frameworks that abandon jobs must have none on the way.
+    let signal_senders = |runs: &[Run], signal| {
+        let abandoning = runs.iter().filter(|run| run.framework.abandons_jobs);
+        abandoning
+            .filter_map(|run| run.programs.last())
+            .for_each(|sender| sender.process.signal(signal));
+    };
+    signal_senders(&runs, Signal::STOP);
+    wait::until_true("the jobs that were sent", LIMIT, || {
         std::thread::sleep(PAUSE);
         runs.iter().all(|run| !run.framework.abandons_jobs || run.missing().is_empty())
     });
@@ -138,6 +147,7 @@ fn run_through(mut runs: Vec<Run>, event: impl FnOnce()) {
         println!("{}: {} jobs wait or run", run.framework.name, run.missing().len());
     }
     event();
+    signal_senders(&runs, Signal::CONT);
     println!("{:.1?}: the event is over", started.elapsed());
     for run in runs.iter_mut().filter(|run| run.framework.loses_messages) {
         // Some may have arrived just before the event, and the next ones were lost in it.

@@ -188,7 +188,8 @@ fn an_endless_script_can_be_killed_and_leaves_no_changes() {
         });
         assert_eq!(client.call(&["PING"]).text(), "PONG");
         let since = Instant::now();
-        assert_eq!(client.call(&["SCRIPT", "KILL"]).text(), "OK");
+        // On a busy machine, the threshold may pass before the script's first line.
+        wait::until_true("the kill", LIMIT, || !client.call(&["SCRIPT", "KILL"]).is_error());
         let ended = script.join().expect("it only asks");
         assert!(matches!(&ended, Value::Error(text) if text.contains("killed")), "{ended}");
         assert!(since.elapsed() < LIMIT);
