@@ -1,9 +1,14 @@
 //! Runs other programs, and knows the paths of the repository and the build.
 
 use std::ffi::OsStr;
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+/// Lines of a panic that the summary repeats, and characters of each: its place, and both sides of an `assert_eq`.
+const PANIC_LINES: usize = 4;
+const PANIC_COLUMNS: usize = 240;
 
 /// A task's result; the error is a message for the terminal.
 pub(crate) type TaskResult<T = ()> = Result<T, String>;
@@ -96,6 +101,37 @@ pub(crate) fn run(command: &mut Command) -> TaskResult {
     }
 }
 
+/// Runs tests like [`run`]. The error repeats where and why they failed, which a long output hides.
+pub(crate) fn run_tests(command: &mut Command) -> TaskResult {
+    let shown = shown(command);
+    eprintln!("$ {shown}");
+    let failed = |error| format!("{shown}: {error}");
+    let mut child = command.stdout(Stdio::piped()).spawn().map_err(failed)?;
+    let printed = BufReader::new(child.stdout.take().expect("its output is a pipe"));
+    let lines = printed.split(b'\n').map_while(Result::ok);
+    let lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
+    let panics = panics_among(lines.inspect(|line| println!("{line}")));
+    match child.wait().map_err(failed)? {
+        status if status.success() => Ok(()),
+        status => Err(format!("{panics}{shown}: {status}")),
+    }
+}
+
+/// The first lines of each panic in the output of tests.
+fn panics_among(lines: impl Iterator<Item = String>) -> String {
+    let (mut panics, mut wanted) = (String::new(), 0);
+    for line in lines {
+        if line.starts_with("thread '") && line.contains(" panicked at ") {
+            wanted = PANIC_LINES;
+        }
+        if wanted > 0 {
+            wanted -= 1;
+            panics.extend(line.chars().take(PANIC_COLUMNS).chain(['\n']));
+        }
+    }
+    panics
+}
+
 /// A command that runs with the lowest priority, while others run.
 pub(crate) struct Background {
     shown: String,
@@ -148,4 +184,16 @@ fn shown(command: &Command) -> String {
     let name = Path::new(command.get_program()).file_name().unwrap_or(command.get_program());
     let words = std::iter::once(name).chain(command.get_args());
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_beginning_of_each_panic_is_kept() {
+        let panic = "thread 'a' (7) panicked at a.rs:1:2:\nnot equal\n  left: 1\n right: 2\n";
+        let printed = format!("test a ... FAILED\n{panic}--- a log\n{panic}failures:\n");
+        assert_eq!(panics_among(printed.lines().map(String::from)), panic.repeat(2));
+    }
 }

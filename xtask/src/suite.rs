@@ -1,7 +1,7 @@
 //! `cargo xtask test`: runs all tests with one command.
 //!
 //! Everything comes from one build. The crates' own tests run first, since their failures are easy to locate. The
-//! black-box tests follow, most of them one at a time, since they measure times on few cores.
+//! black-box tests follow, a few at a time. Those that measure times come last, one at a time.
 //!
 //! Many tests wait more than they compute. Work without time limits uses the idle processors meanwhile, with the lowest
 //! priority: first the installation of the client libraries, then the simulation.
@@ -9,7 +9,7 @@
 use std::process::Command;
 
 use crate::shell::{
-    Background, Steps, TaskResult, cargo, command, root, run as run_program, target,
+    Background, Steps, TaskResult, cargo, command, root, run as run_program, run_tests, target,
 };
 use crate::{clients, dashboard, redis, releases, tools};
 
@@ -24,26 +24,21 @@ pub(crate) const SIMULATION: [&str; 2] = ["--test", "sim"];
 /// The tests that run the programs.
 const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
-/// Black-box tests that mostly wait, and set no tight limit on a time, by parts of their names. They run side by side.
-const WAITING: [&str; 15] = [
-    "archive::",
-    "caching::cluster::",
-    "cluster::databases::nodes_with_other_settings",
-    "cluster::routing::a_client_that_takes_a_follower",
-    "cluster::scale::impossible_requests",
-    "comparison::events::",
-    "comparison::random::",
-    "dashboard::",
-    "faults::trials::a_node_with_an",
-    "faults::trials::a_standalone_node_keeps",
-    "faults::trials::commands_resent",
-    "faults::trials::replicas_are_equal",
-    "programs::frameworks_lose_nothing_when_their_node_restarts",
-    "releases::",
-    "tools::",
+/// Black-box tests that need the machine for themselves, by parts of their names: they limit a time or a count, or an
+/// election would fail them.
+const ALONE: [&str; 9] = [
+    "clients::clients_of_six_languages",
+    "clients_work_undisturbed",
+    "cluster::cost::",
+    "comparison::stories::scripted_commands",
+    "faults::hangups::",
+    "faults::long_command::",
+    "faults::strikes::a_killed_leader",
+    "faults::trials::large_values",
+    "large::",
 ];
-/// Few enough to leave some time of two cores idle.
-const WAITING_AT_ONCE: &str = "--test-threads=4";
+/// For the others. They also pass five at a time on two cores.
+const SIDE_BY_SIDE: &str = "--test-threads=3";
 
 /// Runs the suite, or the black-box tests whose names contain `filter`. Continues after a failure, so that one run
 /// shows all of them.
@@ -51,7 +46,7 @@ pub(crate) fn run(filter: Option<&str>) -> TaskResult {
     let mut steps = Steps::default();
     let installing = steps.run_required("building", prepare)?;
     if filter.is_none() {
-        steps.run("the crates' tests", || run_program(own_tests().arg("--no-fail-fast")));
+        steps.run("the crates' tests", || run_tests(own_tests().arg("--no-fail-fast")));
     }
     let mut not_installed = Vec::new();
     steps.run("the rest of installing clients", || {
@@ -102,18 +97,18 @@ fn prepare() -> TaskResult<Background> {
 fn run_others(steps: &mut Steps) -> TaskResult {
     let simulation = Background::start(tests(&SIMULATION).arg("--quiet"))?;
     steps.run("the dashboard's page", dashboard::test);
-    steps.run("black-box tests that wait", || {
-        black_box(WAITING.into_iter().chain([WAITING_AT_ONCE]))
-    });
+    let others = ALONE.into_iter().flat_map(|name| ["--skip", name]);
+    steps.run("black-box tests side by side", || black_box(others.chain([SIDE_BY_SIDE])));
     // Even with the lowest priority it would disturb the tests that measure times.
     steps.run("the rest of the simulation", || simulation.finish());
-    let skipped = WAITING.into_iter().flat_map(|name| ["--skip", name]);
-    steps.run("other black-box tests", || black_box(skipped.chain(["--test-threads=1"])));
+    steps.run("black-box tests that run alone", || {
+        black_box(ALONE.into_iter().chain(["--test-threads=1"]))
+    });
     Ok(())
 }
 
 fn black_box<'a>(arguments: impl IntoIterator<Item = &'a str>) -> TaskResult {
-    run_program(tests(&BLACK_BOX).args(["--", "--show-output"]).args(arguments))
+    run_tests(tests(&BLACK_BOX).args(["--", "--show-output"]).args(arguments))
 }
 
 /// Builds all tests and programs. In one command, since the largest crates come last and each of
