@@ -39,6 +39,8 @@ pub(crate) enum Measure {
     SystemCalls,
     /// Context switches per command.
     Switches,
+    /// Commands that a log entry carries on average.
+    PerEntry,
     /// CPU time of processes other than the servers and the load, in percent of the machine's.
     OthersPercent,
 }
@@ -64,13 +66,14 @@ impl Measure {
             Measure::Instructions => "instructions/command",
             Measure::SystemCalls => "system calls/command",
             Measure::Switches => "context switches/command",
+            Measure::PerEntry => "commands/entry",
             Measure::OthersPercent => "machine used by others %",
         }
     }
 
     /// Whether a higher value is better.
     pub(crate) fn higher_is_better(self) -> bool {
-        self == Measure::PerSecond
+        matches!(self, Measure::PerSecond | Measure::PerEntry)
     }
 
     /// Whether it compares the two sides. The others show how reliable the figures are.

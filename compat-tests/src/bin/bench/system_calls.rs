@@ -1,6 +1,6 @@
 //! What a replicated SET asks of the kernel: system calls and context switches, counted by perf.
 //!
-//! They are most of what a write costs, and hardly depend on the machine.
+//! They are most of what a write costs, and hardly depend on the machine. The commands of a log entry share them.
 
 use compat_tests::cluster::info_field;
 use compat_tests::cost;
@@ -32,7 +32,15 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
 fn count(port: u16, leader: u16, load: &Load) -> BenchResult<Sample> {
     let process = info_field(port, "server", "process_id").and_then(|id| id.parse().ok());
     let process = process.ok_or("a node does not tell its process")?;
+    let entries = || {
+        let applied = info_field(port, "stats", "total_entries_applied");
+        applied
+            .and_then(|count| count.parse::<f64>().ok())
+            .ok_or("a node does not count its entries")
+    };
+    let entries_before = entries()?;
     let counts = cost::kernel_events(process, EVENTS, || load.run(leader, &[]).map(drop))?;
     let each = counts.map(|count| count as f64 / load.requests as f64);
-    Ok(MEASURES.into_iter().zip(each).collect())
+    let per_entry = load.requests as f64 / (entries()? - entries_before);
+    Ok(MEASURES.into_iter().zip(each).chain([(Measure::PerEntry, per_entry)]).collect())
 }
