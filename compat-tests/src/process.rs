@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use nix::time::ClockId;
 use rustix::process::{Pid, Signal};
 
 use crate::wait;
@@ -14,6 +15,9 @@ use crate::wait;
 /// Lines of a log that a failing test shows, and characters of each.
 const TAIL_LINES: usize = 20;
 const TAIL_COLUMNS: usize = 240;
+
+/// The unit of times in `/proc` (`USER_HZ`), which does not depend on the kernel's own clock rate.
+pub const TICKS_PER_SECOND: f64 = 100.0;
 
 /// A process in a process group of its own, so that its children are killed with it.
 pub struct Process {
@@ -170,14 +174,32 @@ pub fn command(words: &[String]) -> Command {
     command
 }
 
-/// CPU time of all threads of a process, in seconds.
-///
-/// Adds up the threads' own counts in nanoseconds, since the total in `stat` has a resolution of only 10 ms.
+/// CPU time of a process in seconds, with its threads and children that have ended. Ringfort writes checkpoints in
+/// such threads, Redis in such children.
 pub fn cpu_seconds(id: u32) -> f64 {
-    let tasks = std::fs::read_dir(format!("/proc/{id}/task")).expect("a running process");
-    let nanoseconds: u64 = tasks
-        .filter_map(|task| std::fs::read_to_string(task.ok()?.path().join("schedstat")).ok())
-        .filter_map(|stat| stat.split_whitespace().next()?.parse::<u64>().ok())
-        .sum();
-    nanoseconds as f64 / 1e9
+    let pid = nix::unistd::Pid::from_raw(id.cast_signed());
+    // The times in `stat` have a resolution of only 10 ms.
+    let own = ClockId::pid_cpu_clock_id(pid).and_then(ClockId::now).expect("a running process");
+    let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("a running process");
+    // The name may contain anything, but ends with the last parenthesis. The 14th and 15th field after it are the
+    // user and system time of the children.
+    let after_name = stat.rsplit_once(')').map_or("", |(_, after)| after);
+    let ticks =
+        after_name.split_whitespace().skip(13).take(2).filter_map(|n| n.parse::<f64>().ok());
+    Duration::from(own).as_secs_f64() + ticks.sum::<f64>() / TICKS_PER_SECOND
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::time::{ClockId, clock_gettime};
+
+    use super::*;
+
+    #[test]
+    fn the_cpu_time_of_a_thread_counts_after_it_has_ended() {
+        let before = cpu_seconds(std::process::id());
+        let work = || while clock_gettime(ClockId::ThreadCPUTime).tv_nsec < 50_000_000 {};
+        std::thread::spawn(work).join().unwrap();
+        assert!(cpu_seconds(std::process::id()) - before >= 0.05);
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use compat_tests::process;
+use compat_tests::process::{self, TICKS_PER_SECOND};
 
 use crate::case::{BenchResult, Measure};
 
@@ -23,7 +23,7 @@ impl CpuTime {
             servers: servers.to_vec(),
             since: Instant::now(),
             servers_seconds: servers.iter().map(|id| process::cpu_seconds(*id)).sum(),
-            load_seconds: load_seconds()?,
+            load_seconds: load_seconds(),
             machine_seconds: machine_seconds()?,
         })
     }
@@ -33,7 +33,7 @@ impl CpuTime {
     pub(crate) fn stop(self, commands: u64) -> BenchResult<[(Measure, f64); 2]> {
         let spent: f64 = self.servers.iter().map(|id| process::cpu_seconds(*id)).sum();
         let servers = spent - self.servers_seconds;
-        let load = load_seconds()? - self.load_seconds;
+        let load = load_seconds() - self.load_seconds;
         let machine = machine_seconds()? - self.machine_seconds;
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let all = self.since.elapsed().as_secs_f64() * cores as f64;
@@ -43,18 +43,10 @@ impl CpuTime {
     }
 }
 
-/// The unit in `/proc/*/stat` (USER_HZ), which does not depend on the kernel's own clock rate.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// CPU time of this program and of its children that have exited. That is the load, since the servers are
 /// still running.
-pub(crate) fn load_seconds() -> BenchResult<f64> {
-    let stat = read("/proc/self/stat")?;
-    // The process name may contain anything, but ends with the last parenthesis. The 12th to 15th field after
-    // it are the user and system time of the process, and of its children.
-    let after = stat.rsplit_once(')').map_or("", |(_, after)| after);
-    let ticks = after.split_whitespace().skip(11).take(4).filter_map(|n| n.parse::<f64>().ok());
-    Ok(ticks.sum::<f64>() / TICKS_PER_SECOND)
+pub(crate) fn load_seconds() -> f64 {
+    process::cpu_seconds(std::process::id())
 }
 
 /// CPU time that all processes used.

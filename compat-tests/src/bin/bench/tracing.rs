@@ -64,10 +64,10 @@ fn measure_traced(node: &Standalone, load: Load, cgroup: &str) -> BenchResult<Sa
 }
 
 fn measure(node: &Standalone, load: Load) -> BenchResult<Sample> {
-    let spent = || Ok::<f64, String>(node.process.cpu_seconds() + load_seconds()?);
-    let before = spent()?;
+    let spent = || node.process.cpu_seconds() + load_seconds();
+    let before = spent();
     let mut sample = load.run(node.port, &[node.process.id()])?;
-    sample.insert(Measure::BothUs, (spent()? - before) * 1e6 / load.requests as f64);
+    sample.insert(Measure::BothUs, (spent() - before) * 1e6 / load.requests as f64);
     sample.insert(Measure::TracerUs, 0.0);
     sample.insert(Measure::TracerMib, 0.0);
     Ok(sample)

@@ -25,7 +25,7 @@ fn clients_work_undisturbed_during_a_rolling_restart() {
         cluster.wait_for_node(index);
     }
     let report = load.stop();
-    println!("node, whether it led, how long it took to stop: {stops:.0?}");
+    println!("node, whether it led, how long it took to stop: {stops:?}");
     expect_no_disruption(&report, &mut cluster.cluster_client());
     cluster.wait_until_replicas_agree();
     let slowest = stops.iter().map(|(_, _, took)| *took).max().expect("nodes were stopped");
