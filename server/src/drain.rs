@@ -1,8 +1,9 @@
 //! Takes a node out of service on shutdown, without errors for its clients.
 //!
-//! The node hands leadership to a replica that has caught up. From then on, it redirects its clients
-//! to the new leader (`MOVED`), or forwards their commands if they cannot be redirected. Once the
-//! other nodes no longer name it as the leader, it accepts no new clients. It closes clients that have become idle and, at the end of
+//! The node hands leadership to a replica that has caught up. From then on, it redirects its
+//! clients to the new leader (`MOVED`), or forwards their commands if they cannot be redirected. It
+//! refuses new clients: as a follower at once, as a leader after the other nodes have had time to
+//! learn of its successor. It closes clients that have become idle and, at the end of
 //! `shutdown-timeout`, all others. The groups stop last, so that the node votes and acknowledges
 //! until then.
 //!
@@ -70,7 +71,7 @@ impl Drain {
     }
 
     /// Waits until the node accepts no more clients.
-    pub async fn refuses_clients(&self) {
+    pub async fn wait_until_refusing(&self) {
         self.refuses_clients.wait().await;
     }
 

@@ -171,7 +171,7 @@ async fn accept_all(node: &Node, door: Door, threads: &[IoThread]) -> io::Result
             biased;
             accepted = door.accept() => accepted,
             // The socket closes here, so the kernel refuses new clients and they try another node.
-            () = node.drain.refuses_clients() => return Ok(()),
+            () = node.drain.wait_until_refusing() => return Ok(()),
         };
         match accepted {
             Ok(accepted) => admit(node, accepted, threads).await?,
