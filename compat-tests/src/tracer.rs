@@ -1,10 +1,8 @@
 //! Runs `ringfort-trace`, and puts nodes into a cgroup of their own.
 
-use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -99,46 +97,32 @@ pub fn may_trace(test: &str) -> bool {
     may
 }
 
-/// Serialises the tests that enter a cgroup, since that moves the whole process, with its other tests.
-static ENTERED: Mutex<()> = Mutex::new(());
 static COUNT: AtomicU32 = AtomicU32::new(0);
 
-/// A new cgroup. Processes that are started between entering and leaving it belong to it.
+/// A new cgroup; removed on drop, so it has to outlive its processes.
 pub struct Cgroup {
     path: PathBuf,
     inner: PathBuf,
-    /// Held until the cgroup is left.
-    turn: Cell<Option<MutexGuard<'static, ()>>>,
-    before: PathBuf,
 }
 
 impl Cgroup {
-    /// Creates a cgroup and enters it.
-    pub fn enter() -> Cgroup {
-        Cgroup::enter_named(&[])
-    }
-
-    /// The same, with nested cgroups of these names, and enters the innermost one.
-    pub fn enter_named(names: &[&str]) -> Cgroup {
-        let turn = ENTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Creates a cgroup, and nested ones of these names in it.
+    pub fn create(nested: &[&str]) -> Cgroup {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").expect("Linux");
         let mount = mounts.lines().find(|line| line.contains(" - cgroup2 ")).expect("cgroup2");
         let root = Path::new(mount.split(' ').nth(4).expect("a mount point"));
-        let own = std::fs::read_to_string("/proc/self/cgroup").expect("Linux");
-        let own = own.lines().find_map(|line| line.strip_prefix("0::/")).expect("cgroup2");
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let path = root.join(format!("ringfort-test-{}-{number}", std::process::id()));
-        let inner = names.iter().fold(path.clone(), |path, name| path.join(name));
+        let inner = nested.iter().fold(path.clone(), |path, name| path.join(name));
         std::fs::create_dir_all(&inner).expect("root may make cgroups");
-        move_to(&inner);
-        Cgroup { path, inner, before: root.join(own), turn: Cell::new(Some(turn)) }
+        Cgroup { path, inner }
     }
 
-    /// Leaves it; processes that were started in it stay.
-    pub fn leave(&self) {
-        if let Some(_turn) = self.turn.take() {
-            move_to(&self.before);
-        }
+    /// A prefix for a command, which runs it in the innermost cgroup. The tests' own process stays outside, since
+    /// it also starts the nodes of other tests.
+    pub fn prefix(&self) -> [&str; 4] {
+        let inner = self.inner.to_str().expect("an ASCII path");
+        ["sh", "-c", r#"echo $$ > "$0/cgroup.procs" && exec "$@""#, inner]
     }
 
     /// Its folder.
@@ -149,7 +133,6 @@ impl Cgroup {
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        self.leave();
         // Killed processes leave their cgroup a moment later.
         let inner = self.inner.ancestors().take_while(|path| path.starts_with(&self.path));
         let paths: Vec<&Path> = inner.collect();
@@ -161,9 +144,4 @@ impl Drop for Cgroup {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-}
-
-fn move_to(cgroup: &Path) {
-    let procs = cgroup.join("cgroup.procs");
-    std::fs::write(&procs, std::process::id().to_string()).expect("root may move processes");
 }

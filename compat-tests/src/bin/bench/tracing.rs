@@ -25,9 +25,8 @@ const GOALS: [(Measure, f64); 2] = [(Measure::BothUs, 1.10), (Measure::PerSecond
 /// Traces a node without fsync, where network I/O is the largest part of the work. The node has a cgroup of
 /// its own, as services and pods do, so that the clients' sockets are not traced.
 pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
-    let cgroup = Cgroup::enter();
-    let node = Standalone::start(&["fsync=no"]);
-    cgroup.leave();
+    let cgroup = Cgroup::create(&[]);
+    let node = Standalone::start_through(&cgroup.prefix(), &["--set", "fsync=no"]);
     let all = Load::new("SET", 1, 1, 1);
     keys::fill(node.port, all.range, all.value_bytes)?;
     let mut cases = Vec::new();

@@ -56,10 +56,12 @@ fn a_hundred_thousand_commands_are_paired_with_their_replies() {
     }
     // As in Kubernetes: a network namespace for each node, and a cgroup for all.
     let network = Network::create(3);
-    let cgroup = Cgroup::enter();
-    let site = |index| Site { data_dir: None, through: network.on(index), program: None };
+    let cgroup = Cgroup::create(&[]);
+    let site = |index| {
+        let through = [cgroup.prefix().map(str::to_owned).to_vec(), network.on(index)].concat();
+        Site { data_dir: None, through, program: None }
+    };
     let cluster = Cluster::start_at(network.port(0), 1, 3, &[], site);
-    cgroup.leave();
     let port = cluster.nodes[cluster.leader(0)].port;
     let node = ports::address(port, 10_000).to_string();
     let arguments = ["--node", &node, "--cgroup", cgroup.path(), "--json", "--values"];
