@@ -187,6 +187,10 @@ async fn serve(config: Config, mut signals: Signals) -> Result<(), String> {
     let _pidfile = config.startup.pidfile.as_deref().and_then(RunFile::pidfile);
     let _socket = config.startup.unix_socket.as_ref().map(|socket| RunFile::of(&socket.path));
     let starting = Arc::<Starting>::default();
+    if !config.awaits_place {
+        // Before the first probe is answered, which would hear that the node waits for its place.
+        starting.loads(config.place());
+    }
     let unready = unready::answer(&starting, &sockets);
     let unready = unready.map_err(|error| format!("cannot answer probes: {error}"))?;
     let placed = place::load_or_wait(config, sockets.peer.as_ref(), signals.next()).await?;
@@ -225,8 +229,7 @@ async fn load(
     bound: Bound,
     starting: &Starting,
 ) -> Result<(Arc<Node>, Groups), String> {
-    let (shard, node) = config.place();
-    starting.loads(shard, node);
+    starting.loads(config.place());
     let options = storage_options(&config);
     let databases = config.cluster.is_none().then(|| config.settings.databases());
     let opened = tokio::task::spawn_blocking(move || {

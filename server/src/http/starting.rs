@@ -18,9 +18,9 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    /// The node has this shard and id, and begins to load its data.
-    pub(crate) fn loads(&self, shard: u32, node: u64) {
-        self.place.set((shard, node)).expect("it is placed once");
+    /// The node has this shard and id, and loads its data. They never change.
+    pub(crate) fn loads(&self, place: (u32, u64)) {
+        self.place.get_or_init(|| place);
     }
 
     /// Whether the node loads its data.
@@ -63,7 +63,7 @@ mod tests {
         assert!(waiting.contains("\nringfort_loading{} 1\n"), "{waiting}");
         assert!(!waiting.contains("has_leader"), "it has no shard: {waiting}");
 
-        starting.loads(2, 7);
+        starting.loads((2, 7));
         assert_eq!(starting.state(), "is starting");
         starting.stats.units.store(16_385, Ordering::Relaxed);
         starting.stats.units_loaded.store(8_000, Ordering::Relaxed);

@@ -78,7 +78,7 @@ mod tests {
         let socket = listener::listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
         let starting = Starting::default();
-        starting.loads(0, 1);
+        starting.loads((0, 1));
         let calling = async {
             // Together more than fit into the queue.
             for _ in 0..2 {
