@@ -3,9 +3,11 @@
 //! Most nodes listen on the loopback interface. Those with a host of their own (`network`) have ports from a
 //! reserved range, from which their addresses are derived.
 
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use socket2::{Domain, Socket, Type};
 
 /// The range of client ports. A node also uses the ports at a distance of 10,000 and 20,000, and with a port
 /// for outside clients that at 5,000. All of them stay below 32,768, where Linux' ports for outgoing
@@ -46,9 +48,12 @@ pub fn free_block(count: u16) -> u16 {
     panic!("no {count} consecutive free ports from {FIRST} to {LAST}");
 }
 
-/// Whether no process listens on the port.
+/// Whether no process listens on the port. This does not listen itself: a child that another test starts meanwhile
+/// holds a copy of the socket for a moment, which would block the port.
 pub fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_reuse_address(true).expect("an option of every socket");
+    socket.bind(&SocketAddrV4::new(Ipv4Addr::LOCALHOST, port).into()).is_ok()
 }
 
 /// The first port of each possible bridge.

@@ -1,12 +1,14 @@
 //! Runs the program for tests: with a deadline for every wait, on free ports, and killed after the test.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 /// Longest wait for anything: an unoptimised cluster on a loaded machine takes some seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -126,8 +128,12 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     panic!("no {count} neighbouring free ports");
 }
 
+/// Whether no process listens on the port. This does not listen itself: a child that another test starts meanwhile
+/// holds a copy of the socket for a moment, which would block the port.
 pub(crate) fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_reuse_address(true).expect("an option of every socket");
+    socket.bind(&SocketAddrV4::new(Ipv4Addr::LOCALHOST, port).into()).is_ok()
 }
 
 /// Sends bytes, and reads until the other side closes the connection or the answer ends with `end`.
