@@ -42,19 +42,24 @@ pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<(), String> {
     print!("{OPEN}");
     let mut ticks = tokio::time::interval(Duration::from_secs(seconds));
     ticks.tick().await;
-    loop {
-        show(&text).map_err(|error| error.to_string())?;
-        tokio::select! {
-            _ = tokio::signal::ctrl_c() => break,
-            _ = ticks.tick() => {}
+    let refreshing = async {
+        loop {
+            show(&text)?;
+            ticks.tick().await;
+            text = match view(args, &connections).await {
+                Ok(view) => render(&view),
+                Err(why) => format!("{why}\n"),
+            };
         }
-        text = match view(args, &connections).await {
-            Ok(view) => render(&view),
-            Err(why) => format!("{why}\n"),
-        };
-    }
+    };
+    // Ctrl-C also ends the wait for a node that does not answer.
+    let ended = tokio::select! {
+        biased;
+        interrupted = tokio::signal::ctrl_c() => interrupted,
+        failed = refreshing => failed,
+    };
     print!("{CLOSE}");
-    io::stdout().flush().map_err(|error| error.to_string())
+    ended.and(io::stdout().flush()).map_err(|error| error.to_string())
 }
 
 /// Asks the given node for the topology, then every node for what it measures.

@@ -38,12 +38,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Parser;
+use tokio::signal::unix::{SignalKind, signal};
 
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
     let stop = Arc::new(AtomicBool::new(false));
-    stop_at_signals(&stop);
-    match session::run(&cli, &stop) {
+    let caught = stop_at_signals(&stop).map_err(|error| format!("cannot catch signals: {error}"));
+    match caught.and_then(|()| session::run(&cli, &stop)) {
         Ok(false) => ExitCode::SUCCESS,
         Ok(true) => ExitCode::FAILURE,
         Err(error) => {
@@ -53,23 +54,21 @@ fn main() -> ExitCode {
     }
 }
 
-/// Ctrl-C and SIGTERM end the trace, not the process, which still prints its summary.
-fn stop_at_signals(stop: &Arc<AtomicBool>) {
+/// Ctrl-C and SIGTERM end the trace, not the process, which still prints its summary. That holds once this returns,
+/// however late the new thread runs.
+fn stop_at_signals(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let listen = |kind| runtime.block_on(async { signal(kind) });
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     let stop = Arc::clone(stop);
-    std::thread::spawn(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let Ok(runtime) = runtime else { return };
-        runtime.block_on(async {
-            let Ok(mut sigterm) = sigterm() else { return };
-            tokio::select! {
-                _ = tokio::signal::ctrl_c() => {}
-                _ = sigterm.recv() => {}
-            }
-            stop.store(true, Ordering::Relaxed);
-        });
-    });
-}
-
-fn sigterm() -> std::io::Result<tokio::signal::unix::Signal> {
-    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+    let waiting = async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        stop.store(true, Ordering::Relaxed);
+    };
+    std::thread::spawn(move || runtime.block_on(waiting));
+    Ok(())
 }

@@ -40,9 +40,11 @@ pub struct Options {
 pub async fn run(client: Client, options: Options) -> Result<(), String> {
     let candidate =
         Candidate::new(client.clone(), &options.lease_namespace, options.identity.clone());
+    // One listener for the whole run: a signal that arrives between two listeners is lost.
+    let mut shutdown = std::pin::pin!(shutdown_signal());
     tokio::select! {
         () = candidate.acquire() => {}
-        () = shutdown_signal() => return Ok(()),
+        () = &mut shutdown => return Ok(()),
     }
     tracing::info!(identity = options.identity, "acquired the lease: this operator reconciles now");
     let reporter = Reporter { controller: FIELD_MANAGER.into(), instance: Some(options.identity) };
@@ -69,7 +71,7 @@ pub async fn run(client: Client, options: Options) -> Result<(), String> {
         () = once::run(backups, options.namespace.as_deref()) => {
             Err("the watch of KVStoreBackups ended".into())
         }
-        () = shutdown_signal() => {
+        () = shutdown => {
             candidate.release().await;
             Ok(())
         }

@@ -164,6 +164,8 @@ async fn import_all(
     let mut display = report::Display::new(std::io::stdout().is_terminal(), json);
     let mut ticks = tokio::time::interval(NOTES_INTERVAL);
     let mut ended = Vec::new();
+    // One listener for all rounds: a Ctrl-C between two listeners is lost.
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
         tokio::select! {
             _ = ticks.tick() => {
@@ -176,7 +178,7 @@ async fn import_all(
                 }
                 display.show(&statuses, &target, &outcome);
             }
-            _ = tokio::signal::ctrl_c() => {
+            _ = &mut interrupted => {
                 display.end();
                 println!("stopped: run the same command again to continue, or with --switch to finish");
                 return Ok(());

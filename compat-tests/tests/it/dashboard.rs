@@ -1,16 +1,20 @@
 //! What the cluster shows about itself: the dashboard's data, `ringfort admin top`, HOTKEYS, and shards that are
 //! balanced by what was measured.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
 use compat_tests::http;
+use compat_tests::ports;
+use compat_tests::process::Process;
 use compat_tests::random::{Random, seed};
 use compat_tests::resp;
 use compat_tests::standalone::{self, Standalone};
 use compat_tests::wait;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -58,6 +62,29 @@ fn a_key_with_a_twentieth_of_the_load_is_named_within_ten_seconds() {
     assert!(!status.to_string().contains("hot\\"), "names are only for users: {status}");
     let (shown, top) = standalone::admin(node.port, &["top"]);
     assert!(shown && top.contains("<b>hot"), "{top}");
+}
+
+#[test]
+fn ctrl_c_ends_top_while_its_node_does_not_answer() {
+    let node = Standalone::start(&[]);
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let line = r#"echo $$ > pid; exec "$RINGFORT" admin --node "$NODE" top --seconds 1"#;
+    // `script` gives it a terminal.
+    let mut script = Command::new("script");
+    script.args(["-qefc", line, "/dev/null"]).current_dir(dir.path()).env("SHELL", "/bin/sh");
+    script.env("RINGFORT", standalone::program());
+    script.env("NODE", ports::address(node.port, 10_000).to_string());
+    let mut top = Process::start("top", &mut script, dir.path());
+    wait::until_true("the first view", LIMIT, || top.log().contains("\x1b[J"));
+
+    node.process.signal(Signal::STOP);
+    // By then it has asked again, and waits three seconds for the answer.
+    std::thread::sleep(Duration::from_secs(2));
+    let pid = std::fs::read_to_string(dir.path().join("pid")).expect("the shell wrote it");
+    let pid = Pid::from_raw(pid.trim().parse().expect("a number")).expect("a process id");
+    kill_process(pid, Signal::INT).expect("it runs");
+    assert!(wait::until("top to end", LIMIT, || top.exit_status()).success());
+    assert!(top.log().ends_with("\x1b[?25h\x1b[?1049l"), "the terminal is restored");
 }
 
 #[test]
