@@ -27,6 +27,8 @@ use stream::Messages;
 const CALLS_MAX: usize = 4096;
 /// Unanswered messages of a call.
 const AWAITED_MAX: usize = 16_384;
+/// Cancelled calls of a connection that are remembered. Their data stops within a round trip.
+const CANCELLED_MAX: usize = 64;
 
 /// A call, as far as it is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,6 +135,8 @@ struct Calls {
     open: HashMap<u32, OpenCall>,
     /// Calls may be open whose beginning was not captured.
     missed: bool,
+    /// The streams of the latest cancelled calls, whose data in flight must not be taken for a missed call.
+    cancelled: VecDeque<u32>,
     /// The calling and the called node, from the last headers that named them; all calls of a connection
     /// share them.
     nodes: (Option<u64>, Option<u64>),
@@ -184,6 +188,8 @@ impl Calls {
                 }
             }
             Frame::Reset(stream, code) => {
+                self.cancelled.truncate(CANCELLED_MAX - 1);
+                self.cancelled.push_front(stream);
                 let message = format!("cancelled, code {code}");
                 self.end(stream, None, message, time_ns, emit);
             }
@@ -240,7 +246,7 @@ impl Calls {
         emit: Emit<'_>,
     ) {
         if !self.open.contains_key(&stream) {
-            if !self.missed {
+            if !self.missed || self.cancelled.contains(&stream) {
                 // Data that was in flight when the call was cancelled.
                 return;
             }
@@ -446,5 +452,10 @@ mod tests {
         };
         assert_eq!(unread(PeerLink::from_start()), Unread::default());
         assert_eq!(unread(PeerLink::mid_stream()).messages, 1);
+
+        let mut cancelled = PeerLink::mid_stream();
+        let reset = b"\0\0\x04\x03\0\0\0\0\x01\0\0\0\x08";
+        assert!(cancelled.sent(Piece::Bytes(reset), 0, &mut |seen| panic!("{seen:?}")));
+        assert_eq!(unread(cancelled), Unread::default());
     }
 }
