@@ -103,6 +103,8 @@ impl Keyspace {
 mod tests {
     use std::cell::Cell;
 
+    use parking_lot::Condvar;
+
     use super::*;
     use crate::{Clock, Observer, lookup};
 
@@ -174,21 +176,22 @@ mod tests {
 
     #[test]
     fn the_host_is_told_of_a_long_wait_for_a_lock() {
+        static IS_TOLD: Mutex<bool> = Mutex::new(false);
+        static TOLD: Condvar = Condvar::new();
         let (long_work, mutex) = (LongWorkHost::default(), Mutex::new(()));
-        let _ = long_work.0.set(count_long);
-        let before = LONG.get();
-        drop(long_work.lock(&mutex));
-        assert_eq!(LONG.get(), before);
-        let (locked, is_locked) = std::sync::mpsc::channel();
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                let _held = mutex.lock();
-                locked.send(()).unwrap();
-                std::thread::sleep(20 * SHORT_WAIT);
-            });
-            is_locked.recv().unwrap();
-            drop(long_work.lock(&mutex));
+        let _ = long_work.0.set(|_, work| {
+            *IS_TOLD.lock() = true;
+            TOLD.notify_one();
+            work();
         });
-        assert_eq!(LONG.get(), before + 1);
+        let held = long_work.lock(&mutex);
+        assert!(!*IS_TOLD.lock());
+        std::thread::scope(|scope| {
+            scope.spawn(|| drop(long_work.lock(&mutex)));
+            let limit = Duration::from_secs(30);
+            let waited = TOLD.wait_while_for(&mut IS_TOLD.lock(), |is_told| !*is_told, limit);
+            drop(held);
+            assert!(!waited.timed_out());
+        });
     }
 }
