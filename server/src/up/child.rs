@@ -201,7 +201,7 @@ mod tests {
     async fn children_exit_as_requested_and_their_exit_is_reported() {
         assert_eq!(ended("exit 3", TargetState::Run).await, "ended with exit code 3");
         assert_eq!(ended("kill -9 $$", TargetState::Run).await, "was killed by signal 9");
-        assert_eq!(ended("sleep 600", TargetState::Stop).await, "was killed by signal 15");
+        assert_eq!(ended("exec sleep 600", TargetState::Stop).await, "was killed by signal 15");
         assert_eq!(
             ended("trap '' TERM; exec sleep 600", TargetState::Kill).await,
             "was killed by signal 9"
