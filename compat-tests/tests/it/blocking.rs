@@ -12,6 +12,7 @@ use compat_tests::cluster::{Cluster, info_field};
 use compat_tests::cluster_client::ClusterClient;
 use compat_tests::load::tags_for;
 use compat_tests::random::number_from;
+use compat_tests::redis::Redis;
 use compat_tests::resp::{self, Value};
 use compat_tests::standalone::Standalone;
 use compat_tests::wait;
@@ -123,6 +124,22 @@ fn blocking_commands_do_not_block_inside_a_transaction() {
     }
     assert_eq!(call(&mut client, "EXEC").to_string(), "[:1, [\"k\", \"a\"], null, :1]");
     assert_eq!(element(&reply(&mut waiting)), "b");
+}
+
+#[test]
+fn a_pop_fails_as_in_redis_if_a_key_of_another_type_hides_its_data() {
+    let (redis, node) = (Redis::start_newer(&[]), Standalone::start(&["fsync=no"]));
+    let cluster = Cluster::start(1, 3, &["fsync=no"]);
+    for port in [redis.port, node.port].into_iter().chain(cluster.ports()) {
+        let [mut waiting, mut client] = [(); 2].map(|()| Client::connect(port).expect("it runs"));
+        send_line(&mut waiting, "BLPOP {k}a {k}b 0");
+        wait_for_blocked(port, 1);
+        call(&mut client, "SET {k}a v");
+        call(&mut client, "RPUSH {k}b x");
+        let answer = reply(&mut waiting).to_string();
+        assert!(answer.starts_with("-WRONGTYPE"), "at port {port}: {answer}");
+        assert_eq!(call(&mut client, "DEL {k}a {k}b").integer(), 2, "nothing was popped");
+    }
 }
 
 #[test]

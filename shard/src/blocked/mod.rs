@@ -107,7 +107,8 @@ struct BlockedCommand {
     listed_in: Option<u64>,
     /// Its deadline passed while it was listed.
     timed_out: bool,
-    /// It has to be rerouted, but was listed at the time: leadership or its slot's owner changed.
+    /// It has to be rerouted, but was listed at the time: leadership or its slot's owner changed, or
+    /// it has to run again.
     must_reroute: bool,
 }
 
@@ -263,6 +264,13 @@ impl Blocked {
         let blocked = registry.remove(waiter);
         self.note_counts(&registry);
         blocked.map(|blocked| blocked.segment)
+    }
+
+    /// Reroutes a listed waiter when its entry was applied, unless that entry serves it.
+    pub fn reroute_listed(&self, waiter: u64) {
+        if let Some(blocked) = self.registry.lock().blocked.get_mut(&waiter) {
+            blocked.must_reroute = true;
+        }
     }
 
     /// Called when a batch was applied: the waiters that it listed and did not serve keep waiting,

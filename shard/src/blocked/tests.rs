@@ -325,6 +325,20 @@ fn a_key_of_another_type_does_not_end_the_wait() {
 }
 
 #[test]
+fn a_pop_runs_again_if_a_key_of_another_type_hides_its_data() {
+    let mut shard = TestShard::new();
+    let mut waiting = shard.run_one("blpop a b 0");
+    shard.run(&["set a v", "rpush b x"]);
+    assert_eq!(waiting.text(), "NotLeader");
+
+    // Older replicas serve it in such an entry, so this one must, too.
+    let mut waiting = shard.run_one("blpop c d 0");
+    shard.run(&["set c v", "rpush d x", "del c", "rpush d y"]);
+    assert_eq!(waiting.text(), "*2 $1 d $1 x");
+    shard.expect_equal_replicas();
+}
+
+#[test]
 fn a_destination_of_another_type_ends_the_wait_with_an_error() {
     let mut shard = TestShard::new();
     let mut waiting = shard.run(&["blmove k to left left 0", "set to v"]);
@@ -612,11 +626,8 @@ proptest! {
             if client.text() == "waits" {
                 let words: Vec<&str> = line.split(' ').collect();
                 let keys = if words[0] == "blmove" { &words[1..2] } else { &words[1..3] };
-                // A command whose first key has another type is not served (see `Serving`).
-                let first = kind(keys[0]);
-                let blind = first.is_some() && first != Some(Kind::List);
                 let list = keys.iter().any(|key| kind(key) == Some(Kind::List));
-                prop_assert!(blind || !list, "{} still waits", line);
+                prop_assert!(!list, "{} still waits", line);
             }
         }
     }

@@ -482,6 +482,10 @@ impl<'a> Applying<'a> {
             let kind = |key| machine.keyspace.kind(waiter.db, key);
             if waiter.source().is_some_and(|key| waiter.accepts(kind(key))) {
                 result = AttemptResult::Answered;
+            } else if self.is_own && waiter.pops() {
+                // An earlier key of another type hides the one with data. Redis runs the command again, for the
+                // error. Here that takes another entry: replicas of every version keep the waiter during this one.
+                machine.blocked.reroute_listed(id);
             }
         }
         let serving = changes.serving.as_mut().expect("the waiter was taken from there");

@@ -136,6 +136,11 @@ impl Waiter<'_> {
         keys.destination.and(keys.awaited.first().copied())
     }
 
+    /// Whether it pops, and so runs only when one of its keys has data.
+    pub(super) fn pops(&self) -> bool {
+        self.wanted != Wanted::Stream
+    }
+
     /// Whether a key that holds `kind` may serve it.
     pub(super) fn accepts(&self, kind: Option<Kind>) -> bool {
         self.wanted.accepts(kind)
