@@ -64,6 +64,14 @@ fn a_key_with_a_twentieth_of_the_load_is_named_within_ten_seconds() {
     assert!(shown && top.contains("<b>hot"), "{top}");
 }
 
+/// Whether a connection to this port has not been accepted yet.
+fn has_waiting_connection(port: u16) -> bool {
+    let listed = Command::new("ss").args(["-Hltn", &format!("sport = :{port}")]).output();
+    let line = String::from_utf8(listed.expect("iproute2 is installed").stdout).expect("text");
+    // The second column is the length of the listening socket's queue.
+    line.split_whitespace().nth(1).expect("the node listens") != "0"
+}
+
 #[test]
 fn ctrl_c_ends_top_while_its_node_does_not_answer() {
     let node = Standalone::start(&[]);
@@ -78,8 +86,8 @@ fn ctrl_c_ends_top_while_its_node_does_not_answer() {
     wait::until_true("the first view", LIMIT, || top.log().contains("\x1b[J"));
 
     node.process.signal(Signal::STOP);
-    // By then it has asked again, and waits three seconds for the answer.
-    std::thread::sleep(Duration::from_secs(2));
+    wait::until_true("the node to stop", LIMIT, || node.process.is_stopped());
+    wait::until_true("top to ask again", LIMIT, || has_waiting_connection(node.port + 10_000));
     let pid = std::fs::read_to_string(dir.path().join("pid")).expect("the shell wrote it");
     let pid = Pid::from_raw(pid.trim().parse().expect("a number")).expect("a process id");
     kill_process(pid, Signal::INT).expect("it runs");
