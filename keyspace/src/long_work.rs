@@ -176,22 +176,23 @@ mod tests {
 
     #[test]
     fn the_host_is_told_of_a_long_wait_for_a_lock() {
-        static IS_TOLD: Mutex<bool> = Mutex::new(false);
+        static TIMES_TOLD: Mutex<usize> = Mutex::new(0);
         static TOLD: Condvar = Condvar::new();
         let (long_work, mutex) = (LongWorkHost::default(), Mutex::new(()));
         let _ = long_work.0.set(|_, work| {
-            *IS_TOLD.lock() = true;
+            *TIMES_TOLD.lock() += 1;
             TOLD.notify_one();
             work();
         });
         let held = long_work.lock(&mutex);
-        assert!(!*IS_TOLD.lock());
+        assert_eq!(*TIMES_TOLD.lock(), 0);
         std::thread::scope(|scope| {
             scope.spawn(|| drop(long_work.lock(&mutex)));
             let limit = Duration::from_secs(30);
-            let waited = TOLD.wait_while_for(&mut IS_TOLD.lock(), |is_told| !*is_told, limit);
+            let waited = TOLD.wait_while_for(&mut TIMES_TOLD.lock(), |times| *times == 0, limit);
             drop(held);
             assert!(!waited.timed_out());
         });
+        assert_eq!(*TIMES_TOLD.lock(), 1);
     }
 }
