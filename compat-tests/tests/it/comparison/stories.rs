@@ -22,13 +22,11 @@ use super::{Servers, connect};
 pub(super) const COMMON: &str = "stories";
 const OF_VALKEY: &str = "stories-of-valkey";
 
-/// Tolerance for integers in mode `~`, such as times that the servers read one after the other.
-const INTEGERS_NEAR: i64 = 2_000;
-
 #[derive(Clone, Copy)]
 enum Mode {
     Same,
-    Shape,
+    /// Integers may differ by this much.
+    Shape(i64),
     Kind,
     AnyOrder,
 }
@@ -274,12 +272,23 @@ fn parse(line: &str) -> Option<Step<'_>> {
         (connection, line) = named.split_once(' ').expect("a command after the connection's name");
     }
     let mut mode = Mode::Same;
-    for (mark, meant) in [("~ ", Mode::Shape), ("- ", Mode::Kind), ("* ", Mode::AnyOrder)] {
-        if let Some(rest) = line.strip_prefix(mark) {
-            (mode, line) = (meant, rest);
-        }
+    match line.split_at_checked(2) {
+        Some(("~ ", rest)) => (mode, line) = (Mode::Shape(tolerance(rest)), rest),
+        Some(("- ", rest)) => (mode, line) = (Mode::Kind, rest),
+        Some(("* ", rest)) => (mode, line) = (Mode::AnyOrder, rest),
+        _ => {}
     }
     Some(Step { connection, mode, line })
+}
+
+/// Three seconds, in the unit of the command's times. The servers read their clocks one after the other, and a busy
+/// machine may interrupt any of them.
+fn tolerance(command: &str) -> i64 {
+    match command.split(' ').next() {
+        Some("TTL" | "HTTL" | "OBJECT") => 3,
+        Some("SLOWLOG") => 3_000_000,
+        _ => 3_000,
+    }
 }
 
 fn agree(mode: Mode, ours: &[u8], redis: &[u8]) -> bool {
@@ -288,7 +297,9 @@ fn agree(mode: Mode, ours: &[u8], redis: &[u8]) -> bool {
     };
     match mode {
         Mode::Same => ours == redis,
-        Mode::Shape => ours[0] == redis[0] && same_shape(&our_value, &redis_value),
+        Mode::Shape(tolerance) => {
+            ours[0] == redis[0] && same_shape(&our_value, &redis_value, tolerance)
+        }
         Mode::Kind => ours[0] == redis[0],
         Mode::AnyOrder => ours[0] == redis[0] && sorted(&our_value) == sorted(&redis_value),
     }
@@ -316,17 +327,18 @@ fn sorted(value: &Value) -> Vec<String> {
     items
 }
 
-fn same_shape(a: &Value, b: &Value) -> bool {
+fn same_shape(a: &Value, b: &Value, tolerance: i64) -> bool {
     match (a, b) {
+        // A negative one is no time, but says that there is none.
         (Value::Integer(a), Value::Integer(b)) => {
-            (*a < 0) == (*b < 0) && a.saturating_sub(*b).abs() <= INTEGERS_NEAR
+            a == b || (*a.min(b) >= 0 && (a - b).abs() <= tolerance)
         }
         (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_shape(a, b))
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_shape(a, b, tolerance))
         }
         (Value::Map(a), Value::Map(b)) => {
             let same = |((ka, va), (kb, vb)): (&(Value, Value), &(Value, Value))| {
-                ka == kb && same_shape(va, vb)
+                ka == kb && same_shape(va, vb, tolerance)
             };
             a.len() == b.len() && a.iter().zip(b).all(same)
         }
