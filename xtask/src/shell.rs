@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Lines of a panic that the summary repeats, and characters of each: its place, and both sides of an `assert_eq`.
-const PANIC_LINES: usize = 4;
+/// The most lines of a panic that the summary repeats, and characters of each.
+const PANIC_LINES: usize = 16;
 const PANIC_COLUMNS: usize = 240;
+/// How the line after a panic's message starts: a hint, the log of a process or the next test, or the list of failures.
+const AFTER_A_PANIC: [&str; 3] = ["note: run with", "---", "failures:"];
 
 /// A task's result; the error is a message for the terminal.
 pub(crate) type TaskResult<T = ()> = Result<T, String>;
@@ -123,6 +125,8 @@ fn panics_among(lines: impl Iterator<Item = String>) -> String {
     for line in lines {
         if line.starts_with("thread '") && line.contains(" panicked at ") {
             wanted = PANIC_LINES;
+        } else if AFTER_A_PANIC.iter().any(|start| line.starts_with(start)) {
+            wanted = 0;
         }
         if wanted > 0 {
             wanted -= 1;
@@ -195,5 +199,7 @@ mod tests {
         let panic = "thread 'a' (7) panicked at a.rs:1:2:\nnot equal\n  left: 1\n right: 2\n";
         let printed = format!("test a ... FAILED\n{panic}--- a log\n{panic}failures:\n");
         assert_eq!(panics_among(printed.lines().map(String::from)), panic.repeat(2));
+        let long = format!("{panic}{}", "more\n".repeat(100));
+        assert_eq!(panics_among(long.lines().map(String::from)).lines().count(), PANIC_LINES);
     }
 }
