@@ -130,15 +130,27 @@ fn blocking_commands_do_not_block_inside_a_transaction() {
 fn a_pop_fails_as_in_redis_if_a_key_of_another_type_hides_its_data() {
     let (redis, node) = (Redis::start_newer(&[]), Standalone::start(&["fsync=no"]));
     let cluster = Cluster::start(1, 3, &["fsync=no"]);
+    let (list, sorted_set) = ("RPUSH {k}b x", "ZADD {k}b 1 x");
+    let pops = [
+        ("BLPOP {k}a {k}b 0", list),
+        ("BRPOP {k}a {k}b 0", list),
+        ("BLMPOP 0 2 {k}a {k}b LEFT", list),
+        ("BZPOPMIN {k}a {k}b 0", sorted_set),
+        ("BZPOPMAX {k}a {k}b 0", sorted_set),
+        ("BZMPOP 0 2 {k}a {k}b MIN", sorted_set),
+    ];
     for port in [redis.port, node.port].into_iter().chain(cluster.ports()) {
         let [mut waiting, mut client] = [(); 2].map(|()| Client::connect(port).expect("it runs"));
-        send_line(&mut waiting, "BLPOP {k}a {k}b 0");
-        wait_for_blocked(port, 1);
-        call(&mut client, "SET {k}a v");
-        call(&mut client, "RPUSH {k}b x");
-        let answer = reply(&mut waiting).to_string();
-        assert!(answer.starts_with("-WRONGTYPE"), "at port {port}: {answer}");
-        assert_eq!(call(&mut client, "DEL {k}a {k}b").integer(), 2, "nothing was popped");
+        for (pop, push) in pops {
+            send_line(&mut waiting, pop);
+            wait_for_blocked(port, 1);
+            call(&mut client, "SET {k}a v");
+            call(&mut client, push);
+            let answer = reply(&mut waiting).to_string();
+            assert!(answer.starts_with("-WRONGTYPE"), "{pop} at port {port}: {answer}");
+            assert_eq!(call(&mut client, "DEL {k}a {k}b").integer(), 2, "{pop} popped");
+            wait_for_blocked(port, 0);
+        }
     }
 }
 
