@@ -4,7 +4,7 @@
 //! Every INCR has a key of its own, so a value of 2 identifies one that was executed twice. That may happen
 //! only to commands in flight when a leader fails: a quorum may have committed them without a reply to the
 //! client, and the server cannot distinguish a resent command from a new one. A command that is sent to a
-//! leader while it is frozen must be executed only once, whenever that leader resumes.
+//! frozen leader, and that its client has given up on when that leader resumes, must be executed only once.
 //!
 //! The same clients also increment keys under tokens (ONCE). None of these may be executed twice.
 
@@ -25,8 +25,10 @@ use crate::wait;
 pub const COUNTING: [&str; 5] = ["redis-py", "ioredis", "Jedis", "go-redis", "Lettuce"];
 /// Those with an example for tokens.
 const WITH_TOKENS: [&str; 4] = ["redis-py", "ioredis", "Jedis", "go-redis"];
-/// Longer than most of these clients wait for a reply (5 s).
-const FREEZE_TIME: Duration = Duration::from_secs(6);
+/// Most of these clients wait 5 s for a reply, and go on sending to a frozen leader for a second or more on a busy
+/// machine. All must have given up when it resumes: it rightly executes a command whose client still waits, and that
+/// client may give up just before the reply.
+const FREEZE_TIME: Duration = Duration::from_secs(8);
 /// Increments that each client has acknowledged before the first fault, and between two faults.
 const INCREMENTS_BETWEEN: usize = 100;
 /// Time for clients to continue: an election, the clients' own delays, and a busy machine.
