@@ -259,7 +259,10 @@ fn answer(request: &Request, body: Vec<u8>, state: &Mutex<State>) -> Answer {
         }
         ("PUT", Some(upload)) => {
             let number = request.query("partNumber").and_then(|number| number.parse().ok());
-            let parts = state.uploads.get_mut(&upload).expect("an upload that was begun");
+            // A part may arrive after its upload was aborted.
+            let Some(parts) = state.uploads.get_mut(&upload) else {
+                return Answer::error(404, "NoSuchUpload", "The upload does not exist.");
+            };
             parts.insert(number.expect("a part has a number"), body);
             Answer::new("")
         }
