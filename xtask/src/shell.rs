@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 /// The most lines of a panic that the summary repeats, and characters of each.
 const PANIC_LINES: usize = 16;
 const PANIC_COLUMNS: usize = 240;
-/// How the line after a panic's message starts: a hint, the log of a process or the next test, or the list of failures.
-const AFTER_A_PANIC: [&str; 3] = ["note: run with", "---", "failures:"];
+/// How the line after a panic's message starts. `---` heads the log of a process, or the next test.
+const AFTER_A_PANIC: [&str; 4] = ["note: run with", "stack backtrace:", "---", "failures:"];
 
 /// A task's result; the error is a message for the terminal.
 pub(crate) type TaskResult<T = ()> = Result<T, String>;
