@@ -80,8 +80,8 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
     let mut server = raft.server_metrics();
     let mut known = server.borrow_watched().vote;
     let mut asked: Option<Instant> = None;
-    // At the start no leader's message is waiting.
-    let mut has_waited_after_stall = true;
+    // A stalled replica waits once after each message of a leader. At the start none is waiting.
+    let mut heard_before_stall = None;
     loop {
         let (vote, turn) = {
             let now = server.borrow_watched();
@@ -111,19 +111,19 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
                 Some(asked.map_or(first, |at| first.max(at + timing.turn_interval() * all)))
             }
         };
+        let heard = *inner.leader_heard_at.lock();
         let ended = match due {
             None => server.changed().await.is_err(),
             // Then everything is checked again: a leader may have been heard from meanwhile.
             Some(due) if due > Instant::now() => {
                 matches!(timeout_at(due, server.changed()).await, Ok(Err(_)))
             }
-            Some(due) if due.elapsed() > STALL_MIN && !has_waited_after_stall => {
-                has_waited_after_stall = true;
+            Some(due) if due.elapsed() > STALL_MIN && heard != heard_before_stall => {
+                heard_before_stall = heard;
                 inner.postpone_candidacy(timing.stall_wait());
                 false
             }
             Some(_) => {
-                has_waited_after_stall = false;
                 asked = Some(Instant::now());
                 raft.trigger().elect(true).await.is_err()
             }

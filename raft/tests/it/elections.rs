@@ -1,11 +1,11 @@
 //! Leaders die, hand over and come back.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft::TransferError;
 
-use crate::harness::{TestCluster, within};
+use crate::harness::{TIMING, TestCluster, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_leaders_lose_nothing_that_was_acknowledged() {
@@ -21,6 +21,27 @@ async fn killed_leaders_lose_nothing_that_was_acknowledged() {
     }
     let state = cluster.converged().await;
     assert_eq!(state.len(), 4 * 31 + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pause_of_the_whole_machine_causes_no_election() {
+    let pause = Duration::from_millis(TIMING.election_ms * 3 / 2);
+    // On a busy machine the leader may be late for other reasons. A new cluster knows of no earlier silence.
+    for _ in 0..3 {
+        let cluster = TestCluster::start(3).await;
+        cluster.put("k", "v").await;
+        let leader = cluster.leader().await;
+        let term = cluster.group(leader).term();
+        // The leader is the last to run again.
+        cluster.freeze(leader, pause + Duration::from_millis(TIMING.heartbeat_ms / 2));
+        (1..3).for_each(|distance| cluster.freeze((leader + distance) % 3, pause));
+        tokio::time::sleep(pause * 3 / 2).await;
+        cluster.put("k", "w").await;
+        if cluster.running().all(|(index, _)| cluster.group(index).term() == term) {
+            return;
+        }
+    }
+    panic!("each pause caused an election");
 }
 
 #[tokio::test(flavor = "multi_thread")]
