@@ -26,8 +26,8 @@ pub const COUNTING: [&str; 5] = ["redis-py", "ioredis", "Jedis", "go-redis", "Le
 /// Those with an example for tokens.
 const WITH_TOKENS: [&str; 4] = ["redis-py", "ioredis", "Jedis", "go-redis"];
 /// Most of these clients wait 5 s for a reply, and go on sending to a frozen leader for a second or more on a busy
-/// machine. All must have given up when it resumes: it rightly executes a command whose client still waits, and that
-/// client may give up just before the reply.
+/// machine. Their timeouts must have passed when it resumes: it rightly executes a command whose client still waits,
+/// and that client may give up just before the reply.
 const FREEZE_TIME: Duration = Duration::from_secs(8);
 /// Increments that each client has acknowledged before the first fault, and between two faults.
 const INCREMENTS_BETWEEN: usize = 100;

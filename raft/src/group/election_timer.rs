@@ -80,7 +80,8 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
     let mut server = raft.server_metrics();
     let mut known = server.borrow_watched().vote;
     let mut asked: Option<Instant> = None;
-    // A stalled replica waits once after each message of a leader. At the start none is waiting.
+    // When a leader was last heard before the latest stall. A stalled replica postpones its candidacy only if it has
+    // heard one since: at most once for each silence, and not at the start.
     let mut heard_before_stall = None;
     loop {
         let (vote, turn) = {
