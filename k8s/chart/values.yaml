@@ -1,7 +1,7 @@
 # The operator's image.
-image: ringfort-operator:0.2.0
+image: ringfort-operator:0.3.0
 # The server image of stores that do not set spec.image.
-ringfortImage: ringfort:0.2.0
+ringfortImage: ringfort:0.3.0
 # Always, IfNotPresent or Never.
 imagePullPolicy: IfNotPresent
 # Secrets with which these images are pulled, such as [{name: registry}]. Stores name their own:
@@ -24,7 +24,7 @@ memory: 128Mi
 # pods.
 trace: false
 # The tracer's image.
-traceImage: ringfort-trace:0.2.0
+traceImage: ringfort-trace:0.3.0
 # The tracer's arguments: by default it shows slow commands on the stores' client port.
 traceArguments: --port=6379, --json, --slow=10ms
 # Whether to install a PodMonitor and alerts for the Prometheus operator, and a dashboard for Grafana.
