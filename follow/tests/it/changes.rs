@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use follow::{Follower, Options, SourceUrl, discover};
 
-use crate::server::{Server, free_port, programs};
+use crate::server::{Server, programs};
 use crate::target::Target;
 
 /// No delay before a snapshot, for more replicas to come.
@@ -141,7 +141,8 @@ async fn an_encrypted_source_is_followed_if_its_certificate_is_right() {
     let authority = tls::Authority::new("source").unwrap();
     authority.issue_to_folder(dir.path(), "the source", &names, day).unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
-    let (port, files) = (free_port().to_string(), ["tls.crt", "tls.key", "ca.crt"].map(file));
+    let (port, files) =
+        (test_ports::reserve().to_string(), ["tls.crt", "tls.key", "ca.crt"].map(file));
     let [certificate, key, authorities] = &files;
     let arguments = ["--tls-port", &port, "--tls-cert-file", certificate, "--tls-key-file", key];
     let arguments = [&arguments[..], &["--tls-ca-cert-file", authorities], &AT_ONCE].concat();

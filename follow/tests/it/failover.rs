@@ -3,7 +3,7 @@
 use follow::{FollowError, Follower, Options, discover};
 use resp::Value;
 
-use crate::server::{Server, free_port};
+use crate::server::Server;
 use crate::target::Target;
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn the_successor_of_a_master_continues() {
 
 #[tokio::test]
 async fn slots_that_move_end_the_copy() {
-    let bus = free_port().to_string();
+    let bus = test_ports::reserve().to_string();
     let cluster = ["--cluster-enabled", "yes", "--cluster-port", &bus];
     let node = Server::start(&[&cluster[..], &["--repl-diskless-sync-delay", "0"]].concat());
     node.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);

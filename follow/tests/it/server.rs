@@ -1,7 +1,7 @@
 //! A Redis or Valkey of a test.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -30,10 +30,6 @@ pub(crate) fn programs() -> [(PathBuf, &'static [&'static str]); 2] {
     [("redis-server".into(), &[]), (redis, &["--repl-rdb-channel", "yes"])]
 }
 
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 impl Server {
     /// Starts Debian's redis-server, without persistence.
     pub(crate) fn start(arguments: &[&str]) -> Server {
@@ -42,7 +38,7 @@ impl Server {
 
     pub(crate) fn start_program(program: &Path, arguments: &[&str]) -> Server {
         let dir = tempfile::tempdir().unwrap();
-        let port = free_port();
+        let port = test_ports::reserve();
         let folder = dir.path().display().to_string();
         let own =
             ["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir", &folder, "--save", ""]
@@ -54,7 +50,7 @@ impl Server {
 
     /// Starts a Sentinel that watches a master under the name `main`.
     pub(crate) fn start_sentinel(master_port: &str) -> Server {
-        let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+        let (dir, port) = (tempfile::tempdir().unwrap(), test_ports::reserve());
         let config = dir.path().join("sentinel.conf");
         let text = format!("port {port}\nsentinel monitor main 127.0.0.1 {master_port} 1\n");
         std::fs::write(&config, text).unwrap();

@@ -1,7 +1,6 @@
 //! Starts etcd, the API server and the controllers that the operator relies on.
 
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -37,7 +36,7 @@ impl ControlPlane {
     /// Starts it and writes `DIR/kubeconfig` for the administrator and `DIR/operator.kubeconfig`
     /// for the operator.
     pub(crate) async fn start(dir: &Path) -> ControlPlane {
-        let [etcd, peer, api] = free_ports();
+        let [etcd, peer, api] = [(); 3].map(|()| test_ports::reserve());
         let etcd_url = format!("http://127.0.0.1:{etcd}");
         let peer_url = format!("http://127.0.0.1:{peer}");
         let etcd = spawn(
@@ -152,10 +151,4 @@ pub(crate) fn spawn(command: &mut Command, dir: &Path, name: &str) -> Child {
     let errors = log.try_clone().expect("a file can have two handles");
     let spawned = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
     spawned.unwrap_or_else(|error| panic!("cannot start {name}: {error}"))
-}
-
-fn free_ports<const N: usize>() -> [u16; N] {
-    // Bind all of them before any is released, so that they differ.
-    let sockets = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("there are free ports"));
-    sockets.map(|socket| socket.local_addr().expect("it is bound").port())
 }

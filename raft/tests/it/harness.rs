@@ -84,16 +84,12 @@ impl TestCluster {
         let _ = log.finish().with(filter).try_init();
         let mut cluster = TestCluster {
             dirs: (0..size).map(|_| tempfile::tempdir().unwrap()).collect(),
-            addresses: Vec::new(),
+            addresses: (0..size).map(|_| test_ports::reserve_address()).collect(),
             nodes: (0..size).map(|_| None).collect(),
             settings,
         };
-        let mut listeners = Vec::new();
-        for _ in 0..size {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            cluster.addresses.push(listener.local_addr().unwrap());
-            listeners.push(listener);
-        }
+        let listen = |address| std::net::TcpListener::bind(address).unwrap();
+        let listeners: Vec<_> = cluster.addresses.iter().map(listen).collect();
         for (index, listener) in listeners.into_iter().enumerate() {
             cluster.boot(index, listener).await.unwrap();
         }

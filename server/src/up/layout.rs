@@ -613,14 +613,12 @@ mod tests {
     #[test]
     fn a_cluster_whose_ports_are_in_use_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
-        let taken = TcpListener::bind((HOST, 0)).unwrap();
-        let port = taken.local_addr().unwrap().port();
+        let port = test_ports::reserve();
+        let _taken = TcpListener::bind((HOST, port)).unwrap();
         let planned = Layout::planned(&args(dir.path())).unwrap();
         let shape = Shape { port, ..planned.shape.clone() };
-        if check_shape(&shape).is_ok() {
-            let error = Layout { shape, ..planned }.check_ports().unwrap_err();
-            assert!(error.ends_with("or choose other ports with --port"), "{error}");
-        }
+        let error = Layout { shape, ..planned }.check_ports().unwrap_err();
+        assert!(error.ends_with("or choose other ports with --port"), "{error}");
         assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none());
     }
 
@@ -632,14 +630,10 @@ mod tests {
         assert!(error.contains("choose a port from 1 to 45530"), "{error}");
         let layout = Layout::open(&UpArgs { port: Some(45_530), ..args(dir.path()) }).unwrap();
 
-        let taken = TcpListener::bind((HOST, 0)).unwrap();
-        let port = taken.local_addr().unwrap().port();
+        let port = test_ports::reserve();
+        let _taken = TcpListener::bind((HOST, port)).unwrap();
         let shape = Shape { port, ..layout.shape.clone() };
-        // The client port itself is checked first, wherever the system put it.
-        let error = match check_shape(&shape) {
-            Ok(()) => Layout { shape, ..layout }.check_ports().unwrap_err(),
-            Err(_) => return,
-        };
+        let error = Layout { shape, ..layout }.check_ports().unwrap_err();
         assert!(error.contains(&format!("port {port}, which node 1 needs, is in use")), "{error}");
     }
 }

@@ -140,11 +140,9 @@ mod tests {
         NodeLayout { node_id: 1, shard: 0, port, dir: "node-1".into() }
     }
 
-    /// Ports below those for outgoing connections, so that no other test gets them by chance.
     fn listen() -> (TcpListener, u16) {
-        let mut ports = (9_000..9_200).filter(|port| check(&node(*port), "").is_ok());
-        let free = ports.find_map(|port| Some((TcpListener::bind((HOST, port)).ok()?, port)));
-        free.expect("some of these ports are free")
+        let port = test_ports::reserve();
+        (TcpListener::bind((HOST, port)).unwrap(), port)
     }
 
     #[test]

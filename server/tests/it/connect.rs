@@ -5,7 +5,7 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use super::program::{Running, TIMEOUT, call, exchange, free_ports, until};
+use super::program::{Running, TIMEOUT, call, exchange, until};
 
 struct Node {
     port: u16,
@@ -15,7 +15,7 @@ struct Node {
 
 fn node(settings: &[&str]) -> Node {
     let dir = tempfile::tempdir().unwrap();
-    let port = free_ports(1);
+    let port = test_ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let mut args = vec!["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     settings.iter().for_each(|setting| args.extend(["--set", setting]));

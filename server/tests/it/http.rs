@@ -1,6 +1,6 @@
 //! The HTTP pages for probes and scrapers, on a running node.
 
-use super::program::{Running, call, exchange, free_ports, until};
+use super::program::{Running, call, exchange, until};
 
 fn get(port: u16, request: &str) -> Option<(u16, String)> {
     let answer = exchange(port + 20_000, request.as_bytes(), None).ok()?;
@@ -16,7 +16,7 @@ pub(crate) fn page(port: u16, path: &str) -> Option<(u16, String)> {
 #[test]
 fn a_running_node_is_healthy_ready_and_measured() {
     let dir = tempfile::tempdir().unwrap();
-    let port = free_ports(1);
+    let port = test_ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let args = ["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     let _node = Running::start(&args);

@@ -1,14 +1,11 @@
-//! Runs the program for tests: with a deadline for every wait, on free ports, and killed after the test.
+//! Runs the program for tests: with a deadline for every wait, and killed after the test.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-
-use socket2::{Domain, Socket, Type};
 
 /// Longest wait for anything: an unoptimised cluster on a loaded machine takes some seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -108,32 +105,6 @@ impl Drop for Running {
 pub(crate) fn signal_process(pid: u32, signal: rustix::process::Signal) {
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
     rustix::process::kill_process(pid, signal).unwrap();
-}
-
-/// The first of `count` neighbouring ports that are free, also 10,000 and 20,000 further, all below 32,768,
-/// where Linux begins to take ports for outgoing connections. The range does not overlap with that of
-/// `compat-tests`.
-pub(crate) fn free_ports(count: u16) -> u16 {
-    const FIRST: u16 = 4_000;
-    const LAST: u16 = 9_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % u32::from(LAST - FIRST)).unwrap();
-    let _ = NEXT.compare_exchange(0, start, Ordering::Relaxed, Ordering::Relaxed);
-    for _ in FIRST..LAST {
-        let at = FIRST + NEXT.fetch_add(count, Ordering::Relaxed) % (LAST - FIRST);
-        if (at..at + count).all(|port| [0, 10_000, 20_000].iter().all(|far| is_free(port + far))) {
-            return at;
-        }
-    }
-    panic!("no {count} neighbouring free ports");
-}
-
-/// Whether no process listens on the port. This does not listen itself: a child that another test starts meanwhile
-/// holds a copy of the socket for a moment, which would block the port.
-pub(crate) fn is_free(port: u16) -> bool {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-    socket.set_reuse_address(true).expect("an option of every socket");
-    socket.bind(&SocketAddrV4::new(Ipv4Addr::LOCALHOST, port).into()).is_ok()
 }
 
 /// Sends bytes, and reads until the other side closes the connection or the answer ends with `end`.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use super::program::{Running, call, free_ports, is_free, run, signal_process, until};
+use super::program::{Running, call, run, signal_process, until};
 
 struct Up<'a> {
     dir: &'a Path,
@@ -58,7 +58,7 @@ impl Up<'_> {
     }
 
     fn wait_until_gone(&self) {
-        until("free ports", || self.ports().all(is_free).then_some(()));
+        until("free ports", || self.ports().all(test_ports::is_free).then_some(()));
     }
 
     fn admin(&self, words: &[&str]) -> (bool, String) {
@@ -83,7 +83,7 @@ fn admin(port: u16, words: &[&str]) -> (bool, String) {
 #[test]
 fn a_stopped_cluster_starts_again_with_its_data() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: free_ports(2) };
+    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
     let mut running = up.start_ready();
     for key in ["a", "b", "c", "d"] {
         assert_eq!(call(up.owner_port(key), &format!("SET {key} 1{key}")).unwrap(), "+OK");
@@ -119,7 +119,7 @@ fn a_stopped_cluster_starts_again_with_its_data() {
 #[test]
 fn a_dead_node_is_reported_and_the_majority_keeps_serving() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: free_ports(3) };
+    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(3) };
     let mut running = up.start_ready();
     assert_eq!(call(up.port, "SET k v").unwrap(), "+OK");
     let (fine, output) = up.admin(&["digest"]);
@@ -149,7 +149,7 @@ fn a_dead_node_is_reported_and_the_majority_keeps_serving() {
 #[test]
 fn a_leader_without_a_majority_is_not_reported_as_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 2, port: free_ports(2) };
+    let up = Up { dir: dir.path(), shards: 1, replicas: 2, port: test_ports::reserve_block(2) };
     let _running = up.start_ready();
     let leader = up.port + up.leader() - 1;
     let follower = up.ports().find(|port| *port != leader).unwrap();
@@ -179,7 +179,7 @@ fn a_leader_without_a_majority_is_not_reported_as_leader() {
 #[test]
 fn no_node_outlives_a_killed_parent() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: free_ports(2) };
+    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
     let mut running = up.start_ready();
     running.signal(Signal::KILL);
     running.wait();
@@ -191,7 +191,7 @@ fn no_node_outlives_a_killed_parent() {
 fn a_cluster_grows_and_shrinks_to_the_requested_size() {
     let dir = tempfile::tempdir().unwrap();
     // Two shards of three: 6 nodes, of which the first stays to the end.
-    let up = Up { dir: dir.path(), shards: 1, replicas: 1, port: free_ports(6) };
+    let up = Up { dir: dir.path(), shards: 1, replicas: 1, port: test_ports::reserve_block(6) };
     let mut running = up.start_ready();
     for key in 0..50 {
         assert_eq!(call(up.port, &format!("SET key:{key} {key}")).unwrap(), "+OK");

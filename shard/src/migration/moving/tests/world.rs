@@ -159,7 +159,7 @@ impl World {
         let mut listeners = BTreeMap::new();
         for (shard, count) in (0..).zip(replicas) {
             for index in 0..count {
-                let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+                let listener = std::net::TcpListener::bind(test_ports::reserve_address()).unwrap();
                 listener.set_nonblocking(true).unwrap();
                 let id = node_id(shard, index);
                 addresses.insert(id, listener.local_addr().unwrap().to_string());
