@@ -18,7 +18,7 @@ use crate::ports;
 use crate::process::Process;
 use crate::resp::Value;
 use crate::standalone::{self, is_ready, program};
-use crate::wait;
+use crate::{timing, wait};
 
 /// An election takes about a second, and longer on a busy machine with many nodes.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -204,7 +204,7 @@ impl Cluster {
         let process = self.nodes[index].process.as_ref().expect("a running node");
         process.signal(signal);
         if signal == Signal::STOP {
-            wait::until_true("the node to stop", REPLY_LIMIT, || process.is_stopped());
+            timing::until_true("the node to stop", REPLY_LIMIT, || process.is_stopped());
         }
     }
 
@@ -239,7 +239,7 @@ impl Cluster {
 
     /// The leader of a shard; waits until there is one.
     pub fn leader(&self, shard: usize) -> usize {
-        wait::until("a leader", READY_LIMIT, || self.leader_now(shard))
+        timing::until("a leader", READY_LIMIT, || self.leader_now(shard))
     }
 
     /// The node that claims to lead a shard, if exactly one does.
@@ -261,7 +261,7 @@ impl Cluster {
         let leads = |index: &usize| {
             *index != gone && role(self.nodes[*index].port).is_some_and(|role| role == "master")
         };
-        wait::until("another leader", READY_LIMIT, || (first..first + self.replicas).find(leads))
+        timing::until("another leader", READY_LIMIT, || (first..first + self.replicas).find(leads))
     }
 
     /// A connection to a node.
@@ -324,7 +324,7 @@ impl Cluster {
 fn stop(mut processes: Vec<Process>) {
     // Signal all of them before waiting for the first.
     processes.iter().for_each(|process| process.signal(Signal::TERM));
-    wait::until_true("nodes to stop", READY_LIMIT, || {
+    timing::until_true("nodes to stop", READY_LIMIT, || {
         processes.iter_mut().all(|process| process.exit_status().is_some())
     });
 }

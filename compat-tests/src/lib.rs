@@ -29,6 +29,7 @@ pub mod section;
 pub mod standalone;
 pub mod storage;
 pub mod table;
+pub mod timing;
 pub mod tracer;
 pub mod trials;
 pub mod up;

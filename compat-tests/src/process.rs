@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::time::ClockId;
 use rustix::process::{Pid, Signal};
 
-use crate::wait;
+use crate::timing;
 
 /// Lines of a log that a failing test shows, and characters of each.
 const TAIL_LINES: usize = 20;
@@ -99,7 +99,7 @@ impl Process {
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         let what = format!("{} to stop", self.name);
-        wait::until(&what, Duration::from_secs(30), || self.exit_status())
+        timing::until(&what, Duration::from_secs(30), || self.exit_status())
     }
 
     /// Sends a signal to the process, but not to its children.

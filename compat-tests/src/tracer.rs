@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::process::Process;
 use crate::standalone::program;
-use crate::wait;
+use crate::timing;
 
 /// The kernel verifies the BPF program, which takes milliseconds, or seconds on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ impl Tracer {
         let path = std::env::var_os("RINGFORT_TRACE_BIN").map_or(beside, PathBuf::from);
         assert!(path.is_file(), "the tracer is not built: cargo build --workspace --bins");
         let mut process = Process::start("trace", Command::new(path).args(arguments), dir.path());
-        wait::until_true("the tracer to trace", START_LIMIT, || {
+        timing::until_true("the tracer to trace", START_LIMIT, || {
             process.expect_running();
             process.log().contains("tracing ")
         });

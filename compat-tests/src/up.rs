@@ -12,7 +12,7 @@ use crate::cluster_client::ClusterClient;
 use crate::ports;
 use crate::process::Process;
 use crate::standalone::program;
-use crate::wait;
+use crate::timing;
 
 /// Nine processes on two cores, each replaying its log.
 const READY_LIMIT: Duration = Duration::from_secs(90);
@@ -104,7 +104,7 @@ impl Up {
             false => String::new(),
         };
         let line = format!("ready: redis-cli {tls}-c -p {}", self.port);
-        wait::until_true("`ringfort up` to be ready", READY_LIMIT, || {
+        timing::until_true("`ringfort up` to be ready", READY_LIMIT, || {
             self.process.expect_running();
             self.process.log().lines().filter(|logged| *logged == line).count() == self.starts
         });

@@ -8,6 +8,7 @@ mod bpf;
 mod clients;
 mod dashboard;
 mod faults;
+mod flaky;
 mod fuzz;
 mod images;
 mod imports;

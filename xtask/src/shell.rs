@@ -105,22 +105,39 @@ pub(crate) fn run(command: &mut Command) -> TaskResult {
 
 /// Runs tests like [`run`]. The error repeats where and why they failed, which a long output hides.
 pub(crate) fn run_tests(command: &mut Command) -> TaskResult {
-    let shown = shown(command);
-    eprintln!("$ {shown}");
-    let failed = |error| format!("{shown}: {error}");
-    let mut child = command.stdout(Stdio::piped()).spawn().map_err(failed)?;
-    let printed = BufReader::new(child.stdout.take().expect("its output is a pipe"));
-    let lines = printed.split(b'\n').map_while(Result::ok);
-    let lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
-    let panics = panics_among(lines.inspect(|line| println!("{line}")));
-    match child.wait().map_err(failed)? {
-        status if status.success() => Ok(()),
-        status => Err(format!("{panics}{shown}: {status}")),
+    Tested::run(command)?.explained()
+}
+
+/// What a run of tests printed, and how it ended.
+pub(crate) struct Tested {
+    pub(crate) lines: Vec<String>,
+    pub(crate) result: TaskResult,
+}
+
+impl Tested {
+    /// Runs tests, and prints their output as it arrives. Fails only if they cannot be run.
+    pub(crate) fn run(command: &mut Command) -> TaskResult<Tested> {
+        let shown = shown(command);
+        eprintln!("$ {shown}");
+        let failed = |error| format!("{shown}: {error}");
+        let mut child = command.stdout(Stdio::piped()).spawn().map_err(failed)?;
+        let printed = BufReader::new(child.stdout.take().expect("its output is a pipe"));
+        let lines = printed.split(b'\n').map_while(Result::ok);
+        let lines = lines.map(|line| String::from_utf8_lossy(&line).into_owned());
+        let lines = lines.inspect(|line| println!("{line}")).collect();
+        let status = child.wait().map_err(failed)?;
+        let result = if status.success() { Ok(()) } else { Err(format!("{shown}: {status}")) };
+        Ok(Tested { lines, result })
+    }
+
+    /// The result, with the panics before an error.
+    pub(crate) fn explained(&self) -> TaskResult {
+        self.result.clone().map_err(|exit| panics_among(&self.lines) + &exit)
     }
 }
 
 /// The first lines of each panic in the output of tests.
-fn panics_among(lines: impl Iterator<Item = String>) -> String {
+pub(crate) fn panics_among(lines: &[String]) -> String {
     let (mut panics, mut wanted) = (String::new(), 0);
     for line in lines {
         if line.starts_with("thread '") && line.contains(" panicked at ") {
@@ -196,10 +213,11 @@ mod tests {
 
     #[test]
     fn the_beginning_of_each_panic_is_kept() {
+        let panics = |text: &str| panics_among(&text.lines().map(String::from).collect::<Vec<_>>());
         let panic = "thread 'a' (7) panicked at a.rs:1:2:\nnot equal\n  left: 1\n right: 2\n";
         let printed = format!("test a ... FAILED\n{panic}--- a log\n{panic}failures:\n");
-        assert_eq!(panics_among(printed.lines().map(String::from)), panic.repeat(2));
+        assert_eq!(panics(&printed), panic.repeat(2));
         let long = format!("{panic}{}", "more\n".repeat(100));
-        assert_eq!(panics_among(long.lines().map(String::from)).lines().count(), PANIC_LINES);
+        assert_eq!(panics(&long).lines().count(), PANIC_LINES);
     }
 }

@@ -1,15 +1,18 @@
 //! `cargo xtask test`: runs all tests with one command.
 //!
 //! Everything comes from one build. The crates' own tests run first, since their failures are easy to locate. The
-//! black-box tests follow, a few at a time. Those that measure times come last, one at a time.
+//! black-box tests follow, a few at a time. Those that measure times come last, one at a time. A test that failed
+//! only by its timing then gets a second try (`flaky`).
 //!
 //! Many tests wait more than they compute. Work without time limits uses the idle processors meanwhile, with the lowest
 //! priority: first the installation of the client libraries, then the simulation.
 
 use std::process::Command;
 
+use crate::flaky::{Failure, Retries, SEED_VARIABLE};
 use crate::shell::{
-    Background, Steps, TaskResult, cargo, command, root, run as run_program, run_tests, target,
+    Background, Steps, TaskResult, Tested, cargo, command, root, run as run_program, run_tests,
+    target,
 };
 use crate::{clients, dashboard, redis, releases, tools};
 
@@ -55,9 +58,15 @@ pub(crate) fn run(filter: Option<&str>) -> TaskResult {
         not_installed = clients::install()?;
         Ok(())
     });
+    let mut retries = Retries::default();
     match filter {
-        Some(filter) => steps.run("black-box tests", || black_box(["--test-threads=1", filter])),
-        None => run_others(&mut steps)?,
+        Some(filter) => {
+            steps.run("black-box tests", || first_try(&mut retries, ["--test-threads=1", filter]));
+        }
+        None => run_others(&mut steps, &mut retries)?,
+    }
+    if retries.are_due() {
+        steps.run("second tries", || retries.run(second_try));
     }
     for clients in not_installed {
         println!("NOT RUN: {clients}");
@@ -65,10 +74,11 @@ pub(crate) fn run(filter: Option<&str>) -> TaskResult {
     if filter.is_none() {
         println!("NOT RUN: the operator against a real API server: cargo xtask kube-test");
         if std::env::var_os(releases::OLD_SERVER_VARIABLE).is_none() {
-            println!("NOT RUN: an upgrade from the first release under load: cargo xtask upgrade");
+            println!("NOT RUN: an upgrade from a release under load: cargo xtask upgrade");
         }
         println!("NOT RUN: a search for inputs that fail: cargo xtask fuzz");
     }
+    print!("{}", retries.summary());
     steps.finish()
 }
 
@@ -94,21 +104,35 @@ fn prepare() -> TaskResult<Background> {
 }
 
 /// Runs everything but the crates' own tests.
-fn run_others(steps: &mut Steps) -> TaskResult {
+fn run_others(steps: &mut Steps, retries: &mut Retries) -> TaskResult {
     let simulation = Background::start(tests(&SIMULATION).arg("--quiet"))?;
     steps.run("the dashboard's page", dashboard::test);
     let others = ALONE.into_iter().flat_map(|name| ["--skip", name]);
-    steps.run("black-box tests side by side", || black_box(others.chain([SIDE_BY_SIDE])));
+    steps.run("black-box tests side by side", || first_try(retries, others.chain([SIDE_BY_SIDE])));
     // Even with the lowest priority it would disturb the tests that measure times.
     steps.run("the rest of the simulation", || simulation.finish());
     steps.run("black-box tests that run alone", || {
-        black_box(ALONE.into_iter().chain(["--test-threads=1"]))
+        first_try(retries, ALONE.into_iter().chain(["--test-threads=1"]))
     });
     Ok(())
 }
 
-fn black_box<'a>(arguments: impl IntoIterator<Item = &'a str>) -> TaskResult {
-    run_tests(tests(&BLACK_BOX).args(["--", "--show-output"]).args(arguments))
+fn first_try<'a>(
+    retries: &mut Retries,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> TaskResult {
+    retries.judge(&Tested::run(black_box().args(arguments))?)
+}
+
+fn second_try(failure: &Failure) -> TaskResult<Tested> {
+    let seed = failure.seed().map(|seed| (SEED_VARIABLE, seed));
+    Tested::run(black_box().args(["--exact", &failure.name]).envs(seed))
+}
+
+fn black_box() -> Command {
+    let mut tests = tests(&BLACK_BOX);
+    tests.args(["--", "--show-output"]);
+    tests
 }
 
 /// Builds all tests and programs. In one command, since the largest crates come last and each of

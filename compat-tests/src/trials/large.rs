@@ -11,6 +11,7 @@ use super::{REPLICAS, TrialOptions};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::redis::Redis;
+use crate::timing;
 
 /// Factor between the sizes of consecutive values.
 const GROWTH: usize = 4;
@@ -105,6 +106,6 @@ fn store(cluster: &Cluster, megabytes: usize) -> Latencies {
     let unknown = &others.unknown;
     assert!(unknown.is_empty(), "{megabytes} MB: writes of others were not answered: {unknown:?}");
     let after = (cluster.leader(0), cluster.status(leader, "term"));
-    assert_eq!(after, (leader, term), "{megabytes} MB caused an election");
+    timing::expect(after == (leader, term), &format!("{megabytes} MB caused an election"));
     latencies
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use compat_tests::client::Client;
 use compat_tests::resp::{self, Value};
 use compat_tests::standalone::Standalone;
+use compat_tests::timing;
 
 /// Fewer than the default limit of open files.
 const CLIENTS: usize = 500;
@@ -74,8 +75,9 @@ fn a_reply_is_not_delayed_by_a_wait_command_after_it() {
     let start = Instant::now();
     client.send(&requests).unwrap();
     assert_eq!(client.reply().unwrap(), Value::Status("OK".into()));
-    assert!(start.elapsed() < Duration::from_secs(2), "the reply came after {:?}", start.elapsed());
+    let took = start.elapsed();
     assert_eq!(client.reply().unwrap(), Value::Integer(0));
+    timing::expect(took < Duration::from_secs(2), &format!("the reply came after {took:?}"));
 }
 
 #[test]

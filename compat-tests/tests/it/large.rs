@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::resp::Value;
+use compat_tests::timing;
 
 /// Large enough that copies and checksums of it could delay heartbeats beyond the election timeout.
 const VALUE_BYTES: usize = 100 << 20;
@@ -38,5 +39,6 @@ fn a_value_of_100_mb_causes_no_election() {
         assert_eq!(set, Value::Status("OK".into()));
         assert_eq!(client.call(&["STRLEN", "large"]), Value::Integer(VALUE_BYTES as i64));
     });
-    assert_eq!((cluster.leader(0), cluster.status(leader, "term")), (leader, term));
+    let after = (cluster.leader(0), cluster.status(leader, "term"));
+    timing::expect(after == (leader, term), "the value caused an election");
 }

@@ -10,6 +10,7 @@ use compat_tests::cluster::{Cluster, info_field};
 use compat_tests::cost::{Instructions, SYSTEM_CALLS, kernel_events};
 use compat_tests::resp;
 use compat_tests::standalone::Standalone;
+use compat_tests::timing;
 
 const COMMANDS: u64 = 1_000;
 /// The least of these counts: the node's own work comes and goes meanwhile.
@@ -55,8 +56,11 @@ fn a_replicated_write_takes_few_system_calls_and_wake_ups() {
     }
     let wakeups = wakeups.map(|wakeups| wakeups / COMMANDS);
     println!("leader and follower, for each write: {calls:?} system calls, {wakeups:?} wake-ups");
-    assert!(wakeups.iter().all(|wakeups| *wakeups <= REPLICATED_WAKEUPS_MAX), "{wakeups:?}");
-    assert!(calls.iter().zip(REPLICATED_CALLS_MAX).all(|(calls, max)| *calls <= max), "{calls:?}");
+    // Both grow when a write is slow, since heartbeats and timers count, too.
+    let are_few = wakeups.iter().all(|wakeups| *wakeups <= REPLICATED_WAKEUPS_MAX);
+    timing::expect(are_few, &format!("{wakeups:?} wake-ups"));
+    let are_few = calls.iter().zip(REPLICATED_CALLS_MAX).all(|(calls, max)| *calls <= max);
+    timing::expect(are_few, &format!("{calls:?} system calls"));
 }
 
 /// A thread that waits for clients does everything else, too: it waits, receives, writes the log, and answers.
@@ -74,8 +78,8 @@ fn a_write_of_a_standalone_node_takes_four_system_calls_on_one_thread() {
     let [calls] = calls.expect("perf counts");
     let sleeps = sleeps_since(process, &before);
     println!("{sleeps} wake-ups and {calls} system calls for {COMMANDS} writes");
-    assert!(sleeps < COMMANDS * 3 / 2, "{sleeps} wake-ups for {COMMANDS} writes");
-    assert!(calls < COMMANDS * 9 / 2, "{calls} system calls for {COMMANDS} writes");
+    timing::expect(sleeps < COMMANDS * 3 / 2, &format!("{sleeps} wake-ups for {COMMANDS} writes"));
+    timing::expect(calls < COMMANDS * 9 / 2, &format!("{calls} calls for {COMMANDS} writes"));
 }
 
 #[test]

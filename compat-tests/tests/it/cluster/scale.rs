@@ -8,7 +8,7 @@ use compat_tests::cluster::{Cluster, info_field};
 use compat_tests::cluster_client::{ClusterClient, Outcome};
 use compat_tests::resp::Value as Reply;
 use compat_tests::standalone::{Standalone, program};
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 use serde_json::Value;
 
 /// Enough that some keys are in every range of slots that moves.
@@ -99,7 +99,7 @@ fn a_migration_completes_although_meta_leaders_are_killed() {
     let (done, output) = cluster.admin(&["scale", "--shards", "1"]);
     assert!(done, "{output}");
     for _ in 0..KILLS {
-        let leader = wait::until("a leader of the meta group", LEADER_LIMIT, || {
+        let leader = timing::until("a leader of the meta group", LEADER_LIMIT, || {
             let leaders: BTreeSet<String> =
                 (0..3).map(|index| field(&cluster, index, "cluster_meta_leader")).collect();
             let agree = leaders.len() == 1;

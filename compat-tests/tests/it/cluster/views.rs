@@ -8,7 +8,7 @@ use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
 use compat_tests::resp::Value;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 
 #[test]
 fn all_nodes_describe_the_same_cluster() {
@@ -166,7 +166,7 @@ fn leadership_is_transferred_on_request() {
     let next = (before + 1) % 3;
     let (done, output) = cluster.admin(&["transfer-leader", "0", &(next + 1).to_string()]);
     assert!(done, "{output}");
-    wait::until_true("the chosen node to lead", Duration::from_secs(10), || {
+    timing::until_true("the chosen node to lead", Duration::from_secs(10), || {
         cluster.leader_now(0) == Some(next)
     });
     assert_eq!(cluster.client(before).call(&["SET", "k", "v"]).to_string(), "+OK");

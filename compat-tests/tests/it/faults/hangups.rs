@@ -1,11 +1,12 @@
 //! Clients that disconnect. Commands sent just before an orderly end are executed. Commands that a client
 //! gave up on and sent to another node are not executed later.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 use rustix::process::Signal;
 
 /// The default reply timeout of Jedis, the shortest of the common clients.
@@ -49,6 +50,14 @@ fn impatient_client(cluster: &Cluster, node: usize) -> Client {
     Client::connect_within(cluster.nodes[node].port, CLIENT_TIMEOUT).expect("it runs")
 }
 
+/// The reply to INCR from an [`impatient_client`].
+fn increment_in_time(client: &mut Client, key: &str) -> String {
+    let reply = client.try_call(&["INCR", key]);
+    let is_late = reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    timing::expect(!is_late, &format!("INCR got no reply within {CLIENT_TIMEOUT:?}"));
+    reply.expect("the node keeps the connection").to_string()
+}
+
 /// Sends a signal to the two other nodes.
 fn signal_others(cluster: &Cluster, node: usize, signal: Signal) {
     (1..3).for_each(|distance| cluster.signal((node + distance) % 3, signal));
@@ -61,7 +70,7 @@ fn commands_without_a_leader_are_answered_before_clients_repeat_them() {
     let mut client = impatient_client(&cluster, follower);
     signal_others(&cluster, follower, Signal::STOP);
     for _ in 0..2 {
-        let answer = client.call(&["INCR", "n"]).to_string();
+        let answer = increment_in_time(&mut client, "n");
         assert!(is_error_of_outage(&answer), "{answer}");
     }
 }
@@ -74,9 +83,9 @@ fn commands_without_a_quorum_are_answered_before_clients_repeat_them() {
     assert_eq!(client.call(&["SET", "m", "1"]).text(), "OK");
     signal_others(&cluster, leader, Signal::STOP);
     // It gets into the log, unless the leader has noticed the silence by now.
-    let first = client.call(&["INCR", "m"]).to_string();
+    let first = increment_in_time(&mut client, "m");
     assert!(is_error_of_outage(&first), "{first}");
-    let refused = client.call(&["INCR", "m"]).to_string();
+    let refused = increment_in_time(&mut client, "m");
     assert!(refused.starts_with("-CLUSTERDOWN "), "{refused}");
     signal_others(&cluster, leader, Signal::CONT);
     let count = wait::until("a quorum", LIMIT, || {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::resp::Value;
+use compat_tests::timing;
 
 /// Longer than a node waits for a leader (`forward-timeout-ms`), and than clients wait by default.
 const LONG: Duration = Duration::from_secs(8);
@@ -31,8 +32,9 @@ fn writes_wait_for_a_long_command_and_do_not_fail() {
         is_over.store(true, Ordering::Relaxed);
         (took, counting.map(|one| one.join().expect("every INCR is counted")))
     });
-    assert!(waits.iter().all(|wait| *wait > took / 2), "clients waited {waits:?} of {took:?}");
-    assert_eq!(cluster.leader(0), leader, "the leader lost its leadership");
+    let have_waited = waits.iter().all(|wait| *wait > took / 2);
+    timing::expect(have_waited, &format!("clients waited {waits:?} of {took:?}"));
+    timing::expect(cluster.leader(0) == leader, "the leader lost its leadership");
 }
 
 #[test]
@@ -60,7 +62,7 @@ fn reads_do_not_wait_for_a_long_read() {
         is_over.store(true, Ordering::Relaxed);
         (took, reading.join().expect("every GET is answered"))
     });
-    assert!(longest < took / 2, "a GET took {longest:?}, the long read {took:?}");
+    timing::expect(longest < took / 2, &format!("a GET took {longest:?}, the long read {took:?}"));
 }
 
 fn add_members(client: &mut Client) {

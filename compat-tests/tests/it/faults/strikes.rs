@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use compat_tests::faults::{FAULTS, Fault, FaultTest, GAP_MAX};
 use compat_tests::random::seed;
+use compat_tests::timing;
 
 const KILLS: usize = 5;
 
@@ -12,14 +13,17 @@ fn acknowledged_writes_survive_every_fault() {
     let seed = seed();
     println!("COMPAT_SEED={seed}");
     let mut test = FaultTest::start(1, seed);
+    let mut stalled = Vec::new();
     for fault in &FAULTS {
         println!("{}: {}", fault.name, fault.about);
         let mut has_stalled = || fault.has_stalled(test.run_round(fault));
         // A single delay may come from a busy machine. Clients that wait for a dead leader are late each time.
-        let stalled = has_stalled() && has_stalled();
-        assert!(!stalled, "{}: clients waited for a leader that did not answer", fault.name);
+        if has_stalled() && has_stalled() {
+            stalled.push(fault.name);
+        }
     }
     println!("{}", test.finish());
+    timing::expect(stalled.is_empty(), &format!("clients waited for a silent leader: {stalled:?}"));
 }
 
 #[test]
@@ -30,5 +34,5 @@ fn a_killed_leader_is_replaced_soon() {
     println!("{}", test.finish());
     println!("longest gap without a successful write, by round: {gaps:.0?}");
     gaps.sort_unstable();
-    assert!(gaps[KILLS / 2] < GAP_MAX, "the median gap is too long");
+    timing::expect(gaps[KILLS / 2] < GAP_MAX, "the median gap is too long");
 }

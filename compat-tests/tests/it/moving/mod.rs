@@ -9,6 +9,7 @@ mod steady;
 use std::collections::BTreeSet;
 
 use compat_tests::cluster_client::ClusterClient;
+use compat_tests::timing;
 
 use steady::ClientReport;
 
@@ -23,7 +24,7 @@ fn expect_no_disruption(report: &ClientReport, client: &mut ClusterClient) {
     let shown = &wrong[..wrong.len().min(20)];
     assert!(wrong.is_empty(), "{} violations:\n{}", wrong.len(), shown.join("\n"));
     assert_eq!(report.failed, 0, "no command may fail");
-    assert!(report.writes_per_second() > WRITES_PER_SECOND_MIN, "too little was written");
+    timing::expect(report.writes_per_second() > WRITES_PER_SECOND_MIN, "too little was written");
 }
 
 /// Finds keys that are on two shards or on none, and keys that nobody wrote. Those in `possible` may exist.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
-use compat_tests::wait;
+use compat_tests::timing;
 use rustix::process::Signal;
 
 use super::expect_no_disruption;
@@ -29,7 +29,7 @@ fn clients_work_undisturbed_during_a_rolling_restart() {
     expect_no_disruption(&report, &mut cluster.cluster_client());
     cluster.wait_until_replicas_agree();
     let slowest = stops.iter().map(|(_, _, took)| *took).max().expect("nodes were stopped");
-    assert!(slowest < STOP_MAX, "a node took {slowest:.1?} to stop");
+    timing::expect(slowest < STOP_MAX, &format!("a node took {slowest:.1?} to stop"));
 }
 
 /// Some clients never ask for the slots again after a refused connection.
@@ -42,7 +42,7 @@ fn a_stopping_leader_accepts_clients_until_the_others_name_its_successor() {
     // The handover waits a second for this node's answer.
     cluster.signal((leader + 2) % 3, Signal::STOP);
     cluster.signal(leader, Signal::TERM);
-    wait::until_true("a refused connection", STOP_MAX, || Client::connect(port).is_err());
+    timing::until_true("a refused connection", STOP_MAX, || Client::connect(port).is_err());
     let slots = follower.call(&["CLUSTER", "SLOTS"]);
     let master_port = slots.items()[0].items()[2].items()[1].integer();
     assert_ne!(master_port, i64::from(port));

@@ -7,7 +7,7 @@ use compat_tests::client::is_closed;
 use compat_tests::cluster::{Cluster, info_field};
 use compat_tests::load::{Load, tags_for};
 use compat_tests::random::number_from;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 use serde_json::Value;
 
 use super::steady::SteadyLoad;
@@ -117,7 +117,7 @@ fn kill_and_restart(cluster: &mut Cluster, number: u64) {
     let victim = match number % 3 {
         0 => cluster.leader(number as usize / 3 % 3),
         1 => cluster.leader(3),
-        _ => wait::until("a leader of the meta group", MOVED_LIMIT, || meta_leader(cluster)),
+        _ => timing::until("a leader of the meta group", MOVED_LIMIT, || meta_leader(cluster)),
     };
     cluster.kill_node(victim);
     cluster.start_node(victim);
