@@ -76,16 +76,16 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Upgrades a cluster from an older commit to this version node by node and back, under load.
+    /// Upgrades a cluster from a release to this version node by node and back, under load.
     Upgrade {
-        /// The commit to start with.
-        #[arg(default_value = releases::FIRST_RELEASE)]
-        commit: String,
+        /// The release, such as 0.1.0, or the commit to start with.
+        #[arg(default_value = releases::PREVIOUS_RELEASE)]
+        from: String,
         /// How often.
         #[arg(long, default_value_t = 1)]
         rounds: u64,
     },
-    /// Records data folders written by a release, with which later versions are tested.
+    /// Records data folders and backups written by a release, with which later versions are tested.
     Golden {
         /// The release's commit; its version must not have a folder yet.
         commit: String,
@@ -148,7 +148,7 @@ fn main() -> ExitCode {
         Task::Fuzz { name, seconds, keep } => fuzz::run(name.as_deref(), seconds, keep),
         Task::Sim(options) => sim::run(&options),
         Task::Faults { arguments } => faults::run(&arguments),
-        Task::Upgrade { commit, rounds } => releases::upgrade(&commit, rounds),
+        Task::Upgrade { from, rounds } => releases::upgrade(&from, rounds),
         Task::Golden { commit } => releases::golden(&commit),
         Task::KubeTest { parts } => kube::run(&parts),
         Task::Packages { architecture, quick } => packages::build(architecture, quick),

@@ -6,14 +6,16 @@ use std::path::PathBuf;
 use crate::shell::{TaskResult, cargo, command, output, run, server, target};
 use crate::verify;
 
-/// The first release, 0.1.0.
-pub(crate) const FIRST_RELEASE: &str = "c0956636";
+/// The versions that were released and their commits, the oldest first.
+const RELEASES: [(&str, &str); 2] = [("0.1.0", "c0956636"), ("0.2.0", "7412bdcc")];
+/// The version of the latest release.
+pub(crate) const PREVIOUS_RELEASE: &str = RELEASES[RELEASES.len() - 1].0;
 /// The variable that tells the tests where the older server is.
 pub(crate) const OLD_SERVER_VARIABLE: &str = "RINGFORT_OLD_BIN";
 
-/// Upgrades a cluster from that commit to this version and back, `rounds` times.
-pub(crate) fn upgrade(commit: &str, rounds: u64) -> TaskResult {
-    let older = build(commit, &["ringfort"])?;
+/// Upgrades a cluster from that release or commit to this version and back, `rounds` times.
+pub(crate) fn upgrade(from: &str, rounds: u64) -> TaskResult {
+    let older = build(commit_of(from), &["ringfort"])?;
     verify::build_programs()?;
     let mut faults = cargo();
     faults.args([
@@ -39,6 +41,11 @@ pub(crate) fn golden(commit: &str) -> TaskResult {
     run(golden.arg(source).env("RINGFORT_BIN", &release))
 }
 
+/// The commit of a release; any other name is left to git.
+fn commit_of(name: &str) -> &str {
+    RELEASES.iter().find(|(version, _)| *version == name).map_or(name, |(_, commit)| commit)
+}
+
 /// Builds programs of a commit in a separate worktree; returns the path of its server.
 fn build(commit: &str, packages: &[&str]) -> TaskResult<PathBuf> {
     let revision = format!("{commit}^{{commit}}");
@@ -58,4 +65,19 @@ fn build(commit: &str, packages: &[&str]) -> TaskResult<PathBuf> {
     build.args(packages.iter().flat_map(|package| ["--package", package]));
     run(build.current_dir(&folder))?;
     Ok(folder.join("target/release/ringfort"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_upgrade_can_start_from_every_recorded_release() {
+        let entries = std::fs::read_dir(crate::shell::root().join("compat-tests/golden")).unwrap();
+        let folders = entries.flatten().filter(|entry| entry.path().is_dir());
+        let mut recorded: Vec<_> = folders.map(|folder| folder.file_name()).collect();
+        recorded.sort();
+        assert_eq!(recorded, RELEASES.map(|(version, _)| version));
+        assert_eq!([commit_of("0.1.0"), commit_of("HEAD~1")], ["c0956636", "HEAD~1"]);
+    }
 }

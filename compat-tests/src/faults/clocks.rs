@@ -28,6 +28,13 @@ pub(super) fn own_clock(folder: &Path, node: usize) -> Vec<String> {
     ]
 }
 
+/// A prefix for a command, whose clock is then ahead by these seconds. It keeps a file in the folder.
+pub fn shifted_clock(folder: &Path, seconds: i64) -> Vec<String> {
+    let prefix = own_clock(folder, 0);
+    std::fs::write(clock_file(folder, 0), format!("{seconds:+}\n")).expect("our own file");
+    prefix
+}
+
 pub(super) fn jump(test: &mut FaultTest, load: &Load) {
     let node = test.random.below(test.cluster.nodes.len());
     let (jump, seconds) = *test.random.choose(&JUMPS);

@@ -11,6 +11,8 @@ mod damage;
 mod partition;
 mod power;
 
+pub use clocks::shifted_clock;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

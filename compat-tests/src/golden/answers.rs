@@ -1,6 +1,7 @@
 //! Commands and their replies as text: `> GET k`, and the reply on the next line.
 
 use std::fmt::Write as _;
+use std::time::SystemTime;
 
 use super::root;
 use crate::client::Client;
@@ -10,6 +11,10 @@ use crate::words;
 const ASKED: &str = "> ";
 /// Stands for a checkpoint between two commands.
 const CHECKPOINT: &str = "checkpoint";
+/// Starts the line of a command that runs only once, however often it is sent.
+const RESENT: &str = "resent: ";
+/// Stands for the Unix time in milliseconds, with which the tokens of ONCE begin.
+const NOW_MS: &str = "$NOW_MS";
 /// Questions of 0.1.0 whose answers depend on how scores are printed, and what to ask instead.
 const REPHRASED: [[&str; 2]; 1] = [[
     "EVAL_RO \"return redis.sha1hex(table.concat(redis.call('ZRANGE', KEYS[1], 0, -1, 'WITHSCORES'), ','))\" \
@@ -17,19 +22,55 @@ const REPHRASED: [[&str; 2]; 1] = [[
     "EVAL_RO \"local all = redis.call('ZRANGE', KEYS[1], 0, -1, 'WITHSCORES') for i = 2, #all, 2 do \
      all[i] = string.format('%.17g', all[i]) end return redis.sha1hex(table.concat(all, ','))\" 1 zset:large",
 ]];
+/// Parts of the questions whose answers a restore changes.
+const NOT_RESTORED: [&str; 4] = [
+    // Users are in no backup.
+    "> ACL ",
+    // As in Redis, a string is `raw` after APPEND only until it is loaded again.
+    "OBJECT ENCODING string:short",
+    // Keys are restored in a version of RDB without a stream's idempotent producers and their settings.
+    "'idmp-duration'",
+    // In that version, entries that XNACK released belong to one more consumer, without a name.
+    "XINFO GROUPS stream:released",
+];
 /// Most differences in an assertion's message.
 const SHOWN_MAX: usize = 10;
 
-/// Sends the commands of `write.txt` for a folder. Panics if a reply is an error.
-pub fn write(client: &mut Client, folder: &str, mut checkpoint: impl FnMut()) {
+/// Sends the commands of `write.txt` for a folder. Panics if a reply is an error. Returns the commands that run only
+/// once, with their replies.
+pub fn write(client: &mut Client, folder: &str, mut checkpoint: impl FnMut()) -> String {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
+    let mut resent = String::new();
     for line in commands("write.txt", folder) {
         if line == CHECKPOINT {
             checkpoint();
-        } else {
-            let answer = client.call(&words::split(&line).expect("quoted words"));
-            assert!(!answer.is_error(), "{line}: {answer}");
+            continue;
+        }
+        let command =
+            line.strip_prefix(RESENT).unwrap_or(&line).replace(NOW_MS, &now_ms.to_string());
+        let answer = client.call(&words::split(&command).expect("quoted words"));
+        assert!(!answer.is_error(), "{command}: {answer}");
+        if line.starts_with(RESENT) {
+            let first = format!("{ASKED}{command}\n{answer}\n");
+            expect_same(client, &first, "sent again");
+            resent += &first;
         }
     }
+    resent
+}
+
+/// When the commands that [`write`] returned were first sent, in Unix seconds.
+pub fn time_of(resent: &str) -> i64 {
+    let once = resent.lines().find_map(|line| line.strip_prefix(ASKED)?.strip_prefix("ONCE "));
+    let ms = once.and_then(|once| once.split(' ').nth(1)?.split_once('-')?.0.parse::<i64>().ok());
+    ms.expect("ONCE key MILLISECONDS-name") / 1_000
+}
+
+/// Commands and replies without those about what a restore does not bring back.
+pub fn restorable(answers: &str) -> String {
+    let lines: Vec<&str> = answers.lines().collect();
+    let is_restored = |pair: &&[&str]| !NOT_RESTORED.iter().any(|part| pair[0].contains(part));
+    lines.chunks(2).filter(is_restored).map(|pair| pair.join("\n") + "\n").collect()
 }
 
 /// Sends the commands of `read.txt` for a folder. Returns them with their replies.

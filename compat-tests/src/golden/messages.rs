@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::{Buf, Bytes};
 use h2::client::SendRequest;
@@ -18,7 +18,9 @@ use parking_lot::Mutex;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::Release;
+use super::backups::Backups;
+use super::folders::CLUSTER_SETTINGS;
+use super::{Release, import};
 use crate::cluster::{Cluster, Site, info_field};
 use crate::{loopback, ports, wait};
 
@@ -83,10 +85,12 @@ fn use_everything() {
         let script = format!("exec \"$@\" --peer-listen {own}");
         Site { through: vec!["sh".into(), "-c".into(), script, "sh".into()], ..Site::default() }
     };
-    let settings = ["redirect=forward", "checkpoint-entries=20"];
+    let settings =
+        [&CLUSTER_SETTINGS[..], &["checkpoint-entries=20", "availability-zone=a"]].concat();
     let mut cluster = Cluster::start_at(PORT, SHARDS, REPLICAS, &settings, site);
     use_as_client(&cluster);
     fill_a_replica(&mut cluster);
+    lose_a_leader(&mut cluster);
     use_as_admin(&cluster);
 }
 
@@ -102,6 +106,13 @@ fn use_as_client(cluster: &Cluster) {
         call(&["GET", &key]);
         call(&["EVAL", "return redis.call('APPEND', KEYS[1], 'w')", "1", &key]);
         call(&["RPUSH", &format!("list:{number}"), "a", "b"]);
+    }
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis();
+    for key in ["{a}once", "{b}once"] {
+        call(&["ONCE", key, &format!("{now_ms}-{key}"), "INCR", key]);
+        call(&["SELECT", "1"]);
+        call(&["HSETEX", key, "EX", "1000", "FIELDS", "1", "field", "v"]);
+        call(&["SELECT", "0"]);
     }
     call(&["MULTI"]);
     call(&["INCR", "{t}n"]);
@@ -142,6 +153,16 @@ fn fill_a_replica(cluster: &mut Cluster) {
     cluster.wait_until_replicas_agree();
 }
 
+/// Makes replicas ask for votes.
+fn lose_a_leader(cluster: &mut Cluster) {
+    let lost = cluster.leader(0);
+    cluster.kill_node(lost);
+    cluster.successor(lost);
+    cluster.start_node(lost);
+    cluster.wait_for_node(lost);
+    cluster.wait_until_replicas_agree();
+}
+
 fn use_as_admin(cluster: &Cluster) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let backup = dir.path().join("backup").display().to_string();
@@ -156,6 +177,11 @@ fn use_as_admin(cluster: &Cluster) {
     for file in files {
         run(&format!("restore --replace {}", file.path().display()));
     }
+    import::during(PORT, || Backups::create().begin(PORT));
+    run("upgrade --finish");
+    run("top");
+    run("scale --by-load --dry-run");
+    crate::http::get(PORT, "/history.json").expect("a node has the page");
     run("scale --shards 1 --wait");
     run("balance-leaders");
     run("remove-replica 3");

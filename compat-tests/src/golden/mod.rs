@@ -8,17 +8,23 @@
 //! golden/0.1.0/cluster.txt
 //! golden/0.1.0/surface/          names that it offered, one file per kind
 //! golden/0.1.0/messages/         gRPC messages of its nodes, two files per method
+//! golden/0.2.0/*-backups.tar.gz  RDB files and archives of the same data
+//! golden/0.2.0/resent.txt        commands that run only once, with the release's replies
 //! ```
 //!
 //! Invariant: only the release itself writes these files (`cargo xtask golden`). They are never edited.
 
 pub mod answers;
+pub mod backups;
 pub mod folders;
+mod import;
 pub mod messages;
 pub mod surface;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use crate::standalone::admin;
 
 /// The folder of all releases.
 fn root() -> PathBuf {
@@ -28,6 +34,12 @@ fn root() -> PathBuf {
 /// The repository of this version.
 pub fn source() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a folder of the repository")
+}
+
+/// Runs `ringfort admin WORDS` for the node with this client port; panics if it fails.
+fn expect_admin(port: u16, words: &[&str]) {
+    let (done, said) = admin(port, words);
+    assert!(done, "{words:?}: {said}");
 }
 
 /// A recorded release.
@@ -46,6 +58,19 @@ impl Release {
             folders.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
         versions.sort();
         versions.into_iter().map(|version| Release { version }).collect()
+    }
+
+    /// The releases from 0.2.0 on, which have archives and commands that run once.
+    pub fn after_the_first() -> Vec<Release> {
+        let later: Vec<Release> =
+            Release::all().into_iter().filter(|one| !one.is_first()).collect();
+        assert!(!later.is_empty(), "there was a second release");
+        later
+    }
+
+    /// Whether it is 0.1.0, whose data has no feature level.
+    pub fn is_first(&self) -> bool {
+        self.version == "0.1.0"
     }
 
     /// The release that a program belongs to.

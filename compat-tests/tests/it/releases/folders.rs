@@ -2,8 +2,11 @@
 //!
 //! Before the last start, the upgrade is finished and a checkpoint is written in this version's format.
 
+use std::time::SystemTime;
+
 use compat_tests::cluster::Cluster;
-use compat_tests::golden::folders::{CLUSTER, STANDALONE};
+use compat_tests::faults::shifted_clock;
+use compat_tests::golden::folders::{CLUSTER, RESENT, STANDALONE};
 use compat_tests::golden::{Release, answers, folders};
 use compat_tests::loopback;
 use compat_tests::standalone::admin;
@@ -27,7 +30,7 @@ fn convert(port: u16) {
 fn a_node_goes_on_with_the_data_of_every_release() {
     releases(|release| {
         let (version, wanted) = (&release.version, release.answers(STANDALONE));
-        let mut node = folders::open_standalone(release);
+        let mut node = folders::open_standalone(release, &[]);
         answers::expect_same(&mut node.client(), &wanted, version);
         assert_eq!(node.client().call(&["SET", "new", "v"]).text(), "OK");
         for when in ["opened again", "opened after the upgrade was finished"] {
@@ -44,6 +47,22 @@ fn a_node_goes_on_with_the_data_of_every_release() {
     });
 }
 
+/// A client may resend a command during an upgrade. Replies are kept for minutes, so the node's clock is turned back.
+#[test]
+fn a_command_that_a_release_has_run_once_is_not_run_again() {
+    for release in Release::after_the_first() {
+        let (resent, dir) = (release.answers(RESENT), tempfile::tempdir().expect("a folder"));
+        let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs();
+        // A minute later: after the last recorded write, and before the replies expire.
+        let then = answers::time_of(&resent) + 60;
+        let clock = shifted_clock(dir.path(), then - now.cast_signed());
+        let clock: Vec<&str> = clock.iter().map(String::as_str).collect();
+        let node = folders::open_standalone(&release, &clock);
+        answers::expect_same(&mut node.client(), &resent, &release.version);
+        answers::expect_same(&mut node.client(), &release.answers(STANDALONE), "after resending");
+    }
+}
+
 #[test]
 fn a_cluster_goes_on_with_the_data_and_the_migration_of_every_release() {
     releases(|release| loopback::with_own(|| open_cluster(release)));
@@ -52,7 +71,7 @@ fn a_cluster_goes_on_with_the_data_and_the_migration_of_every_release() {
 fn open_cluster(release: &Release) {
     let (dir, wanted) = (folders::unpack_cluster(release), release.answers(CLUSTER));
     // Without free memory, so that the migration does not continue.
-    let mut cluster = folders::open_cluster(&dir, &["maxmemory=1", "cluster-databases=2"]);
+    let mut cluster = folders::open_cluster(&dir, &["maxmemory=1"]);
     let expect_same = |cluster: &Cluster, when: &str| {
         // One node of each shard; each forwards commands to the other shard.
         for index in [0, cluster.replicas] {
@@ -67,8 +86,12 @@ fn open_cluster(release: &Release) {
     folders::wait_until_settled(&cluster);
     expect_same(&cluster, "after the migration");
     let select = |cluster: &Cluster| cluster.client(0).call(&["SELECT", "1"]).to_string();
-    let refused = select(&cluster);
-    assert!(refused.starts_with("-ERR not every node of the cluster understands"), "{refused}");
+    let wanted_select = match release.is_first() {
+        true => "-ERR not every node of the cluster understands",
+        false => "+OK",
+    };
+    let selected = select(&cluster);
+    assert!(selected.starts_with(wanted_select), "{}: {selected}", release.version);
     for when in ["opened again", "opened after the upgrade was finished"] {
         cluster.stop_all();
         (0..cluster.nodes.len()).for_each(|index| cluster.start_node(index));

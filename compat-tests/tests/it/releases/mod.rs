@@ -1,5 +1,6 @@
-//! Compatibility with every release: its data, messages and names.
+//! Compatibility with every release: its data, backups, messages and names.
 
+mod backups;
 mod bad_folders;
 mod folders;
 mod messages;
