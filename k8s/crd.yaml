@@ -146,6 +146,11 @@ spec:
                 required:
                 - maxUnavailable
                 type: object
+              forceShards:
+                description: |-
+                  Adds shards although clients use keys of several hash slots together, which works only with
+                  one shard. Such commands then fail with CROSSSLOT.
+                type: boolean
               hibernated:
                 description: >-
                   Stops all pods and keeps their volumes; `false` starts them again with their
@@ -350,7 +355,7 @@ spec:
                     default: false
                     description: |-
                       Every pod serves every key, by forwarding requests. For clients that do not support Redis
-                      Cluster, or reach only one address.
+                      Cluster, or reach only one address. With `singleRedis`, pods forward whatever this says.
                     type: boolean
                   perReplica:
                     description: |-
@@ -413,13 +418,19 @@ spec:
                     has(self.clusterDomain) == has(oldSelf.clusterDomain) &&
                     (!has(self.clusterDomain) || self.clusterDomain == oldSelf.clusterDomain)
               shards:
-                default: 3
                 description: |-
                   Number of shards, which share the keys among them; each has its own leader. Can change while
-                  clients work, also with `kubectl scale`.
+                  clients work, also with `kubectl scale` [default: 3; 1 with `singleRedis`].
                 maximum: 256.0
                 minimum: 1.0
+                nullable: true
                 type: integer
+              singleRedis:
+                description: |-
+                  The store answers as a single Redis does, for programs that know no cluster: one shard, 16
+                  databases, any keys together in a command, and every pod serves every key. Needs an image of
+                  0.3.0 or later. A change restarts the pods one by one.
+                type: boolean
               storage:
                 default:
                   size: 10Gi
@@ -646,6 +657,9 @@ spec:
             disruptionBudget.maxUnavailable must leave more than half of a shard's replicas
             running
           rule: "!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < self.spec.replicas"
+        - message: "singleRedis needs one shard: set shards to 1"
+          optionalOldSelf: true
+          rule: "!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == 1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && oldSelf.value().spec.?singleRedis.orValue(false))"
     served: true
     storage: true
     subresources:

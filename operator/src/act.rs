@@ -119,11 +119,12 @@ impl StepExecutor<'_> {
                 Ok(())
             }
             Step::Announce(id) => self.announce(*id).await,
-            Step::Scale { shards, weights, epoch } => {
-                let (shards, epoch) = (*shards, *epoch);
+            Step::Scale { shards, weights, epoch, force } => {
+                let (shards, epoch, force) = (*shards, *epoch, *force);
                 let request = self.snapshot.ask(|mut node| {
-                    let weights = weights.clone();
-                    async move { node.scale(shards, weights, epoch).await }
+                    let scale =
+                        proto::ScaleRequest { shards, epoch, weights: weights.clone(), force };
+                    async move { node.scale(scale).await }
                 });
                 request.await.map(|_| ()).map_err(OperatorError::Cluster)
             }

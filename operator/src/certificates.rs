@@ -94,7 +94,7 @@ fn is_current(store: &KVStore, outside: &BTreeSet<String>, secret: &Secret) -> b
     let named: BTreeSet<&str> = annotation(OUTSIDE).unwrap_or_default().split(' ').collect();
     annotation(CLUSTERS).is_some_and(|clusters| clusters.split(' ').any(|one| one == own))
         && outside.iter().all(|name| named.contains(name.as_str()))
-        && number(SHARDS) >= u64::from(store.spec.shards)
+        && number(SHARDS) >= u64::from(store.spec.shards())
         && number(RENEW_AFTER) > now().as_secs()
         && secret.owner_references().is_empty() == is_retained(store)
 }
@@ -121,7 +121,7 @@ async fn issue_certificate(
     if !clusters.contains(&own.as_str()) {
         clusters.push(&own);
     }
-    let shards = store.spec.shards.next_multiple_of(SHARDS_ROUNDED_TO);
+    let shards = store.spec.shards().next_multiple_of(SHARDS_ROUNDED_TO);
     let mut alt_names = alt_names(store, &clusters, shards);
     alt_names.extend(outside.iter().cloned());
     let issued = authority.issue(&store.name_any(), &alt_names, VALIDITY);
@@ -244,7 +244,7 @@ mod tests {
 
     fn store(shards: u32) -> KVStore {
         let mut store = KVStore::new("shop", serde_json::from_value(json!({})).unwrap());
-        store.spec.shards = shards;
+        store.spec.shards = Some(shards);
         store.metadata.namespace = Some("default".into());
         store.metadata.uid = Some("u-2".into());
         store

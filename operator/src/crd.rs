@@ -59,15 +59,28 @@ pub use self::user::{PasswordSecret, User};
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("a store's name must consist of lowercase letters, digits and '-', and begin with a letter"),
     validation = Rule::new("!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < self.spec.replicas")
-        .message("disruptionBudget.maxUnavailable must leave more than half of a shard's replicas running")
+        .message("disruptionBudget.maxUnavailable must leave more than half of a shard's replicas running"),
+    // A single Redis that exists may ask for more shards: its topology tells whether they would break clients.
+    validation = Rule::new("!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == 1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && oldSelf.value().spec.?singleRedis.orValue(false))")
+        .optional_old_self(true)
+        .message("singleRedis needs one shard: set shards to 1")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KVStoreSpec {
     /// Number of shards, which share the keys among them; each has its own leader. Can change while
-    /// clients work, also with `kubectl scale`.
-    #[serde(default = "three")]
+    /// clients work, also with `kubectl scale` [default: 3; 1 with `singleRedis`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]
-    pub shards: u32,
+    pub shards: Option<u32>,
+    /// The store answers as a single Redis does, for programs that know no cluster: one shard, 16
+    /// databases, any keys together in a command, and every pod serves every key. Needs an image of
+    /// 0.3.0 or later. A change restarts the pods one by one.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub single_redis: bool,
+    /// Adds shards although clients use keys of several hash slots together, which works only with
+    /// one shard. Such commands then fail with CROSSSLOT.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub force_shards: bool,
     /// Replicas per shard, each in its own pod. A shard works while more than half of its replicas
     /// do: three survive the loss of one, five of two. Can change while clients work.
     #[serde(default = "three")]
@@ -141,6 +154,13 @@ pub struct KVStoreSpec {
     /// adopts retained volumes.
     #[serde(default)]
     pub persistent_volume_claim_retention: Retention,
+}
+
+impl KVStoreSpec {
+    /// `shards`, or its default.
+    pub fn shards(&self) -> u32 {
+        self.shards.unwrap_or(if self.single_redis { 1 } else { three() })
+    }
 }
 
 /// What is shared evenly among the shards.
@@ -322,7 +342,7 @@ pub struct Service {
     #[serde(default, rename = "type")]
     pub kind: ServiceType,
     /// Every pod serves every key, by forwarding requests. For clients that do not support Redis
-    /// Cluster, or reach only one address.
+    /// Cluster, or reach only one address. With `singleRedis`, pods forward whatever this says.
     #[serde(default)]
     pub forward: bool,
     /// Annotations of the Service, such as those for a load balancer.

@@ -13,6 +13,7 @@
 //!
 //! `cache` watches the objects of all stores, `turns` lets stores restart one after the other, `rollback`
 //! takes back a pod template that does not start, and `definition` keeps the CustomResourceDefinition up to date.
+//! `default_shards` fills in the one default that the definition cannot express.
 
 pub mod act;
 pub mod backup;
@@ -20,6 +21,7 @@ pub mod cache;
 pub mod certificates;
 pub mod client_port;
 pub mod crd;
+pub mod default_shards;
 pub mod definition;
 pub mod lease;
 pub mod objects;

@@ -34,7 +34,8 @@ const START_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 pub fn desired(store: &KVStore) -> DesiredState {
     let retention = store.spec.persistent_volume_claim_retention.when_deleted;
     DesiredState {
-        shards: store.spec.shards,
+        shards: store.spec.shards(),
+        forces_shards: store.spec.force_shards,
         replicas: store.spec.replicas,
         paused: store.spec.paused,
         hibernated: store.spec.hibernated,
@@ -180,6 +181,8 @@ fn observed_topology(
             .map(|one| ObservedMigration { shards: one.shards, cancelled: one.cancelled }),
         balanced: is_balanced(topology),
         better_weights: better_weights(topology, snapshot.load.as_deref()),
+        cross_slot_command: Some(topology.cross_slot_command.clone())
+            .filter(|command| !command.is_empty()),
     }
 }
 

@@ -25,7 +25,7 @@ use crate::objects::Defaults;
 use crate::observe::ClusterSnapshot;
 use crate::plan::{DesiredState, ObservedState, Step, plan};
 use crate::turns::Turns;
-use crate::{backup, observe, observed_state, password, rollback, status, users};
+use crate::{backup, default_shards, observe, observed_state, password, rollback, status, users};
 
 /// Requeue delay after a round that executed steps: the next steps rarely wait for anything else.
 const REQUEUE_AFTER_STEPS: Duration = Duration::from_millis(200);
@@ -192,6 +192,9 @@ impl Round<'_> {
         let has_finalizer = store.finalizers().iter().any(|one| one == FINALIZER);
         if deleted && !has_finalizer {
             return Ok(Outcome::InProgress);
+        }
+        if !deleted && default_shards::fill_in(stores, store).await? {
+            return Ok(Outcome::Progressed);
         }
         if !has_finalizer {
             self.add_finalizer().await?;

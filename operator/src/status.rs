@@ -40,7 +40,7 @@ pub fn status(
 ) -> KVStoreStatus {
     let topology = snapshot.topology();
     let shards = topology.map_or(&[][..], |topology| &topology.shards);
-    let wanted = store.spec.shards * store.spec.replicas;
+    let wanted = store.spec.shards() * store.spec.replicas;
     let serving = observed.pods.values().filter(|pod| pod.serves()).count();
     let migration = topology.and_then(|topology| topology.migration.as_ref());
     KVStoreStatus {

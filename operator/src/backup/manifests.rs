@@ -261,7 +261,7 @@ impl Task<'_> {
 fn nodes(store: &KVStore) -> String {
     let (name, namespace) = (store.name_any(), store.namespace().unwrap_or_default());
     let first = (0..store.spec.replicas.min(NODES_MAX)).map(|ordinal| PodId { shard: 0, ordinal });
-    let has_one = store.spec.replicas == 1 && store.spec.shards > 1;
+    let has_one = store.spec.replicas == 1 && store.spec.shards() > 1;
     let other = has_one.then_some(PodId { shard: 1, ordinal: 0 });
     let address = |pod_id| format!("{}:{PEER_PORT}", objects::host(&name, &namespace, pod_id));
     first.chain(other).map(address).collect::<Vec<_>>().join(",")
@@ -274,7 +274,7 @@ fn volume(name: &str, secret: &str) -> Value {
 /// A volume with room for the data of all shards, which lives as long as the pod.
 fn spool(store: &KVStore) -> Value {
     let storage = &store.spec.storage;
-    let count = store.spec.shards.div_ceil(SHARDS_PER_VOLUME);
+    let count = store.spec.shards().div_ceil(SHARDS_PER_VOLUME);
     let bytes = objects::bytes(&storage.size).map(|bytes| (bytes * u64::from(count)).to_string());
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],

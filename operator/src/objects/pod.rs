@@ -60,7 +60,7 @@ pub(super) fn template(store: &KVStore, shard: u32, defaults: &Defaults) -> Valu
 pub fn template_digest(store: &KVStore, image: &str) -> String {
     let spec = &store.spec;
     let visible = spec.config.iter().filter(|(name, _)| *name != PASSWORD_SETTING);
-    digest(&json!({
+    let mut chosen = json!({
         "revision": TEMPLATE_REVISION,
         "image": spec.image.as_deref().unwrap_or(image),
         "resources": spec.resources,
@@ -69,7 +69,12 @@ pub fn template_digest(store: &KVStore, image: &str) -> String {
         "forward": spec.service.forward,
         "tls": tls_secret(store),
         "podTemplate": spec.pod_template,
-    }))
+    });
+    // Only if it is set, so that the digests of other stores stay the same.
+    if spec.single_redis {
+        chosen["singleRedis"] = json!(true);
+    }
+    digest(&chosen)
 }
 
 /// Whether clients need a password.
@@ -269,6 +274,9 @@ fn arguments(store: &KVStore, defaults: &Defaults) -> Vec<String> {
     });
     if let Some(limit) = limit.filter(|_| !spec.config.contains_key("maxmemory")) {
         set("maxmemory", &(limit / 4 * 3).to_string());
+    }
+    if spec.single_redis && !spec.config.contains_key("single-redis") {
+        set("single-redis", "yes");
     }
     if spec.service.forward && !spec.config.contains_key("redirect") {
         set("redirect", "forward");

@@ -22,14 +22,13 @@ pub(super) fn steps(
     }
     let kept = topology.shards.iter().take(desired.shards as usize);
     let full = kept.clone().all(|shard| is_fully_replicated(shard, desired, observed));
+    let (shards, epoch, force) = (desired.shards, topology.epoch, desired.forces_shards);
     if full && (known > desired.shards || !topology.balanced) {
-        let (shards, weights) = (desired.shards, Vec::new());
-        return vec![Step::Scale { shards, weights, epoch: topology.epoch }];
+        return vec![Step::Scale { shards, weights: Vec::new(), epoch, force }];
     }
     match &topology.better_weights {
         Some(weights) if full => {
-            let (shards, weights) = (desired.shards, weights.clone());
-            vec![Step::Scale { shards, weights, epoch: topology.epoch }]
+            vec![Step::Scale { shards, weights: weights.clone(), epoch, force }]
         }
         _ => Vec::new(),
     }

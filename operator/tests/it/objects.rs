@@ -86,6 +86,26 @@ fn settings_may_be_large_numbers_and_booleans() {
 }
 
 #[test]
+fn single_redis_alone_gives_one_shard_of_three_replicas_with_the_setting() {
+    let spec = json!({ "singleRedis": true });
+    let size = |spec: Value| {
+        let desired = observed_state::desired(&store(spec));
+        (desired.shards, desired.replicas)
+    };
+    assert_eq!((size(spec.clone()), size(json!({}))), ((1, 3), (3, 3)));
+    let mut arguments = pod(json!({}))["containers"][0]["args"].take();
+    arguments.as_array_mut().unwrap().push(json!("--set=single-redis=yes"));
+    assert_eq!(pod(spec)["containers"][0]["args"], arguments);
+}
+
+#[test]
+fn single_redis_restarts_the_pods_and_forcing_shards_does_not() {
+    let digest = |spec: Value| objects::template_digest(&store(spec), "ringfort:1");
+    assert_ne!(digest(json!({ "singleRedis": true })), digest(json!({})));
+    assert_eq!(digest(json!({ "singleRedis": false, "forceShards": true })), digest(json!({})));
+}
+
+#[test]
 fn the_password_is_not_on_the_command_line() {
     for spec in [
         json!({ "auth": { "secretName": "users", "key": "hunter2" } }),

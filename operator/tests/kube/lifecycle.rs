@@ -20,7 +20,9 @@ use tokio::task::JoinHandle;
 use crate::control_plane::ControlPlane;
 use crate::kubelet::{Kubelet, NEXT_IMAGE, UNKNOWN_IMAGE};
 use crate::load::{self, Load};
-use crate::{backups, crashes, external_access, has_ipv6, policies, provider, two_operators};
+use crate::{
+    backups, crashes, external_access, has_ipv6, policies, provider, single_redis, two_operators,
+};
 
 /// Timeout for one change of the store: it takes about a minute, and several on busy cores.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -51,6 +53,9 @@ pub(crate) async fn run(dir: &Path, ringfort: &Path, names: &[String]) {
         invalid_specs_are_rejected(client).await;
         policies::nested_settings(client).await;
         life(client, dir, &first, started).await;
+    }
+    if is_wanted("single-redis") {
+        single_redis::run(client, started).await;
     }
     if is_wanted("quota") {
         policies::quota(client, started).await;
@@ -180,7 +185,7 @@ fn replicas(store: &KVStore) -> &str {
 }
 
 /// What Argo CD shows for the store, whose own Lua runs the script.
-fn health_in_argocd(store: &KVStore) -> String {
+pub(crate) fn health_in_argocd(store: &KVStore) -> String {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../k8s/argocd.yaml");
     let file = std::fs::read_to_string(file).expect("the file is there");
     let patch: Value = serde_saphyr::from_str(&file).expect("it is YAML");
@@ -189,10 +194,16 @@ fn health_in_argocd(store: &KVStore) -> String {
         "local obj = cjson.decode(ARGV[1]) local function judge() {} end return judge().status",
         script.expect("it has the script")
     );
-    let client = redis::Client::open(seeds(1, 1)[0].as_str()).expect("it is a URL");
-    let mut node = client.get_connection().expect("the node answers");
+    let mut node = connect(&store.name_any(), 0);
     let object = serde_json::to_string(store).expect("is JSON");
     redis::cmd("EVAL").arg(script).arg(0).arg(object).query(&mut node).expect("the script runs")
+}
+
+/// Connects to a pod of the store's first shard, as a client that knows no cluster.
+pub(crate) fn connect(store: &str, ordinal: u32) -> redis::Connection {
+    let host = objects::host(store, "default", PodId { shard: 0, ordinal });
+    let client = redis::Client::open(format!("redis://{host}:6379/")).expect("it is a URL");
+    client.get_connection().expect("the node answers")
 }
 
 /// Stops all pods and starts them again.
@@ -235,6 +246,7 @@ async fn install(client: &Client) {
         "examples/small.yaml",
         "examples/large.yaml",
         "examples/plain-clients.yaml",
+        "examples/single-redis.yaml",
         "examples/traced.yaml",
         "examples/outside.yaml",
         "examples/backup.yaml",
@@ -349,7 +361,7 @@ fn seeds(shards: u32, replicas: u32) -> Vec<String> {
 }
 
 /// Prints the output of kubectl for the reader of the log, if kubectl is installed.
-fn kubectl(arguments: &[&str]) {
+pub(crate) fn kubectl(arguments: &[&str]) {
     println!("$ kubectl {}", arguments.join(" "));
     if let Err(error) = std::process::Command::new("kubectl").args(arguments).status() {
         println!("(not shown: {error})");

@@ -5,8 +5,9 @@
 //! and outside the Kubernetes cluster: no command may fail, and no acknowledged write may be lost.
 //! A second store is misconfigured at first, then reconciled by two operators at once.
 //!
-//! Arguments name the parts to run: `life`, `quota`, `backups`, `operators`. With `serve` it only keeps
-//! everything running, for experiments with kubectl. With `ipv6`, pods and Services have no IPv4 addresses.
+//! Arguments name the parts to run: `life`, `single-redis`, `quota`, `backups`, `operators`. With `serve` it
+//! only keeps everything running, for experiments with kubectl. With `ipv6`, pods and Services have no IPv4
+//! addresses.
 //!
 //! The test runs in its own mount and PID namespaces, which takes root: its /etc/hosts has the
 //! pods' names, and every process that it started ends with it.
@@ -20,6 +21,7 @@ mod lifecycle;
 mod load;
 mod policies;
 mod provider;
+mod single_redis;
 mod tasks;
 mod two_operators;
 mod users;
