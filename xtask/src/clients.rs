@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::shell::{TaskResult, cargo, command, output, read, root, run, target};
+use crate::sidekiq;
 use crate::tools::{self, Tool};
 
 pub(crate) const NODE: Tool = Tool::new("node", "nodejs");
 pub(crate) const NPM: Tool = Tool::new("npm", "npm");
 const CC: Tool = Tool::new("cc", "gcc");
 const JAVAC: Tool = Tool::new("javac", "default-jdk-headless");
-const SIDEKIQ: Tool = Tool::new("sidekiq", "ruby-sidekiq");
 const MAVEN: Tool = Tool::new("mvn", "maven");
 /// Turns off the JVM's optimising compiler, which costs more than it saves in a few seconds.
 const SHORT_LIVED_JVM: &str = "-XX:TieredStopAtLevel=1";
@@ -32,16 +32,23 @@ struct Language {
     needed: bool,
 }
 
-const LANGUAGES: [Language; 7] = [
+const LANGUAGES: [Language; 8] = [
     Language {
         clients: "redis-py, Celery, RQ, django-redis",
         tools: tools::ensure_python,
         files: &["python/requirements.txt"],
-        install: python,
+        install: |folder| python(folder, "python/requirements.txt"),
         needed: true,
     },
     Language {
-        clients: "ioredis, node-redis, BullMQ, Socket.IO",
+        clients: "arq, Django Channels",
+        tools: tools::ensure_python,
+        files: &["python-redis5/requirements.txt"],
+        install: |folder| python(folder, "python-redis5/requirements.txt"),
+        needed: true,
+    },
+    Language {
+        clients: "ioredis, node-redis, BullMQ, Bull, Socket.IO",
         tools: || tools::ensure(&[NODE, NPM]),
         files: &["node/package.json", "node/package-lock.json"],
         install: node,
@@ -84,16 +91,11 @@ const LANGUAGES: [Language; 7] = [
         install: c,
         needed: false,
     },
-    // Everything that its program needs is a package of Debian.
     Language {
         clients: "Sidekiq",
-        tools: || {
-            tools::ensure(&[SIDEKIQ])?;
-            let namespace = output(command("ruby").args(["-e", "require 'redis-namespace'"]));
-            if namespace.is_err() { tools::install(&["ruby-redis-namespace"]) } else { Ok(()) }
-        },
-        files: &["ruby/sidekiq_jobs.rb"],
-        install: |_| Ok(()),
+        tools: || sidekiq::mirror().map(drop),
+        files: &["ruby/packages.txt", "ruby/ruby.sh"],
+        install: sidekiq::install,
         needed: false,
     },
     // Cargo detects changes itself.
@@ -156,12 +158,13 @@ pub(crate) fn install_once(
     std::fs::write(&stamp, made_from).map_err(|e| format!("{}: {e}", stamp.display()))
 }
 
-fn source(file: &str) -> PathBuf {
+/// A file in `compat-tests/clients`.
+pub(crate) fn source(file: &str) -> PathBuf {
     root().join("compat-tests/clients").join(file)
 }
 
-fn python(folder: &Path) -> TaskResult {
-    run(pip(folder)?.args(["install", "--quiet", "-r"]).arg(source("python/requirements.txt")))
+fn python(folder: &Path, requirements: &str) -> TaskResult {
+    run(pip(folder)?.args(["install", "--quiet", "-r"]).arg(source(requirements)))
 }
 
 /// pip, in a virtual environment in this folder.

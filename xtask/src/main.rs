@@ -21,6 +21,7 @@ mod protobuf;
 mod redis;
 mod releases;
 mod shell;
+mod sidekiq;
 mod sim;
 mod style_check;
 mod suite;

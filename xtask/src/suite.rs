@@ -29,7 +29,7 @@ const BLACK_BOX: [&str; 2] = ["--test", "black-box"];
 
 /// Black-box tests that need the machine for themselves, by parts of their names: they limit a time or a count, or an
 /// election would fail them.
-const ALONE: [&str; 9] = [
+const ALONE: [&str; 10] = [
     "clients::clients_of_six_languages",
     "clients_work_undisturbed",
     "cluster::cost::",
@@ -39,6 +39,7 @@ const ALONE: [&str; 9] = [
     "faults::strikes::a_killed_leader",
     "faults::trials::large_values",
     "large::",
+    "programs::frameworks_with_their_defaults",
 ];
 /// For the others. They also pass five at a time on two cores.
 const SIDE_BY_SIDE: &str = "--test-threads=3";

@@ -5,7 +5,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 
 const { Queue, Worker } = require("bullmq");
 
-const { sendSteadily } = require("./jobs");
+const { sendSteadily, waitWhileHeld } = require("./jobs");
 
 const JOB_MS = 100;
 
@@ -14,6 +14,7 @@ const settings = { connection: { url: REDIS_URL }, ...(KEY_TAG && { prefix: KEY_
 
 /** @param {import("bullmq").Job<{ number: number }>} job */
 const work = async (job) => {
+  await waitWhileHeld();
   await sleep(JOB_MS);
   console.log(`done ${job.data.number}`);
 };

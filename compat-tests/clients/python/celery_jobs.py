@@ -10,7 +10,7 @@ from celery import Celery
 from redis.connection import DefaultParser
 from redis.exceptions import ConnectionError
 
-from jobs import say, send_steadily
+from jobs import say, send_steadily, wait_while_held
 
 JOB_S = 0.1
 TOGETHER = 4
@@ -37,6 +37,7 @@ if tag := os.environ.get("KEY_TAG"):
 
 @app.task
 def work(number: int) -> int:
+    wait_while_held()
     time.sleep(JOB_S)
     say(f"done {number}")
     return number

@@ -5,8 +5,12 @@ Celery and RQ do not support clusters, so they connect to a single address, as b
 
 import logging
 import operator
+import os
 import sys
 import time
+
+# RQ reads it at its import. With a hash tag all its keys share a slot, as its transactions require.
+os.environ["RQ_KEY_PREFIX"] = "{rq}"
 
 from celery import Celery, group
 from celery.contrib.testing.worker import start_worker

@@ -1,13 +1,14 @@
-"""What the programs for Celery, RQ and django-redis have in common. See ../README.md."""
+"""What the programs for frameworks have in common. See ../README.md."""
 
+import os
 import sys
 import time
 from collections.abc import Callable
-from itertools import count
 
 PAUSE_S = 0.6
 POLL_S = 0.05
 LIMIT_S = 10
+BACKLOG = 16
 
 
 def say(line: str) -> None:
@@ -16,27 +17,43 @@ def say(line: str) -> None:
     sys.stdout.flush()
 
 
-def send_steadily(send: Callable[[int], Callable[[], bool]], together: int) -> None:
+def is_held() -> bool:
+    """Whether jobs must not end yet, so that a backlog builds up."""
+    return os.path.exists(os.environ["HOLD_FILE"])
+
+
+def wait_while_held() -> None:
+    while is_held():
+        time.sleep(POLL_S)
+
+
+def send_steadily(send: Callable[[int], Callable[[], bool] | None], together: int) -> None:
     """Sends numbered jobs until the program is killed, this many together. Repeats none that fails.
 
-    `send` returns a function that says whether the job is done. There is a pause after each group.
+    `send` returns a function that says whether the job is done, if the sender can know that. There is a
+    pause after each group.
     """
-    for first in count(step=together):
-        waiting: dict[int, Callable[[], bool]] = {}
-        for number in range(first, first + together):
+    waiting: dict[int, Callable[[], bool]] = {}
+    numbers, was_held = range(0), False
+    while True:
+        held = is_held()
+        numbers = range(numbers.stop, numbers.stop + (BACKLOG if held and not was_held else together))
+        was_held = held
+        for number in numbers:
             try:
-                waiting[number] = send(number)
+                if is_done := send(number):
+                    waiting[number] = is_done
                 say(f"sent {number}")
             except Exception as error:  # Any error that an application would get.
                 say(f"failed {number}: {type(error).__name__}: {error}")
-        wait_for(waiting)
+        wait_for(waiting, numbers.start)
         time.sleep(PAUSE_S)
 
 
-def wait_for(waiting: dict[int, Callable[[], bool]]) -> None:
-    """Waits for jobs, but not for long: one may be lost."""
+def wait_for(waiting: dict[int, Callable[[], bool]], first: int) -> None:
+    """Waits for the jobs from `first` on, but not for long: one may be lost. Also reports older ones."""
     deadline = time.monotonic() + LIMIT_S
-    while waiting and time.monotonic() < deadline:
+    while max(waiting, default=-1) >= first and not is_held() and time.monotonic() < deadline:
         for number, is_done in list(waiting.items()):
             try:
                 if is_done():

@@ -6,10 +6,11 @@ from collections.abc import Callable
 from redis import Redis
 from rq import Queue
 
-from jobs import say, send_steadily
+from jobs import say, send_steadily, wait_while_held
 
 
 def work(number: int) -> int:
+    wait_while_held()
     say(f"done {number}")
     return number
 

@@ -14,44 +14,69 @@ pub struct Framework {
     pin: (&'static str, &'static str),
     /// What it needs on a standalone node, for the documentation.
     pub needs: &'static str,
+    /// What it needs in front of a cluster with `single-redis`, for the documentation.
+    pub needs_single_redis: &'static str,
     /// What it needs in front of a cluster that forwards, for the documentation.
     pub needs_forwarding: &'static str,
-    /// Whether its keys can have a common hash tag.
+    /// Whether a common hash tag takes all its commands to one shard.
     pub can_share_a_slot: bool,
     /// Whether jobs that its workers have taken are lost, or delayed by an hour, if the connection breaks. That is
     /// so with Redis, too.
     pub abandons_jobs: bool,
     /// Whether its workers then exit, also with Redis.
     pub needs_supervisor: bool,
-    /// Whether messages may be lost while it has no connection.
-    pub loses_messages: bool,
+    /// When it may lose messages.
+    pub loses_messages: Loss,
+    /// Whether jobs or messages wait in the server while its workers are busy.
+    pub has_queue: bool,
+    /// Whether its programs report the heartbeats of its workers.
+    pub has_heartbeat: bool,
     /// Its programs: those that receive, and the one that sends.
     programs: fn(&str) -> Vec<Command>,
 }
 
+/// When a framework may lose messages that it has accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// It stores them until they have arrived.
+    Never,
+    /// It stores them for a receiver, which ends with its connection.
+    WithConnection,
+    /// It only publishes them.
+    AtAnyFault,
+}
+
+/// The folders of Python's two virtual environments. `python-redis5/requirements.txt` says why there are two.
+const PYTHON: &str = "python";
+const PYTHON_REDIS_5: &str = "python-redis5";
+
 const DEFAULTS: &str = "its defaults";
+const SUPERVISOR: &str = "its defaults, and a supervisor that starts its workers again";
 /// What most frameworks have in common.
 const TYPICAL: Framework = Framework {
     name: "",
     pin: ("", ""),
     needs: DEFAULTS,
+    needs_single_redis: DEFAULTS,
     needs_forwarding: DEFAULTS,
     can_share_a_slot: true,
     abandons_jobs: false,
     needs_supervisor: false,
-    loses_messages: false,
+    loses_messages: Loss::Never,
+    has_queue: true,
+    has_heartbeat: false,
     programs: |_| Vec::new(),
 };
 
 /// All frameworks.
-pub const FRAMEWORKS: [Framework; 9] = [
+pub const FRAMEWORKS: [Framework; 12] = [
     Framework {
         name: "Celery",
         pin: ("python/requirements.txt", "celery=="),
         needs_forwarding: "[a key prefix with a hash tag, and two errors as lost connections](#celery)",
         abandons_jobs: true,
         programs: |_| {
-            let mut worker = python_tool("celery");
+            let mut worker = python_tool(PYTHON, "celery");
             worker.args(["-A", "celery_jobs", "worker"]);
             vec![worker, python("celery_jobs.py")]
         },
@@ -60,28 +85,45 @@ pub const FRAMEWORKS: [Framework; 9] = [
     Framework {
         name: "RQ",
         pin: ("python/requirements.txt", "rq=="),
-        needs: "its defaults, and a supervisor that starts its workers again",
-        needs_forwarding: "cannot run: its transactions concern several slots, and its keys have no prefix",
-        can_share_a_slot: false,
+        needs: SUPERVISOR,
+        needs_forwarding: "a prefix with a hash tag, `RQ_KEY_PREFIX='{rq}'`, and a supervisor",
         abandons_jobs: true,
         needs_supervisor: true,
         programs: |url| {
-            let mut worker = python_tool("rq");
+            let mut worker = python_tool(PYTHON, "rq");
             worker.args(["worker", "--url", url]);
             vec![worker, python("rq_jobs.py")]
         },
         ..TYPICAL
     },
     Framework {
-        name: "Sidekiq",
-        pin: ("", "6.4.1 of Debian 12"),
-        needs_forwarding: "a namespace with a hash tag, by the gem redis-namespace: `namespace: \"{sidekiq}\"`",
+        name: "arq",
+        pin: ("python-redis5/requirements.txt", "arq=="),
+        needs: SUPERVISOR,
+        needs_forwarding: "cannot run: its transactions concern several slots, and its keys have no prefix",
+        can_share_a_slot: false,
         abandons_jobs: true,
+        needs_supervisor: true,
         programs: |_| {
-            let jobs = source("ruby/sidekiq_jobs.rb");
-            let mut worker = Command::new("sidekiq");
-            worker.arg("-r").arg(&jobs);
-            let mut sender = Command::new("ruby");
+            let mut worker = python_tool(PYTHON_REDIS_5, "arq");
+            worker.arg("arq_jobs.WorkerSettings");
+            let mut sender = python_tool(PYTHON_REDIS_5, "python");
+            sender.arg("arq_jobs.py");
+            vec![worker, sender]
+        },
+        ..TYPICAL
+    },
+    Framework {
+        name: "Sidekiq",
+        pin: ("ruby/packages.txt", "ruby-sidekiq="),
+        needs_forwarding: "one hash tag in the names of all queues: `{jobs}default`. Its heartbeat fails, so its Web UI lists no workers",
+        abandons_jobs: true,
+        has_heartbeat: true,
+        programs: |_| {
+            let (ruby, jobs) = (installed("ruby/ruby"), source("ruby/sidekiq_jobs.rb"));
+            let mut worker = Command::new(&ruby);
+            worker.arg(installed("ruby/root/usr/bin/sidekiq")).arg("-r").arg(&jobs);
+            let mut sender = Command::new(ruby);
             sender.arg(jobs);
             vec![worker, sender]
         },
@@ -95,9 +137,36 @@ pub const FRAMEWORKS: [Framework; 9] = [
         ..TYPICAL
     },
     Framework {
+        name: "Bull",
+        pin: ("node/package.json", "\"bull\": \""),
+        needs_forwarding: "a prefix with a hash tag: `prefix: \"{bull}\"`",
+        programs: |_| vec![node("bull.js")],
+        ..TYPICAL
+    },
+    Framework {
+        name: "Django Channels",
+        pin: ("python-redis5/requirements.txt", "channels=="),
+        needs: "its defaults, [with redis-py 5](#django-channels); a restart ends its consumers",
+        needs_single_redis: "its defaults, [with redis-py 5](#django-channels)",
+        needs_forwarding: "cannot run at every node: a script of it does not declare its keys",
+        can_share_a_slot: false,
+        needs_supervisor: true,
+        loses_messages: Loss::WithConnection,
+        programs: |_| {
+            let program = |role| {
+                let mut program = python_tool(PYTHON_REDIS_5, "python");
+                program.args(["channels_group.py", role]);
+                program
+            };
+            vec![program("receive"), program("send")]
+        },
+        ..TYPICAL
+    },
+    Framework {
         name: "Socket.IO's Redis adapter",
         pin: ("node/package.json", "\"@socket.io/redis-adapter\": \""),
-        loses_messages: true,
+        loses_messages: Loss::AtAnyFault,
+        has_queue: false,
         programs: |_| vec![node("socketio.js")],
         ..TYPICAL
     },
@@ -105,12 +174,14 @@ pub const FRAMEWORKS: [Framework; 9] = [
         name: "django-redis",
         pin: ("python/requirements.txt", "django-redis=="),
         needs_forwarding: "its defaults; `set_many` a prefix with a hash tag: `\"KEY_PREFIX\": \"{cache}\"`",
+        has_queue: false,
         programs: |_| vec![python("django_cache.py")],
         ..TYPICAL
     },
     Framework {
         name: "Redisson's locks",
         pin: ("java/pom.xml", "redisson</artifactId><version>"),
+        has_queue: false,
         programs: |_| vec![java("RedissonLock")],
         ..TYPICAL
     },
@@ -134,9 +205,9 @@ impl Framework {
         !(self.programs)("").is_empty()
     }
 
-    /// The commands that run its programs against this server. With a tag, their keys share a slot. `None` if it
-    /// is not installed.
-    pub fn commands(&self, url: &str, tag: Option<&str>) -> Option<Vec<Command>> {
+    /// The commands that run its programs against this server. With a tag, their keys share a slot. While the file
+    /// `hold` exists, no job ends. `None` if it is not installed.
+    pub fn commands(&self, url: &str, tag: Option<&str>, hold: &Path) -> Option<Vec<Command>> {
         let mut commands = (self.programs)(url);
         for command in &mut commands {
             if !is_installed(Path::new(command.get_program())) {
@@ -144,13 +215,16 @@ impl Framework {
             }
             // Python's workers import their jobs from the current folder, in which nothing should be written.
             command.current_dir(source("python")).env("PYTHONDONTWRITEBYTECODE", "1");
-            command.env("REDIS_URL", url).envs(tag.map(|tag| ("KEY_TAG", tag)));
+            command.env("REDIS_URL", url).env("HOLD_FILE", hold);
+            if let Some(tag) = tag {
+                command.env("KEY_TAG", tag).env("RQ_KEY_PREFIX", tag);
+            }
         }
         Some(commands)
     }
 }
 
-/// A program that a Python package has installed.
-fn python_tool(name: &str) -> Command {
-    Command::new(installed("python/bin").join(name))
+/// A program in one of Python's virtual environments.
+fn python_tool(environment: &str, name: &str) -> Command {
+    Command::new(installed(environment).join("bin").join(name))
 }

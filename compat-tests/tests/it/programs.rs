@@ -1,5 +1,5 @@
-//! Frameworks that people run on Redis, through a restart of their node and through the loss of a leader: every
-//! job runs, messages arrive, and a lock has one holder.
+//! Frameworks that people run on Redis, through a restart of their node, the loss of a leader and the loss of a quorum:
+//! every job runs, messages arrive, and a lock has one holder.
 //!
 //! All frameworks run at the same time, with their default settings, or with those that a forwarding cluster
 //! requires. `clients/README.md` describes their programs. One that is not installed is reported as not run.
@@ -7,26 +7,69 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use compat_tests::clients::frameworks::{FRAMEWORKS, Framework};
+use compat_tests::clients::frameworks::{FRAMEWORKS, Framework, Loss};
 use compat_tests::clients::source;
+use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
 use compat_tests::process::Process;
 use compat_tests::section::Section;
 use compat_tests::standalone::{Standalone, is_ready};
 use compat_tests::up::Up;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 use rustix::process::Signal;
 
 /// Jobs that every framework has to run before the event, and again after it.
 const JOBS: usize = 10;
+/// The same after each of several faults. RQ runs little more than one job a second.
+const JOBS_PER_FAULT: usize = 3;
 /// All of them start within seconds, and reconnect within ten; the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Jobs that were on their way to a worker when the leader was killed.
 const LOST_PER_KILL_MAX: usize = 3;
 /// Reading all logs takes a while, in which the frameworks need the processor.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Longer than an election.
+const FROZEN: Duration = Duration::from_secs(3);
+/// Longer than the socket timeouts of Sidekiq and redis-py, which then give up commands and connections.
+const WITHOUT_QUORUM: Duration = Duration::from_secs(10);
+/// The node of three that the frameworks connect to. It is never killed.
+const THEIR_NODE: usize = 0;
+const OTHER_NODES: [usize; 2] = [1, 2];
+/// Jobs that every queue has accepted but not run, for a backlog: more than any worker takes at once on two cores.
+const BACKLOG: usize = 16;
+/// No job ends while this file exists among the logs.
+const HOLD_FILE: &str = "hold";
+/// Replies that a single Redis never gives.
+const CLUSTER_ERRORS: [&str; 4] = ["CROSSSLOT", "CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
+
+/// What happens to a cluster of one shard.
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KilledLeader,
+    FrozenLeader,
+    NoQuorum,
+}
+
+/// What the workers do when a fault begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Workers {
+    /// Most of the time they are blocked on empty queues.
+    KeepUp,
+    /// They finish jobs and fetch the next ones from a backlog.
+    AreBehind,
+}
+
+/// What the frameworks notice of an event.
+#[derive(Clone, Copy)]
+enum Connections {
+    /// Workers that exit are started again, and a framework that abandons jobs may lose so many.
+    Break { lost_max: usize },
+    /// No program may exit, and no job may be lost.
+    Stay,
+}
 
 /// A framework's running programs.
 struct Run {
@@ -36,6 +79,10 @@ struct Run {
     dir: PathBuf,
     /// How many jobs may be lost that were sent before the event.
     lost_max: usize,
+    /// Whether a program that exits is started again.
+    is_supervised: bool,
+    /// Whether messages may be lost until the first one arrives after the event.
+    loses_messages: bool,
     /// The newest job that was sent before the event.
     newest_before: usize,
 }
@@ -50,7 +97,7 @@ struct Program {
 fn frameworks_lose_nothing_when_their_node_restarts() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut node = Standalone::start(&[]);
-    run_through(start(node.port, None, 0, dir.path()), || {
+    run_through(start(node.port, None, Connections::Break { lost_max: 0 }, dir.path()), || {
         assert!(node.process.terminate().success());
         node.start_again();
         node.wait_until_ready();
@@ -73,18 +120,65 @@ fn frameworks_lose_nothing_behind_a_forwarding_node_when_a_leader_is_killed() {
         let set = client.call_node(port, &["CONFIG", "SET", "forward-timeout-ms", "10000"]);
         assert_eq!(set.to_string(), "+OK");
     }
-    run_through(start(port, Some(TAG), LOST_PER_KILL_MAX, dir.path()), || up.kill_node(owners[0]));
+    let connections = Connections::Break { lost_max: LOST_PER_KILL_MAX };
+    run_through(start(port, Some(TAG), connections, dir.path()), || up.kill_node(owners[0]));
+}
+
+#[test]
+fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
+    let started = Instant::now();
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    let mut runs = start(cluster.nodes[THEIR_NODE].port, None, Connections::Stay, dir.path());
+    expect_every_job_to_run(&mut runs);
+    let mut last_fault_began = SystemTime::now();
+    for (leader, fault, workers) in [
+        (OTHER_NODES[0], Fault::KilledLeader, Workers::KeepUp),
+        (OTHER_NODES[1], Fault::KilledLeader, Workers::AreBehind),
+        (OTHER_NODES[0], Fault::FrozenLeader, Workers::AreBehind),
+        (OTHER_NODES[1], Fault::NoQuorum, Workers::KeepUp),
+        (THEIR_NODE, Fault::FrozenLeader, Workers::KeepUp),
+        (THEIR_NODE, Fault::NoQuorum, Workers::AreBehind),
+    ] {
+        make_leader(&cluster, leader);
+        if workers == Workers::AreBehind {
+            build_backlog(&mut runs, &dir.path().join(HOLD_FILE));
+        }
+        println!("{:.1?}: {fault:?}, node {leader} leads, workers {workers:?}", started.elapsed());
+        last_fault_began = SystemTime::now();
+        fault.inject(&mut cluster, leader);
+        expect_every_job_to_run(&mut runs);
+        for node in OTHER_NODES {
+            if cluster.nodes[node].process.is_none() {
+                cluster.start_node(node);
+            }
+        }
+        cluster.wait_until_ready();
+    }
+    for run in &mut runs {
+        run.expect_heartbeat_after(last_fault_began);
+        run.expect_no_line_with(&CLUSTER_ERRORS);
+        run.expect_no_line_with(&["broken: "]);
+    }
+    runs.iter_mut().for_each(Run::check_programs);
+    println!("{:.1?}: nothing is lost", started.elapsed());
+    drop(runs);
+    cluster.wait_until_replicas_agree();
 }
 
 #[test]
 fn the_page_lists_every_framework() {
     const BEGIN: &str = "<!-- made by the test of frameworks: RINGFORT_BLESS=1 cargo xtask test every_framework -->";
     let mut text =
-        "| framework | on one node | with `redirect forward` |\n|---|---|---|\n".to_owned();
+        "| framework | on one node | with `single-redis` | several shards, `redirect forward` |\n"
+            .to_owned();
+    text.push_str("|---|---|---|---|\n");
     for framework in &FRAMEWORKS {
-        let Framework { name, needs, needs_forwarding, .. } = framework;
+        let Framework { name, needs, needs_single_redis, needs_forwarding, .. } = framework;
         let version = framework.version();
-        text.push_str(&format!("| {name} {version} | {needs} | {needs_forwarding} |\n"));
+        let row =
+            format!("| {name} {version} | {needs} | {needs_single_redis} | {needs_forwarding} |\n");
+        text.push_str(&row);
     }
     Section::after("compatibility.md", BEGIN).expect(&text);
 }
@@ -100,14 +194,14 @@ fn the_page_shows_how_the_tested_program_prepares_celery() {
 }
 
 /// Starts the programs of all installed frameworks. With a tag, only of those that can share a slot.
-fn start(port: u16, tag: Option<&str>, lost_max: usize, dir: &Path) -> Vec<Run> {
+fn start(port: u16, tag: Option<&str>, connections: Connections, dir: &Path) -> Vec<Run> {
     let url = format!("redis://127.0.0.1:{port}/0");
     let mut runs = Vec::new();
     for framework in &FRAMEWORKS {
         if !framework.has_programs() || (tag.is_some() && !framework.can_share_a_slot) {
             continue;
         }
-        let Some(commands) = framework.commands(&url, tag) else {
+        let Some(commands) = framework.commands(&url, tag, &dir.join(HOLD_FILE)) else {
             println!("NOT RUN: {}, which is not installed", framework.name);
             continue;
         };
@@ -117,8 +211,23 @@ fn start(port: u16, tag: Option<&str>, lost_max: usize, dir: &Path) -> Vec<Run> 
             Program { name, command, process }
         };
         let programs = commands.into_iter().enumerate().map(start).collect();
-        let lost_max = if framework.abandons_jobs { lost_max } else { 0 };
-        runs.push(Run { framework, programs, dir: dir.to_owned(), lost_max, newest_before: 0 });
+        let (may_break, lost_max) = match connections {
+            Connections::Break { lost_max } => (true, lost_max),
+            Connections::Stay => (false, 0),
+        };
+        runs.push(Run {
+            framework,
+            programs,
+            dir: dir.to_owned(),
+            lost_max: if framework.abandons_jobs { lost_max } else { 0 },
+            is_supervised: may_break && framework.needs_supervisor,
+            loses_messages: match framework.loses_messages {
+                Loss::Never => false,
+                Loss::WithConnection => may_break,
+                Loss::AtAnyFault => true,
+            },
+            newest_before: 0,
+        });
     }
     runs
 }
@@ -149,25 +258,77 @@ fn run_through(mut runs: Vec<Run>, event: impl FnOnce()) {
     event();
     signal_senders(&runs, Signal::CONT);
     println!("{:.1?}: the event is over", started.elapsed());
-    for run in runs.iter_mut().filter(|run| run.framework.loses_messages) {
+    for run in runs.iter_mut().filter(|run| run.loses_messages) {
         // Some may have arrived just before the event, and the next ones were lost in it.
         run.newest_before = run.numbers("sent").last().copied().expect("it has sent some");
     }
-    for run in &mut runs {
+    for index in 0..runs.len() {
+        // Workers that have exited start while the test waits for others.
+        runs.iter_mut().for_each(Run::check_programs);
+        let run = &mut runs[index];
         run.wait_until("new jobs to run", |run| run.done_since().count() >= JOBS);
         println!("{:.1?}: {} works again", started.elapsed(), run.framework.name);
     }
     for run in &mut runs {
-        let sent = run.missing();
-        run.wait_until("all jobs to run", |run| {
-            let missing = &run.missing() & &sent;
-            missing.len() <= run.lost_max && missing.iter().all(|n| *n <= run.newest_before)
-        });
-        for Program { process, .. } in &run.programs {
-            assert!(!process.log().contains("broken: "), "{}", process.tail());
-        }
+        run.wait_for_sent_jobs();
+        run.expect_no_line_with(&["broken: "]);
     }
     println!("{:.1?}: nothing is lost", started.elapsed());
+}
+
+/// Waits until all frameworks have run new jobs, and all that they have accepted so far.
+fn expect_every_job_to_run(runs: &mut [Run]) {
+    for run in runs.iter_mut() {
+        run.newest_before = run.numbers("sent").last().copied().unwrap_or(0);
+    }
+    for run in runs {
+        run.wait_until("new jobs to run", |run| run.done_since().count() >= JOBS_PER_FAULT);
+        run.wait_for_sent_jobs();
+    }
+}
+
+/// Holds the workers until every queue has a backlog. Returns when the first of them is at work on it.
+fn build_backlog(runs: &mut [Run], hold: &Path) {
+    std::fs::write(hold, "").expect("the folder is writable");
+    let mut queues: Vec<&mut Run> = runs.iter_mut().filter(|run| run.framework.has_queue).collect();
+    for run in &mut queues {
+        run.wait_until("a backlog", |run| run.missing().len() >= BACKLOG);
+    }
+    let done = || queues.iter().map(|run| run.numbers("done").len()).sum::<usize>();
+    let done_before = done();
+    std::fs::remove_file(hold).expect("it was written above");
+    wait::until_true("a job of the backlog", LIMIT, || done() > done_before);
+}
+
+fn make_leader(cluster: &Cluster, node: usize) {
+    timing::until_true("the leadership to move", LIMIT, || {
+        if cluster.leader(0) == node {
+            return true;
+        }
+        // It is refused while the node catches up.
+        cluster.admin(&["transfer-leader", "0", &(node + 1).to_string()]);
+        false
+    });
+}
+
+impl Fault {
+    /// Returns when the cluster has a leader again. A killed leader stays down.
+    fn inject(self, cluster: &mut Cluster, leader: usize) {
+        match self {
+            Fault::KilledLeader => cluster.kill_node(leader),
+            Fault::FrozenLeader => {
+                cluster.signal(leader, Signal::STOP);
+                std::thread::sleep(FROZEN);
+                cluster.signal(leader, Signal::CONT);
+            }
+            Fault::NoQuorum => {
+                OTHER_NODES.into_iter().for_each(|node| cluster.kill_node(node));
+                std::thread::sleep(WITHOUT_QUORUM);
+                OTHER_NODES.into_iter().for_each(|node| cluster.start_node(node));
+            }
+        }
+        cluster.leader(0);
+    }
 }
 
 impl Run {
@@ -191,22 +352,52 @@ impl Run {
     /// What was sent, but has not arrived yet.
     fn missing(&self) -> BTreeSet<usize> {
         let mut missing = &self.numbers("sent") - &self.numbers("done");
-        if self.framework.loses_messages {
+        if self.loses_messages {
             let first = self.done_since().next().unwrap_or(usize::MAX);
             missing.retain(|number| *number > first);
         }
         missing
     }
 
+    /// Waits for the jobs that have been sent so far, except for those that may be lost.
+    fn wait_for_sent_jobs(&mut self) {
+        let sent = self.missing();
+        self.wait_until("all jobs to run", |run| {
+            let missing = &run.missing() & &sent;
+            missing.len() <= run.lost_max && missing.iter().all(|n| *n <= run.newest_before)
+        });
+    }
+
+    fn expect_heartbeat_after(&mut self, time: SystemTime) {
+        if self.framework.has_heartbeat {
+            let time = time.duration_since(SystemTime::UNIX_EPOCH).expect("a clock that is set");
+            let is_newer = |beat: &usize| *beat as u64 > time.as_secs();
+            self.wait_until("a heartbeat", |run| run.numbers("beat").last().is_some_and(is_newer));
+        }
+    }
+
+    fn expect_no_line_with(&self, words: &[&str]) {
+        for Program { name, process, .. } in &self.programs {
+            let log = process.log();
+            let found = log.lines().find(|line| words.iter().any(|word| line.contains(word)));
+            assert_eq!(found, None, "in the log of {name}");
+        }
+    }
+
+    /// Panics if a program has exited, unless it has a supervisor.
+    fn check_programs(&mut self) {
+        for program in &mut self.programs {
+            match self.is_supervised {
+                true => program.supervise(&self.dir),
+                false => program.process.expect_running(),
+            }
+        }
+    }
+
     fn wait_until(&mut self, what: &str, mut is_so: impl FnMut(&Run) -> bool) {
         let started = Instant::now();
         while !is_so(self) {
-            for program in &mut self.programs {
-                match self.framework.needs_supervisor {
-                    true => program.supervise(&self.dir),
-                    false => program.process.expect_running(),
-                }
-            }
+            self.check_programs();
             let missing = || format!("{:?}", self.missing());
             let name = self.framework.name;
             assert!(

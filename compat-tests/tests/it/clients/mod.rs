@@ -47,10 +47,6 @@ const CHECKS: [&str; 15] = [
 const ON_IOREDIS: [&str; 3] = ["BullMQ", "Redlock", "rate-limiter-flexible"];
 const ON_REDIS_PY: [&str; 2] = ["Celery", "RQ"];
 
-/// Checks that are known to fail: where, and why.
-const KNOWN_FAILURES: [(&str, Deployment, &str); 1] =
-    [("RQ", Deployment::Forwarding, "its transactions touch keys of several slots")];
-
 /// One run of a program.
 struct Run {
     deployment: Deployment,
@@ -111,9 +107,7 @@ impl Servers {
 fn run(client: &Client, servers: &Servers, checks: &[&str], dir: &Path) -> Vec<Run> {
     let summarize = |(deployment, protocol, process): (Deployment, u8, Process)| {
         let outcomes = outcomes(&process.log(), checks, deployment);
-        let unexpected =
-            outcomes.iter().filter(|(check, outcome)| !is_expected(check, deployment, outcome));
-        if unexpected.count() > 0 {
+        if outcomes.values().any(|outcome| outcome != "ok") {
             println!(
                 "{} ({}, RESP {protocol}):\n{}",
                 client.name,
@@ -170,10 +164,4 @@ fn outcomes(log: &str, checks: &[&str], deployment: Deployment) -> BTreeMap<Stri
         ((*check).to_owned(), outcome.to_owned())
     };
     wanted.map(outcome).collect()
-}
-
-/// Whether the outcome is `ok`, or an error for a known failure.
-fn is_expected(check: &str, deployment: Deployment, outcome: &str) -> bool {
-    let known = KNOWN_FAILURES.iter().any(|(what, at, _)| (*what, *at) == (check, deployment));
-    known != (outcome == "ok")
 }

@@ -6,7 +6,7 @@ use compat_tests::clients::programs::{CLIENTS, Client};
 use compat_tests::section::{Section, is_blessing};
 
 use super::failover::FailoverResult;
-use super::{CHECKS, Run, is_expected};
+use super::{CHECKS, Run};
 
 const BEGIN: &str =
     "<!-- made by the test of clients: RINGFORT_BLESS=1 cargo xtask test clients_of_six -->";
@@ -85,7 +85,7 @@ impl Page {
 
     fn collect_unexpected(&mut self, client: &str, run: &Run) {
         for (check, outcome) in &run.outcomes {
-            if !is_expected(check, run.deployment, outcome) {
+            if outcome != "ok" {
                 let (deployment, protocol) = (run.deployment.name(), run.protocol);
                 self.unexpected
                     .push(format!("{client}, {deployment}, RESP {protocol}, {check}: {outcome}"));
