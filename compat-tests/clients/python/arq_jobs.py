@@ -31,7 +31,10 @@ if __name__ == "__main__":
 
     def send(number):
         job = run(queue.enqueue_job("work", number))
-        # `job` is None if EXEC was aborted, which arq takes for a job that exists already. That counts as accepted.
-        return job and (lambda: run(job.status()) == JobStatus.complete)
+        if job is None:
+            # arq takes an aborted EXEC for a job that exists already, and raises no error.
+            say(f"broken: job {number} was dropped as a duplicate")
+            return None
+        return lambda: run(job.status()) == JobStatus.complete
 
     send_steadily(send, TOGETHER)

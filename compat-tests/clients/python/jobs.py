@@ -8,7 +8,7 @@ from collections.abc import Callable
 PAUSE_S = 0.6
 POLL_S = 0.05
 LIMIT_S = 10
-BACKLOG = 16
+BACKLOG_GROUPS = 4
 
 
 def say(line: str) -> None:
@@ -37,7 +37,8 @@ def send_steadily(send: Callable[[int], Callable[[], bool] | None], together: in
     numbers, was_held = range(0), False
     while True:
         held = is_held()
-        numbers = range(numbers.stop, numbers.stop + (BACKLOG if held and not was_held else together))
+        groups = BACKLOG_GROUPS if held and not was_held else 1
+        numbers = range(numbers.stop, numbers.stop + groups * together)
         was_held = held
         for number in numbers:
             try:

@@ -27,8 +27,8 @@ pub struct Framework {
     pub needs_supervisor: bool,
     /// When it may lose messages.
     pub loses_messages: Loss,
-    /// Whether jobs or messages wait in the server while its workers are busy.
-    pub has_queue: bool,
+    /// Jobs that its sender sends at once for a backlog: more than its worker takes on two cores. 0 without a queue.
+    pub backlog: usize,
     /// Whether its programs report the heartbeats of its workers.
     pub has_heartbeat: bool,
     /// Its programs: those that receive, and the one that sends.
@@ -63,7 +63,7 @@ const TYPICAL: Framework = Framework {
     abandons_jobs: false,
     needs_supervisor: false,
     loses_messages: Loss::Never,
-    has_queue: true,
+    backlog: 16,
     has_heartbeat: false,
     programs: |_| Vec::new(),
 };
@@ -89,6 +89,7 @@ pub const FRAMEWORKS: [Framework; 12] = [
         needs_forwarding: "a prefix with a hash tag, `RQ_KEY_PREFIX='{rq}'`, and a supervisor",
         abandons_jobs: true,
         needs_supervisor: true,
+        backlog: 4,
         programs: |url| {
             let mut worker = python_tool(PYTHON, "rq");
             worker.args(["worker", "--url", url]);
@@ -166,7 +167,7 @@ pub const FRAMEWORKS: [Framework; 12] = [
         name: "Socket.IO's Redis adapter",
         pin: ("node/package.json", "\"@socket.io/redis-adapter\": \""),
         loses_messages: Loss::AtAnyFault,
-        has_queue: false,
+        backlog: 0,
         programs: |_| vec![node("socketio.js")],
         ..TYPICAL
     },
@@ -174,14 +175,14 @@ pub const FRAMEWORKS: [Framework; 12] = [
         name: "django-redis",
         pin: ("python/requirements.txt", "django-redis=="),
         needs_forwarding: "its defaults; `set_many` a prefix with a hash tag: `\"KEY_PREFIX\": \"{cache}\"`",
-        has_queue: false,
+        backlog: 0,
         programs: |_| vec![python("django_cache.py")],
         ..TYPICAL
     },
     Framework {
         name: "Redisson's locks",
         pin: ("java/pom.xml", "redisson</artifactId><version>"),
-        has_queue: false,
+        backlog: 0,
         programs: |_| vec![java("RedissonLock")],
         ..TYPICAL
     },

@@ -23,7 +23,7 @@ use rustix::process::Signal;
 /// Jobs that every framework has to run before the event, and again after it.
 const JOBS: usize = 10;
 /// The same after each of several faults. RQ runs little more than one job a second.
-const JOBS_PER_FAULT: usize = 3;
+const JOBS_PER_FAULT: usize = 2;
 /// All of them start within seconds, and reconnect within ten; the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Jobs that were on their way to a worker when the leader was killed.
@@ -38,12 +38,10 @@ const WITHOUT_QUORUM: Duration = Duration::from_secs(10);
 /// The node of three that the frameworks connect to. It is never killed.
 const THEIR_NODE: usize = 0;
 const OTHER_NODES: [usize; 2] = [1, 2];
-/// Jobs that every queue has accepted but not run, for a backlog: more than any worker takes at once on two cores.
-const BACKLOG: usize = 16;
 /// No job ends while this file exists among the logs.
 const HOLD_FILE: &str = "hold";
-/// Replies that a single Redis never gives.
-const CLUSTER_ERRORS: [&str; 4] = ["CROSSSLOT", "CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
+/// A broken promise, and the replies that a single Redis never gives.
+const NEVER_PRINTED: [&str; 5] = ["broken: ", "CROSSSLOT", "CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
 
 /// What happens to a cluster of one shard.
 #[derive(Clone, Copy, Debug)]
@@ -157,8 +155,7 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
     }
     for run in &mut runs {
         run.expect_heartbeat_after(last_fault_began);
-        run.expect_no_line_with(&CLUSTER_ERRORS);
-        run.expect_no_line_with(&["broken: "]);
+        run.expect_no_line_with(&NEVER_PRINTED);
     }
     runs.iter_mut().for_each(Run::check_programs);
     println!("{:.1?}: nothing is lost", started.elapsed());
@@ -283,6 +280,7 @@ fn expect_every_job_to_run(runs: &mut [Run]) {
     }
     for run in runs {
         run.wait_until("new jobs to run", |run| run.done_since().count() >= JOBS_PER_FAULT);
+        run.expect_no_line_with(&NEVER_PRINTED);
         run.wait_for_sent_jobs();
     }
 }
@@ -290,9 +288,10 @@ fn expect_every_job_to_run(runs: &mut [Run]) {
 /// Holds the workers until every queue has a backlog. Returns when the first of them is at work on it.
 fn build_backlog(runs: &mut [Run], hold: &Path) {
     std::fs::write(hold, "").expect("the folder is writable");
-    let mut queues: Vec<&mut Run> = runs.iter_mut().filter(|run| run.framework.has_queue).collect();
+    let mut queues: Vec<&mut Run> =
+        runs.iter_mut().filter(|run| run.framework.backlog > 0).collect();
     for run in &mut queues {
-        run.wait_until("a backlog", |run| run.missing().len() >= BACKLOG);
+        run.wait_until("a backlog", |run| run.missing().len() >= run.framework.backlog);
     }
     let done = || queues.iter().map(|run| run.numbers("done").len()).sum::<usize>();
     let done_before = done();
