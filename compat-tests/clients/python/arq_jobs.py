@@ -32,9 +32,8 @@ if __name__ == "__main__":
     def send(number):
         job = run(queue.enqueue_job("work", number))
         if job is None:
-            # arq takes an aborted EXEC for a job that exists already, and raises no error.
-            say(f"broken: job {number} was dropped as a duplicate")
-            return None
+            # arq takes an aborted EXEC for a job that exists already, and drops it without an error.
+            raise RuntimeError("dropped as a duplicate")
         return lambda: run(job.status()) == JobStatus.complete
 
     send_steadily(send, TOGETHER)

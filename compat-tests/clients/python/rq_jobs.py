@@ -22,4 +22,4 @@ if __name__ == "__main__":
         job = queue.enqueue("rq_jobs.work", number)
         return lambda: job.is_finished
 
-    send_steadily(send, together=1)
+    send_steadily(send, together=2)

@@ -89,7 +89,7 @@ pub const FRAMEWORKS: [Framework; 12] = [
         needs_forwarding: "a prefix with a hash tag, `RQ_KEY_PREFIX='{rq}'`, and a supervisor",
         abandons_jobs: true,
         needs_supervisor: true,
-        backlog: 4,
+        backlog: 8,
         programs: |url| {
             let mut worker = python_tool(PYTHON, "rq");
             worker.args(["worker", "--url", url]);

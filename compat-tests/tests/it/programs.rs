@@ -22,7 +22,7 @@ use rustix::process::Signal;
 
 /// Jobs that every framework has to run before the event, and again after it.
 const JOBS: usize = 10;
-/// The same after each of several faults. RQ runs little more than one job a second.
+/// The same after each of several faults. RQ runs only two jobs a second.
 const JOBS_PER_FAULT: usize = 2;
 /// All of them start within seconds, and reconnect within ten; the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -40,8 +40,10 @@ const THEIR_NODE: usize = 0;
 const OTHER_NODES: [usize; 2] = [1, 2];
 /// No job ends while this file exists among the logs.
 const HOLD_FILE: &str = "hold";
-/// A broken promise, and the replies that a single Redis never gives.
-const NEVER_PRINTED: [&str; 5] = ["broken: ", "CROSSSLOT", "CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
+/// A broken promise, a job that arq drops silently after an aborted EXEC, and the replies that a single Redis
+/// never gives.
+const NEVER_PRINTED: [&str; 6] =
+    ["broken: ", "dropped as a duplicate", "CROSSSLOT", "CLUSTERDOWN", "UNKNOWN", "TRYAGAIN"];
 
 /// What happens to a cluster of one shard.
 #[derive(Clone, Copy, Debug)]
