@@ -1,4 +1,4 @@
-//! The reference servers: Redis 8.2, Valkey 9.1, Debian's older redis-server, and others that take the same
+//! The reference servers: Redis 8.8, Valkey 9.1, Debian's older redis-server, and others that take the same
 //! arguments.
 
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::wait;
 /// Longer than it takes to load ten million keys.
 const START_LIMIT: Duration = Duration::from_secs(120);
 
-/// A file of Redis 8.2: `redis-server`, or a module for `--loadmodule`: `rejson.so`, `redisbloom.so`. Or the
+/// A file of Redis 8.8: `redis-server`, or a module for `--loadmodule`: `rejson.so`, `redisbloom.so`. Or the
 /// `valkey-server` of Valkey 9.1.
 /// `cargo xtask redis` installs them in cargo's target folder; `COMPAT_REDIS` names another one.
 pub fn newer(file: &str) -> PathBuf {
@@ -36,7 +36,7 @@ pub struct Redis {
 }
 
 impl Redis {
-    /// Starts Redis 8.2 with further arguments (`--requirepass x`) and waits until it answers.
+    /// Starts Redis 8.8 with further arguments (`--requirepass x`) and waits until it answers.
     pub fn start_newer(arguments: &[&str]) -> Redis {
         Redis::start_program(&[&newer("redis-server").display().to_string()], arguments)
     }

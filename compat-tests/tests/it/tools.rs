@@ -1,4 +1,4 @@
-//! Monitoring tools: what they ask, and what they read from the replies, compared with Redis 8.2.
+//! Monitoring tools: what they ask, and what they read from the replies, compared with Redis 8.8.
 //!
 //! The requests are those that the tools sent to a server, or that their sources have.
 
@@ -283,7 +283,7 @@ fn expect_as_in_redis(tool: &str, requests: Requests, ringfort: &mut Client, red
     assert!(missing.is_empty(), "{tool}:\n{}", missing.join("\n"));
 }
 
-/// Redis 8.2 with JSON.
+/// Redis 8.8 with JSON.
 fn start_redis(arguments: &[&str]) -> Redis {
     let json = redis::newer("rejson.so").display().to_string();
     Redis::start_newer(&[&["--loadmodule", &json], arguments].concat())

@@ -30,7 +30,7 @@ impl Rival {
 
     /// The Redis that the tests compare replies with.
     pub(crate) fn newer_redis() -> Rival {
-        Rival { name: "redis 8.2", program: vec![newer("redis-server").display().to_string()] }
+        Rival { name: "redis 8.8", program: vec![newer("redis-server").display().to_string()] }
     }
 
     /// The Valkey that the tests compare replies with.

@@ -1,4 +1,4 @@
-//! One replica against one redis-server, and against Redis 8.2, Valkey and kevy.
+//! One replica against one redis-server, and against Redis 8.8, Valkey and kevy.
 
 use crate::case::{BenchResult, Case, Measure};
 use crate::redis_benchmark::Load;

@@ -5,7 +5,7 @@
 
 use compat_tests::resp::{self, Value};
 
-use super::Words;
+use super::{Words, errors};
 
 /// Tolerance for times: the second server executes the commands later.
 const TIME_TOLERANCE_MS: i64 = 60_000;
@@ -39,6 +39,10 @@ pub(super) fn first_difference(
             if !agree(words, &kind, &before, &ours, &redis) {
                 return Some(at);
             }
+            if stored_in_ours_only(words, &before, &ours.0, &redis.0) {
+                // The servers have different keys from here on.
+                return None;
+            }
         }
         kind = kind_after(redis);
     }
@@ -66,10 +70,7 @@ fn agree(
 ) -> bool {
     let ((ours, our_mark), (redis, mark)) = (ours, redis);
     match (ours, redis) {
-        (ours, Value::Error(redis)) if !matches!(ours, Value::Error(_)) => {
-            is_stale_errno(words, redis)
-        }
-        (Value::Error(ours), Value::Error(redis)) => equivalent_errors(ours, redis),
+        (_, Value::Error(_)) => equivalent(words, kind, ours, redis),
         _ if our_mark != mark => false,
         (Value::Array(ours), Value::Array(redis)) if !queued.is_empty() => {
             let mut kind = String::new();
@@ -86,11 +87,20 @@ fn agree(
     }
 }
 
-/// A bug of SORT in Redis: it checks `errno`, in which an earlier command (such as ZADD with 1e400) may
-/// have left a range error.
-fn is_stale_errno(words: &Words, redis: &str) -> bool {
+/// Whether only Redis refused SORT: for Redis 8.8, empty strings and those that start with a space are no numbers.
+fn is_sorted_by_ours_only(words: &Words, ours: &Value, redis: &Value) -> bool {
     let sorts = [&b"sort"[..], b"sort_ro"].iter().any(|name| words[0].eq_ignore_ascii_case(name));
-    sorts && redis == "ERR One or more scores can't be converted into double"
+    let refusal = Value::Error("ERR One or more scores can't be converted into double".to_owned());
+    sorts && !ours.is_error() && *redis == refusal
+}
+
+/// Whether such a SORT had STORE. `queued` are the commands that EXEC executes.
+fn stored_in_ours_only(words: &Words, queued: &[&Words], ours: &Value, redis: &Value) -> bool {
+    if let (Some(ours), Some(redis), false) = (list(ours), list(redis), queued.is_empty()) {
+        let mut replies = queued.iter().zip(ours).zip(redis);
+        return replies.any(|((words, ours), redis)| stored_in_ours_only(words, &[], ours, redis));
+    }
+    is_sorted_by_ours_only(words, ours, redis) && matches!(ours, Value::Integer(_))
 }
 
 fn equivalent_errors(ours: &str, redis: &str) -> bool {
@@ -105,7 +115,10 @@ fn equivalent_errors(ours: &str, redis: &str) -> bool {
 /// Whether replies with different bytes are equivalent for this command.
 fn equivalent(words: &Words, kind: &str, ours: &Value, redis: &Value) -> bool {
     if let (Value::Error(ours), Value::Error(redis)) = (ours, redis) {
-        return equivalent_errors(ours, redis);
+        return equivalent_errors(ours, redis) || errors::are_listed(words, ours, redis);
+    }
+    if redis.is_error() {
+        return is_sorted_by_ours_only(words, ours, redis);
     }
     let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
     let second = words.get(1).map(|word| String::from_utf8_lossy(word).to_ascii_lowercase());
@@ -133,6 +146,10 @@ fn equivalent(words: &Words, kind: &str, ours: &Value, redis: &Value) -> bool {
         }
         ("object", Some("idletime")) => near(ours, redis),
         ("object", Some("encoding")) => equivalent_encodings(kind, ours, redis),
+        // Redis returns the new value minus the old one as the increment, with its rounding error.
+        ("increx", _) if has(b"byfloat") => {
+            same_size(ours, redis) && ours.items().first() == redis.items().first()
+        }
         ("xpending", _) => equivalent_pending(ours, redis),
         ("xinfo", _) => equivalent_xinfo(ours, redis),
         _ => near_scores(ours, redis),
@@ -321,9 +338,31 @@ fn equivalent_pending(ours: &Value, redis: &Value) -> bool {
 /// Fields about the radix tree, whose shape depends on the implementation.
 const IMPLEMENTATION_FIELDS: [&str; 2] = ["radix-tree-keys", "radix-tree-nodes"];
 
+/// Fields that Ringfort omits unless a stream uses idempotency or XNACK, and their values in Redis until then.
+const UNUSED_FIELDS: [(&str, i64); 7] = [
+    ("idmp-duration", 100),
+    ("idmp-maxsize", 100),
+    ("pids-tracked", 0),
+    ("iids-tracked", 0),
+    ("iids-added", 0),
+    ("iids-duplicates", 0),
+    ("nacked-count", 0),
+];
+
+/// The fields without unused ones, and with `nacked-count` last, where Ringfort has it.
+fn used_fields(value: &Value) -> Option<Vec<(String, &Value)>> {
+    let mut fields = fields(value)?;
+    fields.retain(|(name, value)| match value {
+        Value::Integer(number) => !UNUSED_FIELDS.contains(&(name.as_str(), *number)),
+        _ => true,
+    });
+    fields.sort_by_key(|(name, _)| name == "nacked-count");
+    Some(fields)
+}
+
 /// Compares replies of XINFO: nested fields and values, some of which are times.
 fn equivalent_xinfo(ours: &Value, redis: &Value) -> bool {
-    if let (Some(ours), Some(redis)) = (fields(ours), fields(redis)) {
+    if let (Some(ours), Some(redis)) = (used_fields(ours), used_fields(redis)) {
         return ours.len() == redis.len()
             && ours.iter().zip(&redis).all(|((name, value), (name_2, value_2))| {
                 let same = if ["idle", "inactive"].contains(&name.as_str()) {

@@ -218,7 +218,6 @@ fn oversized_input_closes_the_connection_as_by_redis() {
     let cases = [
         ("an endless inline line", longer(b"PING ", LINE_BYTES_MAX)),
         ("an endless count", longer(b"*", LINE_BYTES_MAX)),
-        ("an endless length", longer(b"*1\r\n$", LINE_BYTES_MAX)),
         ("more than the query buffer", longer(b"*2\r\n$4\r\nECHO\r\n$9000000\r\n", 2 << 20)),
     ];
     let cases = cases.each_ref().map(|(name, bytes)| (*name, &bytes[..], Closed));
@@ -226,6 +225,10 @@ fn oversized_input_closes_the_connection_as_by_redis() {
         let before = state(&servers.ours);
         let wrong = differing(&cases, login, [servers.ours.port, servers.redis.port]);
         assert!(wrong.is_empty(), "after {login:?}: {wrong:.500?}");
+        // Redis 8.8 does not limit this line, and waits for its end.
+        let endless_length = longer(b"*1\r\n$", LINE_BYTES_MAX);
+        let reply = reply_to(servers.ours.port, login, &endless_length, Closed);
+        assert_eq!(reply, r"-ERR Protocol error: too big bulk count string\r\n");
         assert_eq!(state(&servers.ours), before);
     }
 }

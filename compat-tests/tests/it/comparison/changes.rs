@@ -1,5 +1,5 @@
-//! The lists of replies that other servers give otherwise than Redis 8.2: `changes.txt` for older versions of
-//! Redis, and `valkey.txt`.
+//! The lists of replies that other servers give otherwise than Redis 8.8: `changes.txt` for older versions of
+//! Redis, `valkey.txt`, and `follower.txt` for a follower with `single-redis`.
 //!
 //! A paragraph has the reason after `#`, followed by lines that select replies: after `>` the first words of
 //! their commands, or after `other:` a part of the other server's reply. `in 8.0` names the versions of Redis that
@@ -31,7 +31,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// What Redis has changed between this version, such as `7.0.15`, and 8.2.
+    /// What Redis has changed between this version, such as `7.0.15`, and 8.8.
     pub(super) fn since(version: &str) -> Changes {
         let mut list = Changes::read("changes.txt", include_str!("changes.txt"));
         let minor: String = version.split('.').take(2).collect::<Vec<_>>().join(".");
@@ -39,9 +39,14 @@ impl Changes {
         list
     }
 
-    /// Where Valkey 9.1 differs from Redis 8.2.
+    /// Where Valkey 9.1 differs from Redis 8.8.
     pub(super) fn of_valkey() -> Changes {
         Changes::read("valkey.txt", include_str!("valkey.txt"))
+    }
+
+    /// Where a follower differs from Redis 8.8, and a standalone node does not.
+    pub(super) fn of_a_follower() -> Changes {
+        Changes::read("follower.txt", include_str!("follower.txt"))
     }
 
     fn read(file: &'static str, text: &str) -> Changes {
@@ -113,6 +118,8 @@ const SINCE_7_0: &str = "<!-- made from compat-tests/tests/it/comparison/changes
      RINGFORT_BLESS=1 cargo xtask test page_lists -->";
 const VALKEY: &str = "<!-- made from compat-tests/tests/it/comparison/valkey.txt: \
      RINGFORT_BLESS=1 cargo xtask test page_lists -->";
+const FOLLOWER: &str = "<!-- made from compat-tests/tests/it/comparison/follower.txt: \
+     RINGFORT_BLESS=1 cargo xtask test page_lists -->";
 
 #[test]
 fn the_page_lists_every_change_since_7_0() {
@@ -124,4 +131,10 @@ fn the_page_lists_every_change_since_7_0() {
 fn the_page_lists_what_valkey_does_otherwise() {
     let text = Changes::of_valkey().table("difference", "Valkey");
     Section::after("compatibility.md", VALKEY).expect(&text);
+}
+
+#[test]
+fn the_page_lists_what_a_follower_does_otherwise() {
+    let text = Changes::of_a_follower().table("difference", "the reply");
+    Section::after("compatibility.md", FOLLOWER).expect(&text);
 }

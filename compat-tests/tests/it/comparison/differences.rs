@@ -1,4 +1,4 @@
-//! The list of intended differences from Redis 8.2.
+//! The list of known differences from Redis 8.8.
 //!
 //! A paragraph of `differences.txt` has the reason after `#`, the command after `>` (or `bytes` and the name
 //! of a case of `bad_input.rs`), and the escaped replies of both servers.
@@ -80,7 +80,7 @@ const SHOWN_MAX: usize = 60;
 /// Shows one difference for each reason.
 #[test]
 fn the_page_lists_every_difference() {
-    let mut text = "| sent | Ringfort | Redis 8.2 | why |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| sent | Ringfort | Redis 8.8 | why |\n|---|---|---|---|\n".to_owned();
     let shown = |reply: &str| {
         let plain = reply.replace("\\r\\n", " ").replace("\\'", "'");
         let short: String = plain.trim().chars().take(SHOWN_MAX).collect();

@@ -15,14 +15,27 @@ const END: &str = "end of the command";
 /// Events without a defined time: a key expires when a server notices it.
 const UNTIMED: [&str; 1] = ["expired"];
 
-/// Intended differences: the command, the event, and the reason.
-const DIFFERENCES: &[(&str, &str, &str)] = &[
-    ("eval", "keymiss", "a script reads from a draft, which reports only keys that never existed"),
-    ("lset", "lset", "Redis ignores the upper bits of an index"),
-    ("sort", "keymiss", "lookups of a pattern's keys publish no events"),
-    ("xdelex", "xdel", "Redis 8.2 still respects a group that was destroyed"),
-    ("xtrim", "xtrim", "Redis 8.2 trims nothing with `~` and DELREF"),
-    ("xread", "keymiss", "Redis looks up a missing stream twice"),
+/// Known differences: the first words of the command, the events, and the reason.
+const DIFFERENCES: &[(&str, &[&str], &str)] = &[
+    ("DELEX k IFNE", &["keymiss"], "Redis looks up the key as for a read"),
+    ("DELEX nokey", &["keymiss"], "Redis looks up the key as for a read"),
+    (
+        "EVAL",
+        &["keymiss"],
+        "a script reads from a draft, which reports only keys that never existed",
+    ),
+    ("EXEC", &["new k2", "incrby k2"], "Redis 8.8 writes a key that the user may no longer access"),
+    ("HSETEX late", &["new", "hset", "hexpire"], "only Redis accepts options after the fields"),
+    ("INCREX gone PXAT 1", &["new", "incrby", "expire"], "the key is written, and then expires"),
+    ("INCREX twice", &["new", "incrby"], "only Ringfort accepts an option twice"),
+    ("LSET", &["lset"], "Redis ignores the upper bits of an index"),
+    ("MSETEX 2", &["expire"], "it follows `set`, as with SET; in Redis it comes first"),
+    ("RESTORE unchecked", &["new", "restore"], "only Redis accepts a checksum of zero"),
+    ("SET k v EXAT 1", &["set", "expire", "del"], "the key is written, and then expires"),
+    ("SET k v PXAT 1", &["new", "set", "expire"], "the key is written, and then expires"),
+    ("SORT", &["keymiss"], "lookups of a pattern's keys publish no events"),
+    ("XADD reordered", &["xadd"], "for Redis the order of fields does not make another message"),
+    ("XREAD", &["keymiss"], "Redis looks up a missing stream twice"),
 ];
 
 /// A subscriber to all events, and a client that publishes the end of each command.
@@ -89,14 +102,18 @@ fn every_command_notifies_as_redis_does() {
                     .into_iter()
                     .for_each(|all| all.retain(|found| !found.contains("keymiss")));
             }
-            let name = step.line.split(' ').next().unwrap_or_default().to_ascii_lowercase();
             if ours != redis
-                && let Some((_, event, _)) = DIFFERENCES.iter().find(|(at, _, _)| *at == name)
+                && let Some((command, listed, _)) =
+                    DIFFERENCES.iter().find(|(command, ..)| starts_with_words(step.line, command))
             {
-                occurred.insert(name);
+                occurred.insert(command);
+                let is_listed = |found: &String| {
+                    let (_, event) = found.split_once(':').expect("the database, then the event");
+                    listed.iter().any(|listed| starts_with_words(event, listed))
+                };
                 [&mut ours, &mut redis]
                     .into_iter()
-                    .for_each(|all| all.retain(|found| !found.contains(event)));
+                    .for_each(|all| all.retain(|found| !is_listed(found)));
             }
             if ours != redis {
                 wrong.push(format!(
@@ -111,7 +128,12 @@ fn every_command_notifies_as_redis_does() {
     println!("{events} events compared");
     assert!(wrong.is_empty(), "{} commands differ:\n\n{}", wrong.len(), wrong.join("\n"));
     assert!(events > 1_000, "only {events} events");
-    for (name, event, _) in DIFFERENCES {
-        assert!(occurred.contains(*name), "{name} no longer differs in {event}");
+    for (command, listed, _) in DIFFERENCES {
+        assert!(occurred.contains(command), "{command} no longer differs in {listed:?}");
     }
+}
+
+fn starts_with_words(line: &str, words: &str) -> bool {
+    let mut line = line.split(' ');
+    words.split(' ').all(|word| line.next().is_some_and(|other| other.eq_ignore_ascii_case(word)))
 }

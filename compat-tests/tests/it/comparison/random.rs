@@ -14,7 +14,7 @@ use compat_tests::table::{self, Arg, Row};
 use compat_tests::words;
 
 use super::generator::{self, Generator, Step};
-use super::{Servers, Words, agreement};
+use super::{Follower, Servers, Words, agreement, connect};
 
 /// These take less than a minute.
 const COMMANDS: u64 = 100_000;
@@ -45,7 +45,7 @@ const GROUPS: [&str; 11] = [
 /// Commands that are left out, with the reason.
 const EXCLUDED: [(&str, &str); 14] = [
     ("hscan", "its items are no pairs with NOVALUES; stories have both"),
-    ("restore", "the payloads of Redis 8.2 have a newer version; stories have both directions"),
+    ("restore", "the payloads of Redis 8.8 have a newer version; stories have both directions"),
     ("wait", "blocks"),
     ("waitaof", "blocks"),
     ("object|freq", "depends on maxmemory-policy; a story has it"),
@@ -53,10 +53,7 @@ const EXCLUDED: [(&str, &str); 14] = [
         "object|refcount",
         "whether Redis shares a small integer depends on the command that created it",
     ),
-    (
-        "object|encoding",
-        "of short strings depends on the key's length in Redis 8.2; stories have it",
-    ),
+    ("object|encoding", "of short strings depends on the key's length in Redis; stories have it"),
     ("object|help", "text"),
     ("xinfo|help", "text"),
     ("xgroup|help", "text"),
@@ -103,6 +100,18 @@ fn random_commands_are_answered_as_by_redis() {
     assert!(rows.len() > 40, "only {} commands are compared", rows.len());
     let total = number_from("COMPAT_COMMANDS").unwrap_or(COMMANDS) as usize;
     compare([servers.ours.port, servers.redis.port], &rows, total);
+}
+
+#[test]
+fn random_commands_are_answered_as_by_redis_at_a_follower() {
+    let (follower, redis) = (Follower::start(), Redis::start_newer(&[]));
+    let ports = [follower.port, redis.port];
+    let [mut ours, mut theirs] = connect(ports, 2);
+    let rows = rows(&mut ours, &mut theirs);
+    assert!(rows.len() > 150, "only {} commands are compared", rows.len());
+    let total = number_from("COMPAT_COMMANDS").map_or(COMMANDS_FORWARDED, |total| total as usize);
+    compare(ports, &rows, total);
+    follower.finish();
 }
 
 /// If two equal servers seem to differ, the comparison is wrong.

@@ -16,11 +16,13 @@ use compat_tests::{table, words};
 
 use super::changes::Changes;
 use super::differences::Differences;
-use super::{Servers, connect};
+use super::{Follower, Servers, connect, redis_with_modules};
 
 /// The folders with stories that Redis knows, and with those that only Valkey does.
 pub(super) const COMMON: &str = "stories";
 const OF_VALKEY: &str = "stories-of-valkey";
+/// The story of what only Redis 8.8 and Ringfort have.
+const AFTER_8_2: &str = "after-8.2.txt";
 
 #[derive(Clone, Copy)]
 enum Mode {
@@ -37,7 +39,7 @@ pub(super) struct Step<'a> {
     pub(super) line: &'a str,
 }
 
-/// Another server than Redis 8.2, to see where the two differ.
+/// Another server than Redis 8.8, to see where the two differ.
 struct Other {
     name: String,
     list: Changes,
@@ -48,14 +50,17 @@ struct Other {
 }
 
 impl Other {
-    /// Whether its reply is that of Redis 8.2, or listed.
-    fn is_expected(&mut self, step: &Step<'_>, redis: &[u8], reply: &[u8]) -> bool {
+    /// Whether its reply is that of Redis 8.8, or listed, or Ringfort's: `differences.txt` explains that one.
+    fn is_expected(&mut self, step: &Step<'_>, ours: &[u8], redis: &[u8], reply: &[u8]) -> bool {
         self.is_comparable &= !reply.starts_with(b"-ERR unknown command");
-        let fail = redis.starts_with(b"-") && reply.starts_with(b"-");
+        let is_like = |wanted: &[u8]| {
+            let fail = wanted.starts_with(b"-") && reply.starts_with(b"-");
+            (self.has_own_errors && fail) || agree(step.mode, wanted, reply)
+        };
         !self.is_comparable
-            || (self.has_own_errors && fail)
-            || agree(step.mode, redis, reply)
+            || is_like(redis)
             || self.list.explain(step.line, reply)
+            || is_like(ours)
     }
 }
 
@@ -82,7 +87,7 @@ fn scripted_commands_are_answered_as_by_redis() {
             let mut run = Run::new(ports, protocol);
             for line in text.lines() {
                 if line.starts_with("==") {
-                    others.iter_mut().for_each(|other| other.is_comparable = true);
+                    others.iter_mut().for_each(|other| other.is_comparable = file != AFTER_8_2);
                 }
                 let Some(step) = run.step(line) else { continue };
                 compared += 1;
@@ -93,7 +98,7 @@ fn scripted_commands_are_answered_as_by_redis() {
                     unexpected.push(format!("ours: {}", shown(&ours)));
                 }
                 for (other, reply) in others.iter_mut().zip(&replies) {
-                    if !other.is_expected(&step, &redis, reply) {
+                    if !other.is_expected(&step, &ours, &redis, reply) {
                         unexpected.push(format!("{}: {}", other.name, shown(reply)));
                     }
                 }
@@ -113,6 +118,40 @@ fn scripted_commands_are_answered_as_by_redis() {
     assert!(wrong.is_empty(), "{} replies differ:\n\n{}", wrong.len(), wrong.join("\n"));
     differences.expect_all_occurred();
     others.iter().for_each(|other| other.list.expect_all_occurred());
+}
+
+/// A follower may differ from Redis only where a standalone node does, or `follower.txt` says so.
+#[test]
+fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
+    let (follower, redis) = (Follower::start(), redis_with_modules());
+    let (differences, of_a_follower) = (Differences::read(), Changes::of_a_follower());
+    let mut wrong = Vec::new();
+    let mut compared = 0;
+    for (file, text) in files(COMMON) {
+        for protocol in [2, 3] {
+            let mut run = Run::new([follower.port, redis.port], protocol);
+            for line in text.lines() {
+                let Some(step) = run.step(line) else { continue };
+                compared += 1;
+                let [ours, redis] = run.play(&step);
+                if !agree(step.mode, &ours, &redis)
+                    && !differences.allow(step.line, &ours, &redis)
+                    && !of_a_follower.explain(step.line, &ours)
+                {
+                    let [ours, redis] = [ours, redis].map(|reply| shown(&reply));
+                    wrong.push(format!(
+                        "# {file} in RESP{protocol}\n> {}\nours:  {ours}\nredis: {redis}\n",
+                        step.line
+                    ));
+                }
+            }
+        }
+    }
+    assert!(compared > 1_000, "the stories were not found");
+    assert!(wrong.is_empty(), "{} replies differ:\n\n{}", wrong.len(), wrong.join("\n"));
+    differences.expect_all_occurred();
+    of_a_follower.expect_all_occurred();
+    follower.finish();
 }
 
 /// What only Valkey has.
@@ -190,7 +229,7 @@ fn every_command_occurs_in_a_story() {
     let [rows, theirs] = servers.connect(2).map(|mut client| table::read(&mut client));
     let theirs: BTreeSet<&str> =
         theirs.iter().flat_map(table::Row::callable).map(|row| row.name.as_str()).collect();
-    // Those that Redis 8.2 lacks cannot be compared; the keyspace's stories have them.
+    // Those that Redis 8.8 lacks cannot be compared; the keyspace's stories have them.
     let commands = rows.iter().flat_map(table::Row::callable);
     let commands: Vec<&table::Row> =
         commands.filter(|row| theirs.contains(row.name.as_str())).collect();

@@ -18,20 +18,36 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("acl|setuser", "tips", "one node changes the users of all"),
     ("client|kill", "arguments", "with the filters of Valkey 9"),
     ("client|list", "arguments", "with the filters of Valkey 9"),
-    ("xread", "arguments", "with MAXCOUNT and MAXSIZE, which Redis has since 8.10"),
-    (
-        "xreadgroup",
-        "arguments",
-        "with CLAIM, MAXCOUNT and MAXSIZE, which Redis has since 8.4 and 8.10",
-    ),
+    ("delex", "arguments", "a digest is a string; Redis calls it an integer"),
+    ("delex", "key specs", "without `variable_flags`: it needs the same access with a condition"),
+    ("hotkeys|get", "tips", "cluster clients send it to all nodes"),
+    ("hotkeys|reset", "tips", "cluster clients send it to all nodes"),
+    ("hotkeys|start", "tips", "cluster clients send it to all nodes"),
+    ("hotkeys|stop", "tips", "cluster clients send it to all nodes"),
     ("migrate", "key specs", "it is refused, so its optional keys do not matter"),
-    ("set", "arguments", "with the conditions of Redis 8.4"),
-    ("zinter", "arguments", "with AGGREGATE COUNT of Redis 8.8"),
-    ("zinterstore", "arguments", "with AGGREGATE COUNT of Redis 8.8"),
+    ("set", "arguments", "a digest is a string; Redis calls it an integer"),
+    ("xread", "arguments", "with MAXCOUNT and MAXSIZE, which Redis has since 8.10"),
+    ("xreadgroup", "arguments", "with MAXCOUNT and MAXSIZE, which Redis has since 8.10"),
     ("zscan", "arguments", "with Valkey's NOSCORES"),
-    ("zunion", "arguments", "with AGGREGATE COUNT of Redis 8.8"),
-    ("zunionstore", "arguments", "with AGGREGATE COUNT of Redis 8.8"),
-    ("xadd", "arguments", "with IDMP and IDMPAUTO of Redis 8.6"),
+];
+
+/// Flags that Redis has added to commands after 8.2, and that Ringfort's rows lack.
+const ADDED_FLAGS: [(&str, &[&str]); 2] = [
+    ("denyoom", &["psubscribe", "ssubscribe", "subscribe"]),
+    (
+        "loading",
+        &[
+            "cluster|count-failure-reports",
+            "cluster|info",
+            "cluster|keyslot",
+            "cluster|links",
+            "cluster|myid",
+            "cluster|myshardid",
+            "cluster|nodes",
+            "cluster|replicas",
+            "cluster|slaves",
+        ],
+    ),
 ];
 
 /// The flag and the group of commands in modules. Redis describes all of them in the same way: with any number of
@@ -89,7 +105,11 @@ fn commands_have_the_arity_keys_flags_categories_and_tips_of_redis() {
         for (index, what) in [(0, "name"), (1, "arity"), (7, "tips")] {
             comparison.column(&row.name, what, &ours[index], &redis[index]);
         }
-        comparison.column(&row.name, "flags", names(&ours[2]), names(&redis[2]));
+        let mut flags = names(&ours[2]);
+        for (flag, _) in ADDED_FLAGS.iter().filter(|(_, rows)| rows.contains(&row.name.as_str())) {
+            assert!(flags.insert((*flag).to_owned()), "{} no longer lacks {flag}", row.name);
+        }
+        comparison.column(&row.name, "flags", flags, names(&redis[2]));
         comparison.column(&row.name, "categories", names(&ours[6]), names(&redis[6]));
         comparison.column(&row.name, "key specs", key_specs(&ours[8]), key_specs(&redis[8]));
     }

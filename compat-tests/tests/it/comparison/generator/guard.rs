@@ -21,7 +21,7 @@ pub(super) fn is_harmless(words: &Words) -> bool {
         && !fills_memory(words)
         && !repeats_much(words)
         && !is_unspecified(words)
-        && !differs_on_purpose(words)
+        && !is_listed_difference(words)
 }
 
 /// Whether the command makes a string of up to 512 MB, by setting a bit far behind its end.
@@ -31,15 +31,29 @@ fn fills_memory(words: &Words) -> bool {
         && offset.is_some_and(|offset| (1 << 24..=u64::from(u32::MAX)).contains(&offset))
 }
 
-/// Bugs of Redis. `differences.txt` lists each of them.
-fn differs_on_purpose(words: &Words) -> bool {
-    let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+/// Whether the servers are known to do different things. `differences.txt` lists each case.
+fn is_listed_difference(words: &Words) -> bool {
+    let name = words[0].to_ascii_lowercase();
+    let is = |wanted: &str| name == wanted.as_bytes();
     let has = |wanted: &[u8]| words.iter().any(|word| word.eq_ignore_ascii_case(wanted));
     let index = words.get(2).and_then(|index| std::str::from_utf8(index).ok()?.parse::<i64>().ok());
-    let on_stream = is("xadd") || is("xtrim") || is("xdelex") || is("xackdel");
-    (on_stream && (has(b"acked") || has(b"delref") && has(b"~")))
-        || (is("bitfield") && has(b"sat") && has(b"-9223372036854775808"))
+    let expires_fields = ["hexpire", "hpexpire", "hexpireat", "hpexpireat"].into_iter().any(is);
+    let has_condition = [&b"ifeq"[..], b"ifne", b"ifdeq", b"ifdne"].into_iter().any(has);
+    (is("bitfield") && has(b"sat") && has(b"-9223372036854775808"))
         || (is("lset") && index.is_some_and(|index| i32::try_from(index).is_err()))
+        || (is("set") && has(b"nx") && has_condition)
+        || (is("delex") && words.len() > 2 && !(words.len() == 4 && has_condition))
+        || (is("xreadgroup") && has(b"claim"))
+        || (expires_fields && words.last().is_some_and(|word| word == b"nx"))
+        || has_malformed_digest(words)
+}
+
+/// Redis checks a digest only if the key exists, and 8.8.0 then replies twice to SET with GET.
+fn has_malformed_digest(words: &Words) -> bool {
+    words.windows(2).any(|pair| {
+        [b"ifdeq", b"ifdne"].iter().any(|option| pair[0].eq_ignore_ascii_case(*option))
+            && pair[1].len() != 16
+    })
 }
 
 /// A lexicographical range of a sorted set with different scores.

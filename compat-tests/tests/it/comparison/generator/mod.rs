@@ -154,6 +154,10 @@ impl Call<'_> {
         let some = 1 + self.random.below(REPEATS_MAX);
         match role {
             Role::Key => self.keys_wanted.take().unwrap_or(some),
+            // MSETEX announces the number of its pairs.
+            _ if arg.kind == "block" && self.keys_wanted.is_some() => {
+                self.keys_wanted.take().unwrap_or(some)
+            }
             Role::Id if self.ids_wanted.is_some() => self.ids_wanted.take().unwrap_or(some),
             // XREAD has an id for each key, ZUNION a weight.
             Role::Id if self.row.name.starts_with("xread") => self.as_many_as_keys(some),

@@ -58,6 +58,8 @@ pub(super) enum Role {
     Type,
     /// A payload of DUMP.
     Dump,
+    /// A reply of DIGEST.
+    Digest,
     Text,
 }
 
@@ -85,6 +87,8 @@ pub(super) fn of(row: &Row, arg: &Arg) -> Role {
         _ if is(&["score", "weight"]) => Role::Score,
         _ if is(&["increment"]) && row.name.starts_with('z') => Role::Score,
         _ if is(&["increment", "decrement"]) => Role::Increment,
+        _ if is(&["float", "integer", "lowerbound", "upperbound"]) => Role::Increment,
+        _ if name.ends_with("-digest") => Role::Digest,
         _ if is(&["longitude"]) => Role::Longitude,
         _ if is(&["latitude"]) => Role::Latitude,
         _ if is(&["radius", "width", "height"]) => Role::Distance,

@@ -327,6 +327,9 @@ const TYPES: Pool =
     (6, &[b"string", b"list", b"set", b"zset", b"hash", b"stream", b"STRING", b"none", b""]);
 const DBS: Pool = (3, &[b"0", b"1", b"15", b"16", b"-1", b"x", b"9223372036854775808"]);
 const CURSORS: Pool = (1, &[b"0", b"1", b"17", b"18446744073709551615", b"-1", b"x", b""]);
+/// Those of `0`, `1` and `10`, and of no value.
+const DIGESTS: Pool =
+    (4, &[b"1982e3a7bb241055", b"65cd25028f98f158", b"D0698444ED39C832", b"0000000000000000"]);
 
 /// Values for wrong places. None of them is a period that would end during the test.
 const MISPLACED: Choices =
@@ -571,6 +574,7 @@ fn pool(role: Role) -> Pool {
         Role::Cursor => CURSORS,
         Role::Db => DBS,
         Role::Type => TYPES,
+        Role::Digest => DIGESTS,
         _ => (TEXTS.len(), TEXTS),
     }
 }
