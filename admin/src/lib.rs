@@ -29,7 +29,7 @@ use tls::{Credentials, Wire};
 pub use crate::args::AdminArgs;
 use crate::args::AdminCommand;
 use crate::control::ClusterChange;
-pub use crate::scale::is_spread;
+pub use crate::scale::{check_second_shard, is_spread};
 use cluster::survey::Survey;
 
 /// The peer addresses that are tried without --node: the first node of `ringfort up`, then a standalone node.
@@ -71,14 +71,14 @@ async fn carry_out(args: &AdminArgs) -> Result<(), String> {
         AdminCommand::Status => status(args).await,
         AdminCommand::Top { seconds } => top::run(args, seconds).await,
         AdminCommand::TransferLeader { shard, to } => transfer_leader(args, shard, to).await,
-        AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait } => {
+        AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait, force } => {
             let action = match shards {
                 _ if cancel => scale::Action::Cancel,
                 Some(shards) => scale::Action::Shards(shards),
                 // One of the three was given.
                 None => scale::Action::ByLoad,
             };
-            scale::run(args, action, dry_run, wait).await
+            scale::run(args, action, scale::Options { dry_run, wait, force }).await
         }
         AdminCommand::BalanceLeaders => balance::run(args).await,
         AdminCommand::Replicas { count } => {

@@ -33,7 +33,9 @@ pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()
             "these nodes do not run under `ringfort up`: run `ringfort admin add-replica`, then \
              `ringfort admin remove-replica {old}`"
         )),
-        ClusterChange::Shards(_) => Err("`ringfort admin scale` changes shards".into()),
+        ClusterChange::Shards(_) | ClusterChange::ShardsByForce(_) => {
+            Err("`ringfort admin scale` changes shards".into())
+        }
     }
 }
 
@@ -175,13 +177,18 @@ fn certificate_hint(cluster: &str, node_id: u64, host: &str) -> String {
 fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> String {
     let topology = &survey.topology;
     let proto::Replica { node_id, client, peer, http } = replica;
-    let encryption = match survey.wire {
-        Wire::Plain => "\n[settings]\ntls-cluster = false\n",
-        Wire::Tls(_) => "tls-dir = \"tls\"\n",
+    let (certificates, mut settings) = match survey.wire {
+        Wire::Plain => ("", String::from("tls-cluster = false\n")),
+        Wire::Tls(_) => ("tls-dir = \"tls\"\n", String::new()),
     };
+    if survey.nodes.iter().any(|node| node.answer.as_ref().is_ok_and(|status| status.single_redis))
+    {
+        settings.push_str("single-redis = true\n");
+    }
+    let heading = if settings.is_empty() { "" } else { "\n[settings]\n" };
     let mut text = format!(
-        "listen = \"{}\"\npeer-listen = \"{}\"\nhttp-listen = \"{}\"\n{encryption}\n[cluster]\n\
-         cluster-id = \"{}\"\nnode-id = {node_id}\njoin = [\n",
+        "listen = \"{}\"\npeer-listen = \"{}\"\nhttp-listen = \"{}\"\n{certificates}{heading}{settings}\n\
+         [cluster]\ncluster-id = \"{}\"\nnode-id = {node_id}\njoin = [\n",
         to_listen(client),
         to_listen(peer),
         to_listen(http),

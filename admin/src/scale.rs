@@ -5,6 +5,7 @@ use std::time::Duration;
 use cluster::admin::{Admin, proto};
 use cluster::load;
 use cluster::ring::{SlotMap, SlotMove, Weighted};
+use cluster::topology::Refused;
 use shard::base::clock::unix_ms;
 
 use super::print_json;
@@ -30,13 +31,20 @@ pub(super) enum Action {
     Cancel,
 }
 
+/// How an action is carried out.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    /// Only show what would move.
+    pub(super) dry_run: bool,
+    /// Wait until all slots have moved.
+    pub(super) wait: bool,
+    /// Spread the slots although clients use several of them in one command.
+    pub(super) force: bool,
+}
+
 /// Carries out an action, or only shows what would move.
-pub(super) async fn run(
-    args: &AdminArgs,
-    action: Action,
-    dry_run: bool,
-    wait: bool,
-) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> Result<(), String> {
+    let Options { dry_run, wait, force } = options;
     let survey = survey(args).await?;
     let mut admin = connect(&survey).await?;
     let describe = |error: cluster::admin::AdminError| error.to_string();
@@ -45,10 +53,15 @@ pub(super) async fn run(
         Action::ByLoad => Some(by_load(&survey, args.json).await?),
         Action::Cancel => None,
     };
+    if let Some(target) = target.as_ref().filter(|_| !force) {
+        check_second_shard(&survey.topology, target.shards)?;
+    }
     let epoch = match &target {
         Some(target) if dry_run => return plan(&survey, target, args.json),
         Some(Target { shards, weights }) => {
-            admin.scale(*shards, weights.clone(), survey.topology.epoch).await.map_err(describe)?
+            let (shards, epoch, weights) = (*shards, survey.topology.epoch, weights.clone());
+            let request = proto::ScaleRequest { shards, epoch, weights, force };
+            admin.scale(request).await.map_err(describe)?
         }
         None => admin.cancel_scale().await.map_err(describe)?,
     };
@@ -65,6 +78,16 @@ pub(super) async fn run(
         println!("no slots have to move");
     }
     Ok(())
+}
+
+/// Fails if this number of shards would break clients that use several slots in one command. The cluster refuses
+/// that too; this check comes before nodes are started for it, and names the flag.
+pub fn check_second_shard(topology: &proto::Topology, shards: u32) -> Result<(), String> {
+    if shards < 2 || topology.cross_slot_command.is_empty() {
+        return Ok(());
+    }
+    let refused = Refused::CrossSlot(topology.cross_slot_command.clone());
+    Err(format!("{refused}: keep one shard, or add --force and such commands fail with CROSSSLOT"))
 }
 
 /// The shards that keep slots, and their new weights, if they change.

@@ -85,7 +85,7 @@ pub(super) fn report(survey: &Survey) -> Report {
             .replicas
             .iter()
             .zip(nodes)
-            .map(|(replica, node)| replica_report(replica, node, leader, topology));
+            .map(|(replica, node)| replica_report(replica, node, leader, survey));
         ShardReport {
             id: shard.id,
             weight: shard.weight,
@@ -109,7 +109,7 @@ fn replica_report(
     replica: &proto::Replica,
     node: &Surveyed,
     leader: Option<&Surveyed>,
-    topology: &proto::Topology,
+    survey: &Survey,
 ) -> ReplicaReport {
     let committed = leader.and_then(Surveyed::group).map(|group| group.committed);
     let state = node.answer.as_ref().ok().map(|answer| {
@@ -137,12 +137,13 @@ fn replica_report(
         client: replica.client.clone(),
         peer: replica.peer.clone(),
         http: replica.http.clone(),
-        health: health(node, topology),
+        health: health(node, survey),
         state,
     }
 }
 
-fn health(node: &Surveyed, topology: &proto::Topology) -> String {
+fn health(node: &Surveyed, survey: &Survey) -> String {
+    let topology = &survey.topology;
     let answer = match &node.answer {
         Ok(answer) => answer,
         // The line has the node's address already.
@@ -160,6 +161,9 @@ fn health(node: &Surveyed, topology: &proto::Topology) -> String {
     }
     if !answer.ready {
         return answer.not_ready.clone();
+    }
+    if !answer.single_redis && answers(survey).any(|other| other.single_redis) {
+        return "lacks the setting single-redis, which other nodes have".into();
     }
     // 0.1.0 has neither number, and a standalone node has another setting.
     let (setting, has) = (answer.databases, topology.databases.max(1));
@@ -248,6 +252,7 @@ mod tests {
             announced: vec![],
             migrations_over: 0,
             databases: 1,
+            cross_slot_command: String::new(),
         }
     }
 

@@ -232,16 +232,8 @@ impl Admin {
         self.answer(asked).map(|answer| answer.steps)
     }
 
-    /// Starts to move slots until the first `shards` shards own all of them. `weights` are their new ones, in
-    /// order; none: they keep theirs. `epoch`: the topology's epoch that the caller saw, or 0. Returns the new
-    /// epoch.
-    pub async fn scale(
-        &mut self,
-        shards: u32,
-        weights: Vec<u32>,
-        epoch: u64,
-    ) -> Result<u64, AdminError> {
-        let request = proto::ScaleRequest { shards, epoch, weights };
+    /// Starts to move slots as requested, and returns the new epoch.
+    pub async fn scale(&mut self, request: proto::ScaleRequest) -> Result<u64, AdminError> {
         let request = with_timeout(request, CHANGE_TIMEOUT);
         let asked = self.client.scale(request).await;
         self.answer(asked).map(|answer| answer.epoch)

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::Address;
-use crate::ring::{SlotMap, SlotMove, SlotRange, Weighted};
+use crate::ring::{SLOTS, SlotMap, SlotMove, SlotRange, Weighted};
 
 pub use self::change::{Change, Refused};
 pub use self::plan::{MOVE_SLOTS_MAX, Migration, Move, MoveState};
@@ -40,6 +40,8 @@ pub struct Topology {
     next_migration: u64,
     users: UserList,
     databases: u8,
+    /// The first command in which a client used several slots while one shard owned all.
+    cross_slot_command: Option<String>,
     /// By node id: the address for clients outside.
     announced: BTreeMap<u64, Address>,
 }
@@ -124,6 +126,7 @@ impl Topology {
             next_migration: 1,
             users: UserList::default(),
             databases: 1,
+            cross_slot_command: None,
             announced: BTreeMap::new(),
         }
         .checked()
@@ -220,6 +223,19 @@ impl Topology {
     /// How many databases clients can use.
     pub fn databases(&self) -> u8 {
         self.databases
+    }
+
+    /// The shard that owns all slots and is not about to give any away, if there is one.
+    pub fn sole_owner(&self) -> Option<u32> {
+        let owner = self.owner(0);
+        let owns_all = matches!(self.ranges(owner), [only] if only.last == SLOTS - 1);
+        (owns_all && self.migration.is_none()).then_some(owner)
+    }
+
+    /// The first command in which a client used several slots while one shard owned all. A second shard would
+    /// break such clients, so it gets slots only by force.
+    pub fn cross_slot_command(&self) -> Option<&str> {
+        self.cross_slot_command.as_deref()
     }
 
     /// The next free node id. Ids are never reused, so a lost disk cannot return under the id of a

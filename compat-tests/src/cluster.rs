@@ -329,9 +329,14 @@ fn stop(mut processes: Vec<Process>) {
     });
 }
 
-/// `role` of INFO replication.
+/// `master` for a leader, else `slave`. With `single-redis`, INFO's own `role` is always `master`.
 pub fn role(port: u16) -> Option<String> {
-    info_field(port, "replication", "role")
+    match info_field(port, "replication", "raft_role").as_deref() {
+        Some("leader") => Some("master".into()),
+        Some(_) => Some("slave".into()),
+        // Older releases, and Redis.
+        None => info_field(port, "replication", "role"),
+    }
 }
 
 /// A field of a section of INFO.

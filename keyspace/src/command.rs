@@ -23,6 +23,7 @@ pub use self::level::{Level, NeededLevel};
 pub use self::names::NameIndex;
 pub use self::spec::{CommandId, Group, Spec};
 use crate::access::{Txn, View};
+use crate::put_back::PutBack;
 use crate::script::Engine;
 use crate::{
     bitmap, bloom, countmin, cuckoo, expiry, generic, geo, hash, hyperloglog, importing, internal,
@@ -73,6 +74,8 @@ pub struct Block {
     /// Whether the client keeps waiting while a key holds another type, as with pops. Otherwise a
     /// retry returns the WRONGTYPE error.
     pub waits_on_wrong_type: bool,
+    /// How to put back what it has popped, if nothing but its reply has that.
+    pub put_back: Option<fn(Args<'_>) -> PutBack>,
 }
 
 /// When a blocked command may find something although none of its keys has changed.
@@ -316,7 +319,8 @@ mod tests {
             lookup(&args).unwrap().spec.refused_in_cluster.unwrap()(&args, databases)
         };
         let refused_option = |line: &str| {
-            let refusal = refused(line, 1)?;
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let refusal = lookup(&args).unwrap().spec.reaches_any_slot.unwrap()(&args)?;
             assert!(
                 refusal.ends_with("when keys formed by the pattern may be in different slots.")
             );
@@ -348,10 +352,14 @@ mod tests {
         assert_eq!(refused("copy a b db x", 1), None);
         assert_eq!(refused("move a 0", 1), Some("ERR MOVE is not allowed in cluster mode"));
         let missing = Some("ERR DB index is out of range");
-        for line in ["copy a b db 4", "copy a b replace db -1", "move a 4", "move a -1"] {
+        for line in
+            ["copy a b db 4", "copy a b replace db -1", "move a 4", "move a -1", "swapdb 0 4"]
+        {
             assert_eq!(refused(line, 4), missing, "{line}");
         }
-        for line in ["copy a b db 3", "copy a b db x", "move a 3", "move a x"] {
+        for line in
+            ["copy a b db 3", "copy a b db x", "move a 3", "move a x", "swapdb 3 0", "swapdb 4 x"]
+        {
             assert_eq!(refused(line, 4), None, "{line}");
         }
     }

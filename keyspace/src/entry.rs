@@ -5,13 +5,17 @@
 //! command (tag, database, arguments), a transaction (tag, term, watched keys, commands), the
 //! effects of scripts (tag, seed, commands), or concerns blocked clients: a waiter (tag, number,
 //! database, arguments) or a ready key (tag, database, key). Numbers in records are LEB128 varints.
+//! If a flag says so, a fence stands between header and records: a term, and a table of receipts (`receipts`).
 //! Counts and lengths are checked against the remaining bytes before anything is allocated.
 //!
 //! Leaves out: checksums; the log has one for each entry.
 
+mod receipts;
+
 use bytes::Bytes;
 use resp::ArgVec;
 
+pub use self::receipts::{Execution, ReceiptReader, ReceiptWriter, RequestId, ScriptReplies};
 use crate::keyspace::Clock;
 use crate::wire::{NEWER, check_version};
 
@@ -20,6 +24,9 @@ const VERSION: u8 = 1;
 
 /// Header flag: a transaction with watched keys is among the records.
 const FLAG_WATCHED: u8 = 1;
+
+/// Header flag: a fence follows the header. From feature level 3 on.
+const FLAG_FENCED: u8 = 2;
 
 /// Version, flags, boot, batch, time, seed.
 const HEADER_BYTES: usize = 2 + 4 * 8;
@@ -146,6 +153,7 @@ pub struct EntryWriter {
     buffer: Vec<u8>,
     records: usize,
     watched: bool,
+    fenced: bool,
 }
 
 impl EntryWriter {
@@ -168,6 +176,16 @@ impl EntryWriter {
             writer.open().extend_from_slice(raw);
         }
         Ok(writer)
+    }
+
+    /// Begins the payload with a fence: see [`EntryReader::fence`]. From then on it can only be appended to and
+    /// finished.
+    pub fn fence(&mut self, term: u64, receipts: &ReceiptWriter) {
+        assert!(self.raw().is_empty(), "the fence precedes all records");
+        self.fenced = true;
+        let buffer = self.open();
+        put_number(buffer, term);
+        put_bytes(buffer, receipts.raw());
     }
 
     /// Appends one command.
@@ -242,7 +260,8 @@ impl EntryWriter {
     /// only their count, until [`EntryWriter::restore`].
     pub fn take(&mut self, other: &mut EntryWriter) {
         let EntryWriter { records, watched, .. } = *other;
-        *self = std::mem::replace(other, EntryWriter { buffer: Vec::new(), records, watched });
+        *self =
+            std::mem::replace(other, EntryWriter { records, watched, ..EntryWriter::default() });
     }
 
     /// Gives a writer back the records that another one took, from the payload that it built.
@@ -275,6 +294,7 @@ impl EntryWriter {
         self.buffer.clear();
         self.records = 0;
         self.watched = false;
+        self.fenced = false;
     }
 
     /// Shrinks the buffer's capacity to `bytes`, or to its length if that is more.
@@ -284,7 +304,8 @@ impl EntryWriter {
 
     /// Returns the payload and empties the writer.
     pub fn finish(&mut self, origin: Origin, clock: Clock) -> Bytes {
-        let flags = if self.watched { FLAG_WATCHED } else { 0 };
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = flag(self.watched, FLAG_WATCHED) | flag(self.fenced, FLAG_FENCED);
         let header = &mut self.open()[..HEADER_BYTES];
         header[..2].copy_from_slice(&[VERSION, flags]);
         let numbers = [origin.boot, origin.batch, clock.now_ms, clock.seed];
@@ -334,6 +355,8 @@ pub struct EntryReader<'a> {
     origin: Origin,
     clock: Clock,
     watched: bool,
+    fence: Option<u64>,
+    receipts: &'a [u8],
     records: &'a [u8],
 }
 
@@ -343,9 +366,14 @@ impl<'a> EntryReader<'a> {
         let (header, records) =
             payload.split_at_checked(HEADER_BYTES).ok_or(BadEntry("shorter than its header"))?;
         check_version(header[0], VERSION).map_err(BadEntry)?;
-        if header[1] & !FLAG_WATCHED != 0 {
+        if header[1] & !(FLAG_WATCHED | FLAG_FENCED) != 0 {
             return Err(BadEntry(NEWER));
         }
+        let mut rest = RecordReader { rest: records };
+        let (fence, receipts) = match header[1] & FLAG_FENCED {
+            0 => (None, &[][..]),
+            _ => (Some(rest.number()?), rest.bytes()?),
+        };
         let number = |n: usize| {
             let bytes = header[2 + 8 * n..].first_chunk().expect("the header has four numbers");
             u64::from_le_bytes(*bytes)
@@ -354,7 +382,9 @@ impl<'a> EntryReader<'a> {
             origin: Origin { boot: number(0), batch: number(1) },
             clock: Clock { now_ms: number(2), seed: number(3) },
             watched: header[1] & FLAG_WATCHED != 0,
-            records,
+            fence,
+            receipts,
+            records: rest.rest,
         })
     }
 
@@ -371,6 +401,17 @@ impl<'a> EntryReader<'a> {
     /// Whether a transaction with watched keys is among the records.
     pub fn has_watched(&self) -> bool {
         self.watched
+    }
+
+    /// The only term in which the entry is executed; in any other, every replica skips it. So a node that has
+    /// applied an entry of a later term, and not this one, knows that it will never be executed.
+    pub fn fence(&self) -> Option<u64> {
+        self.fence
+    }
+
+    /// The forwarded requests that the entry executes.
+    pub fn receipts(&self) -> ReceiptReader<'a> {
+        ReceiptReader::new(self.receipts)
     }
 
     /// The records.

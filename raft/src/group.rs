@@ -381,6 +381,12 @@ impl Group {
         self.inner.metrics.borrow_watched().last_applied.as_ref().map_or(0, LogId::index)
     }
 
+    /// Term of the last entry applied here. Every entry of an earlier term that will ever be committed is applied.
+    pub fn applied_term(&self) -> u64 {
+        let metrics = self.inner.metrics.borrow_watched();
+        metrics.last_applied.as_ref().map_or(0, |id| id.committed_leader_id().term)
+    }
+
     /// How many entries the group has committed, as far as this node knows, that this node has not applied.
     pub fn lag(&self) -> u64 {
         let metrics = self.inner.metrics.borrow_watched();

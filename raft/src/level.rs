@@ -9,6 +9,7 @@
 //! | 0 | 0.1.0, whose nodes know nothing of levels |
 //! | 1 | 0.2.0: checkpoints in packs, the log's own formats |
 //! | 2 | 0.2.0: commands and options of Redis 7.4 and later |
+//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all |
 //!
 //! Invariant: a level never falls.
 
@@ -21,7 +22,7 @@ use bytes::Bytes;
 pub type Level = u32;
 
 /// The highest level that this version understands.
-pub const LEVEL_MAX: Level = 2;
+pub const LEVEL_MAX: Level = 3;
 
 /// The beginning of a payload that raises the level; the level follows, as a little-endian number. No other
 /// entry begins like this: data entries begin with their version, which is not 0, and those of the meta

@@ -83,7 +83,10 @@ impl Default for Command {
 /// `ringfort up`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UpArgs {
-    /// Number of shards [default: as in the folder, or 3].
+    /// Create one shard whose nodes answer as a single Redis does, for programs that know no cluster.
+    #[arg(long)]
+    pub(crate) single_redis: bool,
+    /// Number of shards [default: as in the folder, or 3; 1 with --single-redis].
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(crate) shards: Option<u32>,
     /// Replicas per shard, of which a majority must be running [default: as in the folder, or 3].
@@ -102,6 +105,9 @@ pub(crate) struct UpArgs {
     /// `ringfort admin --tls-dir` need.
     #[arg(long)]
     pub(crate) tls: bool,
+    /// Add a second shard although clients use several slots in one command. Such commands then fail with CROSSSLOT.
+    #[arg(long, requires = "shards")]
+    pub(crate) force: bool,
 }
 
 /// Default client port of a new cluster's first node.

@@ -183,7 +183,7 @@ impl Config {
         }
 
         let clustered = cluster.is_some() || args.await_place;
-        settings.report_cluster(clustered);
+        settings.complete(clustered).map_err(ConfigError::Combination)?;
         let mut startup = Startup::of(&settings, &names, is_redis);
         (startup.ignored, startup.renamed) = (ignored, renamed);
         if startup.daemonize && args.redis.as_ref().is_some_and(|redis| redis.reads_input) {

@@ -21,13 +21,13 @@ use keyspace::command::Flags;
 use keyspace::{KeyRef, PREFETCH_KEYS_MAX};
 use resp::{ArgVec, Limits, Parser, Reply};
 use shard::base::clock::unix_ms;
-use shard::base::long_work;
 use shard::base::measure::Meter;
 use shard::base::stats::count;
-use shard::blocked::{Ending, Ticket};
+use shard::base::{hangups, long_work};
+use shard::blocked::{Blocking, Ending, Ticket};
 use shard::migration::Admission;
 use shard::router;
-use shard::segment::{Seen, Segment};
+use shard::segment::{Outcome, Seen, Segment};
 use shard::watch::Watch;
 use smallvec::SmallVec;
 use tls::Socket;
@@ -180,12 +180,14 @@ pub async fn serve(
             reads: Reads::Leader,
             admission: Admission::NONE,
             owned: true,
+            needs_all_slots: false,
             now_ms: 0,
             last: None,
             commands: 0,
             has_hooks: false,
             admitted: None,
             sent_to_monitors: false,
+            has_caught_up: false,
             pending_invalidations: PendingInvalidations::default(),
             meter: Meter::default(),
             may_log_requests: false,
@@ -304,7 +306,7 @@ impl Connection {
         }
         // Other connections use the buffers while this one waits for the log.
         self.release_buffers();
-        self.flush(None).await;
+        self.flush(None).await?;
         self.resolve_invalidations(Seen::Here);
         let Some(mailbox) = self.dispatch.session.mailbox().cloned() else {
             return self.write().await;
@@ -356,7 +358,7 @@ impl Connection {
                 }
                 Ok(false) => break,
                 Err(error) => {
-                    self.flush(None).await;
+                    self.flush(None).await?;
                     self.dispatch.reply(&Reply::Error(error.to_string().into()));
                     self.write().await?;
                     return Err(End::Closed);
@@ -400,7 +402,13 @@ impl Connection {
             match self.dispatch.request(args) {
                 Action::Done => {}
                 Action::Flush => {
-                    self.flush(None).await;
+                    self.flush(None).await?;
+                    continue;
+                }
+                Action::CatchUp => {
+                    self.dispatch.pause_meter();
+                    self.dispatch.node.shard.catch_up().await;
+                    self.dispatch.check_lease();
                     continue;
                 }
                 Action::Reply(answer) => self.answer(answer).await,
@@ -411,10 +419,10 @@ impl Connection {
                 }
                 Action::Watch(shard, keys) => {
                     self.dispatch.pause_meter();
-                    let reply = self.watch(shard, keys).await;
+                    let reply = self.watch(shard, keys).await?;
                     self.dispatch.reply(&reply);
                 }
-                Action::Exec(exec) => self.exec(exec).await,
+                Action::Exec(exec) => self.exec(exec).await?,
                 Action::Block => {
                     self.dispatch.end_request();
                     return Ok(StopReason::Blocking);
@@ -432,10 +440,10 @@ impl Connection {
         // A large last request is sent at the end of the turn, when the input buffer is free again.
         let is_last = || is_last(args, self.dispatch.input_end);
         if self.dispatch.segment.bytes() > SEGMENT_HIGH_BYTES && !is_last() {
-            self.flush(None).await;
+            self.flush(None).await?;
         }
         if self.dispatch.out.len() > OUTPUT_HIGH_BYTES {
-            self.flush(None).await;
+            self.flush(None).await?;
             self.write().await?;
             self.dispatch.check_lease();
         }
@@ -490,14 +498,29 @@ impl Connection {
         let ticket = blocking.ticket.clone();
         let client = self.dispatch.session.client.clone();
         client.set_ticket(Some(ticket.clone()));
-        let segment = self.wait(segment, &ticket).await;
+        let sent_at = Instant::now();
+        let mut segment = self.wait(segment, &ticket).await;
         client.set_ticket(None);
+        let Dispatch { node, shard, .. } = &self.dispatch;
+        // A client that closes its sending side at once still reads the reply.
+        let is_gone = ticket.ending() == Some(Ending::Gone)
+            || (sent_at.elapsed() > hangups::LONG_WAIT && client.has_left());
+        let is_overdue = segment.blocking.as_ref().is_some_and(Blocking::is_overdue);
+        if (is_gone || is_overdue)
+            && node.config.settings.is_single_redis()
+            && router::put_back(&node.shard, *shard, &segment).await
+        {
+            segment.end_wait(Ending::TimedOut);
+        }
         let has_left = matches!(ticket.ending(), Some(Ending::Gone | Ending::Stopping));
         // If the leader was lost, it may have served this client. Its own clients learn that from their
         // closed connections, at which workers reconnect; at an error, Celery's exit.
-        let is_outcome_unknown = segment.out.starts_with(b"-UNKNOWN ");
+        let is_outcome_unknown = matches!(segment.outcome, Outcome::Unknown(_));
         if (has_left && segment.out.is_empty()) || is_outcome_unknown {
             return Err(End::Closed);
+        }
+        if segment.outcome != Outcome::Done {
+            self.close_if_single_redis().await?;
         }
         self.finished(segment, None);
         Ok(())
@@ -553,16 +576,38 @@ impl Connection {
     }
 
     /// Finishes the pending segment. Its replies follow those that are ready.
-    async fn flush(&mut self, merge: Option<&Exec>) {
+    async fn flush(&mut self, mut exec: Option<&mut Exec>) -> Result<(), End> {
         let dispatch = &mut self.dispatch;
         dispatch.pause_meter();
         if dispatch.segment.is_empty() {
-            return;
+            return Ok(());
         }
         let segment = std::mem::take(&mut dispatch.segment);
-        let segment =
-            router::execute(&dispatch.node.shard, &self.sink, dispatch.shard, segment).await;
-        self.finished(segment, merge);
+        let local = &dispatch.node.shard;
+        let segment = match exec.as_mut().and_then(|exec| exec.watch.as_mut()) {
+            // Boxed, or every connection's future would have room for a renewal.
+            Some(watch) => {
+                Box::pin(router::execute_watched(local, &self.sink, segment, watch)).await
+            }
+            None => router::execute(local, &self.sink, dispatch.shard, segment).await,
+        };
+        if segment.outcome != Outcome::Done {
+            self.close_if_single_redis().await?;
+        }
+        self.finished(segment, exec.as_deref());
+        Ok(())
+    }
+
+    /// Called instead of replying UNKNOWN or CLUSTERDOWN. Programs for a single Redis know neither, and some exit at
+    /// them. They do know a connection that closes, as when Redis restarts.
+    #[cold]
+    async fn close_if_single_redis(&mut self) -> Result<(), End> {
+        if !self.dispatch.node.config.settings.is_single_redis() {
+            return Ok(());
+        }
+        // The replies to earlier commands are certain.
+        self.write().await?;
+        Err(End::Closed)
     }
 
     /// Takes over a finished segment's replies.
@@ -587,13 +632,13 @@ impl Connection {
     }
 
     /// Finishes a transaction. If it is watched or has to be merged, it is the whole segment.
-    async fn exec(&mut self, exec: Exec) {
-        let before = self.dispatch.out.len();
+    async fn exec(&mut self, mut exec: Exec) -> Result<(), End> {
+        let (before, mut flushed) = (self.dispatch.out.len(), Ok(()));
         if exec.watch.is_some() || !exec.merge.is_empty() {
             if self.dispatch.segment.is_empty() {
                 self.merge(&exec, &Segment::default());
             }
-            self.flush(Some(&exec)).await;
+            flushed = self.flush(Some(&mut exec)).await;
         }
         if exec.silent {
             self.dispatch.out.truncate(before);
@@ -602,6 +647,7 @@ impl Connection {
             self.dispatch.node.shard.forget_watch(watch);
             self.dispatch.session.client.note_watched(0);
         }
+        flushed
     }
 
     /// Merges the replies of a transaction's data commands with those of the commands that the
@@ -643,23 +689,24 @@ impl Connection {
     }
 
     /// Starts watching keys, here or at the leader.
-    async fn watch(&mut self, shard: u32, keys: Vec<(u8, Vec<u8>)>) -> Reply<'static> {
+    async fn watch(&mut self, shard: u32, keys: Vec<(u8, Vec<u8>)>) -> Result<Reply<'static>, End> {
         let Dispatch { node, session, .. } = &mut self.dispatch;
         let client = session.client.clone();
         let watch = session.watch.take().unwrap_or_else(|| Watch::new(client.id, shard));
         let watched_shard = (!watch.keys.is_empty()).then_some(watch.shard);
         match node.shard.watch(watch, keys).await {
-            Ok(watch) => {
+            Some(watch) => {
                 client.note_watched(watch.keys.len());
                 session.watch = Some(watch);
                 self.dispatch.check_lease();
-                Reply::OK
+                Ok(Reply::OK)
             }
-            Err(error) => {
+            None => {
                 // The earlier watch is lost too, so EXEC has to abort.
                 session.watch = watched_shard.map(|shard| Watch::new(client.id, shard));
                 session.watch.iter().for_each(|lost| lost.flag.set());
-                error
+                self.close_if_single_redis().await?;
+                Ok(Reply::error(router::NO_LEADER))
             }
         }
     }

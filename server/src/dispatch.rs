@@ -8,33 +8,33 @@
 
 mod inner;
 mod renamed;
+mod target;
+mod transaction;
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use futures::future::BoxFuture;
 use keyspace::command::Flags;
-use keyspace::slot::slot_of;
 use keyspace::{Args, Block, Call, Command, Run, Spec, inner_command, script};
 use resp::Reply;
 use shard::across;
 use shard::base::long_work;
 use shard::base::measure::command_log::{self, Logged};
 use shard::base::measure::{Meter, Timed, errors, table};
-use shard::base::settings::{ReadConsistency, Redirect};
+use shard::base::settings::ReadConsistency;
 use shard::blocked::Blocking;
-use shard::local_clients::RequestGrouping;
 use shard::migration::Admission;
 use shard::segment::Segment;
 use shard::watch::Watch;
 
+use self::target::Target;
 use crate::acl::{self, Refusal};
-use crate::commands::{self, Row, Scope, ServerCommand, ServerRun, TOO_NEW, Transaction};
+use crate::commands::{self, Row, Scope, ServerCommand, ServerRun, TOO_NEW};
 use crate::node::Node;
-use crate::redirect::{is_last, redirection};
 use crate::session::{ReplyMode, Session};
 use crate::tracking::PendingInvalidations;
-use crate::transaction::{Multi, Queued, QueuedRun};
+use crate::transaction::{Queued, QueuedRun};
 
 /// Where reads can be answered during this turn of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub enum Action {
     Done,
     /// Finish the pending segment, then offer the same request again.
     Flush,
+    /// Wait until this replica has applied what this node has acknowledged, then offer the same request again.
+    CatchUp,
     /// Await this result, which takes only a moment, and reply with it.
     Reply(BoxFuture<'static, Reply<'static>>),
     /// The same, but it may take as long as the client asked for.
@@ -67,6 +69,13 @@ pub enum Action {
     Close,
 }
 
+impl Action {
+    /// Whether the request has not run, and is offered again.
+    fn is_delay(&self) -> bool {
+        matches!(self, Action::Flush | Action::CatchUp | Action::Pause)
+    }
+}
+
 /// A transaction to execute.
 pub struct Exec {
     /// Its watch, to be removed afterwards.
@@ -76,15 +85,6 @@ pub struct Exec {
     pub merge: Vec<Queued>,
     /// The client wants no replies.
     pub silent: bool,
-}
-
-/// Which shards a request is for.
-#[derive(Clone, Copy)]
-enum Target {
-    /// A single shard.
-    Shard(u32),
-    /// Several shards, each of which executes its part.
-    Several(&'static Command),
 }
 
 /// A connection's state during a turn: while it processes what one read returned.
@@ -106,6 +106,8 @@ pub struct Dispatch {
     pub admission: Admission,
     /// Whether this shard serves the request's slot. Also true if the request has none.
     pub owned: bool,
+    /// Whether the request runs only on a shard that owns all slots.
+    pub needs_all_slots: bool,
     /// Unix time in milliseconds at the start of the turn.
     pub now_ms: u64,
     /// The last command, for CLIENT LIST.
@@ -118,6 +120,8 @@ pub struct Dispatch {
     pub admitted: Option<Row>,
     /// Whether the request was already sent to monitors.
     pub sent_to_monitors: bool,
+    /// Whether the request has already waited for [`Action::CatchUp`].
+    pub has_caught_up: bool,
     /// Keys that a tracking client reads, whose values may come from another replica.
     pub pending_invalidations: PendingInvalidations,
     /// Measures the commands that run here.
@@ -128,9 +132,6 @@ pub struct Dispatch {
     pub input_end: usize,
 }
 
-const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-const ACROSS_IN_MULTI: &str = "ERR the command covers every shard of the cluster, so it cannot run \
-     in a transaction";
 const QUEUED: Reply<'static> = Reply::Status(std::borrow::Cow::Borrowed("QUEUED"));
 
 impl Dispatch {
@@ -166,15 +167,15 @@ impl Dispatch {
         let action = match self.admit(args) {
             Ok((row, target)) => {
                 let action = self.run_with_text(row, target, args);
-                self.admitted = matches!(action, Action::Flush).then_some(row);
-                if self.may_log_requests && !matches!(action, Action::Flush | Action::Pause) {
+                self.admitted = matches!(action, Action::Flush | Action::CatchUp).then_some(row);
+                if self.may_log_requests && !action.is_delay() {
                     self.log(command_log::large_request(row.spec(), args));
                 }
                 action
             }
             Err(refused) => refused,
         };
-        if !matches!(action, Action::Flush | Action::Pause) {
+        if !action.is_delay() {
             self.end_caching(args);
         }
         action
@@ -183,7 +184,7 @@ impl Dispatch {
     /// Resets the state that applied only to this request. Its reply may still be pending.
     pub fn end_request(&mut self) {
         self.commands += 1;
-        self.sent_to_monitors = false;
+        (self.sent_to_monitors, self.has_caught_up) = (false, false);
         if self.session.reply_mode == ReplyMode::Skip {
             self.session.reply_mode = ReplyMode::On;
         }
@@ -220,7 +221,7 @@ impl Dispatch {
             return Err(self.refuse_access(row, refusal));
         }
         if let Some(inner) = inner_command(spec, args) {
-            self.admit_inner(args[1], inner)?;
+            self.admit_inner(inner)?;
         }
         if spec.is_too_new(args, self.node.shard.keyspace.level()) {
             return Err(self.reject(spec, Reply::error(TOO_NEW)));
@@ -281,77 +282,6 @@ impl Dispatch {
         }
     }
 
-    /// The shards that a request is for. Fails if its keys are in several slots, or if the client
-    /// has to ask another node.
-    fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
-        self.owned = true;
-        if !self.node.shard.clustered {
-            return Ok(Target::Shard(self.node.shard.id));
-        }
-        let spec = row.spec();
-        if let Some(refusal) = self.refusal_in_cluster(spec, args) {
-            return Err(Reply::error(refusal));
-        }
-        let mut slot = None;
-        let mut crossed = false;
-        let found = spec.key_indexes(args, &mut |index| {
-            let this = slot_of(args[index]);
-            crossed |= *slot.get_or_insert(this) != this;
-        });
-        // The handler reports malformed key arguments, since it knows the text.
-        let (Ok(()), Some(slot)) = (found, slot) else {
-            // FLUSHALL covers every slot, including those that are moving.
-            self.owned = !(spec.flags.has(Flags::WRITE) && self.node.shard.slots.is_moving());
-            return match row {
-                Row::Data(command) if self.forwards() && across::covers_all_shards(command) => {
-                    self.across_shards(command)
-                }
-                _ => Ok(Target::Shard(self.node.shard.id)),
-            };
-        };
-        if let Some(multi) = &mut self.session.multi {
-            crossed |= *multi.slot.get_or_insert(slot) != slot;
-        }
-        if crossed {
-            return match row {
-                Row::Data(command)
-                    if self.forwards()
-                        && self.session.multi.is_none()
-                        && across::is_split(command, args) =>
-                {
-                    self.across_shards(command)
-                }
-                _ => Err(Reply::error(CROSSSLOT)),
-            };
-        }
-        self.owned = self.node.shard.slots.gate().serves(slot);
-        let shard = self.node.shard.owner(slot);
-        let grouping = match spec.flags.has(Flags::NEVER_FORWARDED) {
-            true => RequestGrouping::Alone,
-            false => self.grouping(args),
-        };
-        match redirection(&self.node, Some(&self.session.client), slot, shard, grouping) {
-            Some(moved) => Err(moved),
-            None => Ok(Target::Shard(shard)),
-        }
-    }
-
-    /// The error if a cluster refuses these arguments.
-    fn refusal_in_cluster(&self, spec: &Spec, args: Args<'_>) -> Option<&'static str> {
-        spec.refused_in_cluster?(args, self.node.shard.databases())
-    }
-
-    fn forwards(&self) -> bool {
-        self.node.config.settings.redirect() == Redirect::Forward
-    }
-
-    fn across_shards(&self, command: &'static Command) -> Result<Target, Reply<'static>> {
-        match self.session.multi {
-            None => Ok(Target::Several(command)),
-            Some(_) => Err(Reply::error(ACROSS_IN_MULTI)),
-        }
-    }
-
     /// Runs a command on several shards. Everything before it is executed first.
     fn run_across(&mut self, command: &'static Command, args: Args<'_>) -> Action {
         if !self.segment.is_empty() {
@@ -361,16 +291,6 @@ impl Dispatch {
         self.invalidate_after_read(command, args);
         let (db, user) = (self.session.db, self.session.script_user());
         Action::Reply(across::run(&self.node.shard, db, user, command, args))
-    }
-
-    fn grouping(&self, args: Args<'_>) -> RequestGrouping {
-        if self.session.multi.is_some() {
-            RequestGrouping::Transaction
-        } else if self.commands == 0 && is_last(args, self.input_end) {
-            RequestGrouping::Alone
-        } else {
-            RequestGrouping::Pipeline
-        }
     }
 
     fn queue(&mut self, row: Row, args: Args<'_>) -> Action {
@@ -421,7 +341,8 @@ impl Dispatch {
                 };
                 let gate = self.node.shard.slots.gate();
                 let since = std::mem::replace(&mut self.admission, gate.admission());
-                let has_kept_slots = gate.has_served(command, args, since);
+                let has_kept_slots = since == self.admission
+                    || (!self.needs_all_slots && gate.has_served(command, args, since));
                 if !has_kept_slots || !is_settled {
                     // Its slot moved meanwhile, so the read may have missed data. Or a key has just
                     // expired, and all replicas have to agree on that before a client sees it.
@@ -485,6 +406,7 @@ impl Dispatch {
             self.segment.client = self.session.client.id;
             self.segment.admission = self.admission;
         }
+        self.segment.needs_all_slots |= self.needs_all_slots;
         if !self.owned {
             self.segment.admission = Admission::NONE;
         }
@@ -519,6 +441,12 @@ impl Dispatch {
                 self.meter.begin(&command.spec);
             }
             return action;
+        }
+        // INFO, SUBSCRIBE and their like use this replica, and follow every write that was answered here.
+        let uses_replica = ordered && !command.spec.flags.has(Flags::MAY_REPLICATE);
+        if uses_replica && !self.has_caught_up && self.node.shard.lags_own_clients() {
+            self.has_caught_up = true;
+            return Action::CatchUp;
         }
         if ordered {
             // The command may return what was measured.
@@ -572,131 +500,6 @@ impl Dispatch {
         if let Some(mailbox) = self.session.mailbox() {
             mailbox.take(&mut self.out, usize::MAX);
         }
-    }
-
-    fn run_transaction(&mut self, which: Transaction, shard: u32, args: Args<'_>) -> Action {
-        match which {
-            Transaction::Multi if self.session.multi.is_some() => {
-                self.reply(&Reply::error("ERR MULTI calls can not be nested"))
-            }
-            Transaction::Multi => {
-                self.session.multi = Some(Multi::default());
-                self.session.client.note_queued(0);
-                self.reply(&Reply::OK)
-            }
-            Transaction::Discard if self.session.multi.is_none() => {
-                self.reply(&Reply::error("ERR DISCARD without MULTI"))
-            }
-            Transaction::Discard => {
-                self.leave_multi();
-                self.unwatch();
-                self.reply(&Reply::OK)
-            }
-            Transaction::Watch if self.session.multi.is_some() => {
-                self.reply(&Reply::error("ERR WATCH inside MULTI is not allowed"))
-            }
-            // The client's own earlier writes must be applied first, or they would break the watch.
-            Transaction::Watch if !self.segment.is_empty() => Action::Flush,
-            Transaction::Watch => {
-                if let Some(watch) = self.session.watch.as_ref().filter(|w| w.shard != shard) {
-                    if !watch.has_moved(&self.node.shard, shard) {
-                        return self.reply(&Reply::error(CROSSSLOT));
-                    }
-                    // EXEC will abort, so these keys need no watch.
-                    watch.flag.set();
-                    return self.reply(&Reply::OK);
-                }
-                let db = self.session.db;
-                Action::Watch(shard, args[1..].iter().map(|key| (db, key.to_vec())).collect())
-            }
-            Transaction::Exec => self.exec(),
-        }
-    }
-
-    fn exec(&mut self) -> Action {
-        acl::recheck(&self.node, &mut self.session);
-        let Some(multi) = &self.session.multi else {
-            return self.reply(&Reply::error("ERR EXEC without MULTI"));
-        };
-        let data = multi.queued.iter().filter(|queued| queued.is_data()).count();
-        let merged = data < multi.queued.len();
-        if !self.segment.is_empty() && (merged || self.session.watch.is_some()) {
-            return Action::Flush;
-        }
-        let shard = multi.slot.map_or(self.node.shard.id, |slot| self.node.shard.owner(slot));
-        let (client, grouping) = (Some(&*self.session.client), RequestGrouping::Transaction);
-        let moved =
-            multi.slot.and_then(|slot| redirection(&self.node, client, slot, shard, grouping));
-        if let Some(moved) = moved {
-            // The slot moved after the commands were queued. The transaction is discarded, as in
-            // Redis.
-            self.leave_multi();
-            self.unwatch();
-            return self.reply(&moved);
-        }
-        let slots = &self.node.shard.slots;
-        self.owned = multi.slot.map_or(!slots.is_moving(), |slot| slots.gate().serves(slot));
-        if !self.segment.is_empty() && self.shard != shard {
-            return Action::Flush;
-        }
-        let multi = self.leave_multi().expect("checked above");
-        if multi.refused {
-            self.unwatch();
-            return self.reply(&Reply::error(
-                "EXECABORT Transaction discarded because of previous errors.",
-            ));
-        }
-        let watch = self.session.watch.take();
-        // Without data commands, only the watch determines the shard.
-        let shard = watch.as_ref().filter(|_| data == 0).map_or(shard, |watch| watch.shard);
-        if let Some(watch) =
-            watch.as_ref().filter(|watch| watch.shard != shard || watch.is_broken(&self.node.shard))
-        {
-            let crossed = watch.shard != shard && !watch.has_moved(&self.node.shard, shard);
-            self.session.client.note_watched(0);
-            self.node.shard.forget_watch(watch);
-            let reply = if crossed { Reply::error(CROSSSLOT) } else { Reply::NullArray };
-            return self.reply(&reply);
-        }
-        self.open_segment(shard);
-        // Merging needs the replies even if the client does not.
-        let silent = self.silent();
-        self.add_transaction(&multi.queued, watch.as_ref(), data > 0, silent && !merged);
-        let merge = if merged { multi.queued } else { Vec::new() };
-        Action::Exec(Exec { watch, merge, silent })
-    }
-
-    /// Adds a transaction to the segment.
-    fn add_transaction(
-        &mut self,
-        queued: &[Queued],
-        watch: Option<&Watch>,
-        has_data: bool,
-        silent: bool,
-    ) {
-        if !has_data && watch.is_none() {
-            if queued.is_empty() {
-                self.reply(&Reply::Array(Vec::new()));
-            }
-            return;
-        }
-        let commands: Vec<(u8, Vec<&[u8]>)> = queued
-            .iter()
-            .filter(|queued| queued.is_data())
-            .map(|queued| (queued.db, queued.args.iter().map(Vec::as_slice).collect()))
-            .collect();
-        let writes = watch.is_some() || queued.iter().any(Queued::writes);
-        self.segment.transaction(writes, watch, &commands, silent);
-        if queued.iter().any(Queued::is_script) {
-            self.segment.has_scripts = true;
-            self.segment.script_user = self.session.script_user();
-        }
-    }
-
-    /// Ends MULTI, and returns the queued commands.
-    fn leave_multi(&mut self) -> Option<Multi> {
-        self.session.client.note_queued(-1);
-        self.session.multi.take()
     }
 
     /// Stops measuring, and logs what was slow or large.

@@ -178,6 +178,10 @@ impl LocalClients for Node {
         self.pubsub.publish(kind, channel, message);
     }
 
+    fn configure(&self, settings: &[&[u8]]) -> Result<(), String> {
+        crate::commands::set_for_peer(self, settings)
+    }
+
     fn users_applied(&self, epoch: u64) -> BoxFuture<'_, ()> {
         self.acl.wait_until_applied(epoch).boxed()
     }

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
+use keyspace::Args;
 use keyspace::script::{Published, WRONG_COUNT};
-use keyspace::{Args, Call};
 use resp::Reply;
 use shard::scripts::ScriptServer;
 use shard::user_name::ScriptUser;
@@ -28,9 +28,13 @@ impl NodeScriptServer {
 }
 
 impl ScriptServer for NodeScriptServer {
-    fn monitor(&self, call: &Call<'_>) {
+    fn is_monitored(&self) -> bool {
+        self.monitors.is_on()
+    }
+
+    fn monitor(&self, db: u8, args: Args<'_>) {
         if self.monitors.is_on() {
-            self.monitors.send(call.db, &"lua", call.args);
+            self.monitors.send(db, &"lua", args);
         }
     }
 

@@ -258,6 +258,7 @@ pub async fn run_node(
     if node.shard.clustered {
         follow_topology(node, bound);
         tokio::spawn(databases::run(Arc::downgrade(&node.shard)));
+        tokio::spawn(shard::any_slots::record(Arc::downgrade(&node.shard)));
         tokio::spawn(moving::run(
             MigrationShard::of(&node.shard),
             moving::migration_host(&node.shard),

@@ -65,8 +65,10 @@ pub struct Multi {
     selected: Option<u8>,
     /// A command was refused while queueing, so EXEC replies EXECABORT.
     pub refused: bool,
-    /// The slot of the first key, in a cluster. All other keys have to be in the same slot.
+    /// The slot of the first key, in a cluster.
     pub slot: Option<u16>,
+    /// It reaches other slots too, so it runs only on a shard that owns all.
+    pub needs_all_slots: bool,
 }
 
 impl Multi {

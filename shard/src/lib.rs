@@ -8,6 +8,7 @@
 #![allow(clippy::vec_box)]
 
 pub mod across;
+pub mod any_slots;
 pub mod base;
 pub mod batch;
 pub mod blocked;
@@ -28,6 +29,7 @@ pub mod migration;
 pub mod pause;
 pub mod psync;
 pub mod quorum;
+pub mod receipts;
 pub mod replay;
 pub mod replica_lag;
 pub mod replicas;

@@ -29,6 +29,10 @@ pub trait LocalClients: Send + Sync {
     /// Sends a message that another node published to the subscribers of a channel, or of a shard channel.
     fn publish(&self, to_shard: bool, channel: &[u8], message: &[u8]);
 
+    /// Changes settings of this node as a client has at another one: names and values in turn. Fails with the error
+    /// of CONFIG SET.
+    fn configure(&self, settings: &[&[u8]]) -> Result<(), String>;
+
     /// Resolves when the users of the topology with this epoch are in force.
     fn users_applied(&self, epoch: u64) -> BoxFuture<'_, ()>;
 }

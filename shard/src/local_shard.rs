@@ -12,8 +12,8 @@ use keyspace::command::Flags;
 use keyspace::{Keyspace, Spec};
 use raft::{Group, Identity, NodeId, Peers, ReadError};
 use resp::Reply;
-use tokio::time::Instant;
 
+use crate::any_slots::AnySlots;
 use crate::base::settings::{ReadConsistency, Settings};
 use crate::base::stats::Stats;
 use crate::batch::Batcher;
@@ -29,9 +29,10 @@ use crate::migration::{MoveTracker, Slots};
 use crate::pause::Pause;
 use crate::psync::PsyncFeed;
 use crate::replica_lag::ReplicaLag;
-use crate::router::{LEADER_POLL, NO_LEADER, TaskReplySink, lead};
-use crate::segment::Outcome;
-use crate::watch::{Home, Watch, Watches, deletion_of_expired};
+use crate::watch::Watches;
+
+/// A follower learns of a commit within a heartbeat. If it takes longer, the leader is gone.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// See the module's documentation.
 pub struct LocalShard {
@@ -43,8 +44,10 @@ pub struct LocalShard {
     pub peers: Peers,
     /// The shard's number.
     pub id: u32,
-    /// Whether the shard belongs to a cluster: a command's keys must share a slot.
+    /// Whether the shard belongs to a cluster.
     pub clustered: bool,
+    /// Whether a command in that cluster may have keys of any slots.
+    pub any_slots: Arc<AnySlots>,
     /// The node's settings.
     pub settings: Arc<Settings>,
     /// The topology, and requests to change it.
@@ -162,67 +165,22 @@ impl LocalShard {
         is_full(&self.settings, &self.keyspace, 0)
     }
 
-    /// Adds keys to a client's WATCH, which the shard's leader keeps. `watch` names the shard and session.
-    pub async fn watch(
-        self: &Arc<LocalShard>,
-        mut watch: Watch,
-        keys: Vec<(u8, Vec<u8>)>,
-    ) -> Result<Watch, Reply<'static>> {
-        let deadline = Instant::now() + self.forward_timeout();
-        let started = loop {
-            if let Some(started) = self.try_watch(&watch, &keys, deadline).await {
-                break started;
-            }
-            if Instant::now() >= deadline {
-                self.forget_watch(&watch);
-                return Err(Reply::error(NO_LEADER));
-            }
-            self.leader_changed(LEADER_POLL).await;
-        };
-        if watch.keys.is_empty() {
-            (watch.home, watch.term) = started;
-        } else if started != (watch.home, watch.term) {
-            // A former leader watches the first keys and misses later changes, so the transaction must
-            // fail.
-            watch.flag.set();
-        }
-        watch.keys.extend(keys);
-        Ok(watch)
+    /// Whether this replica lacks writes that this node has acknowledged to clients of a single Redis.
+    pub fn lags_own_clients(&self) -> bool {
+        let answered = self.batcher.receipts().answered_index();
+        answered > 0 && self.group.applied() < answered
     }
 
-    /// Where the keys are watched now, and in which term. `None`: no leader took the request; try again.
-    async fn try_watch(
-        self: &Arc<LocalShard>,
-        watch: &Watch,
-        keys: &[(u8, Vec<u8>)],
-        deadline: Instant,
-    ) -> Option<(Home, u64)> {
-        if watch.shard != self.id || !self.group.leads() {
-            let leader = self.leader_of(watch.shard).filter(|&leader| leader != self.node_id)?;
-            let asked = self.links.watch(leader, watch, keys, deadline);
-            return Some((Home::At(leader), asked.await?));
-        }
-        let term = self.group.term();
-        self.batcher.quorum().confirm(&self.group).await.ok()?;
-        let places = keys.iter().map(|(db, key)| (*db, &key[..]));
-        if let Some(deletion) = deletion_of_expired(&self.keyspace, places)
-            && lead(self, &TaskReplySink, deletion).await.outcome != Outcome::Done
-        {
-            return None;
-        }
-        if !self.group.leads() || self.group.term() != term {
-            return None;
-        }
-        keys.iter().for_each(|(db, key)| self.watches.add(*db, key, &watch.flag));
-        Some((Home::Here, term))
+    /// Waits until it has applied them, unless that takes long.
+    pub async fn catch_up(&self) {
+        let applied = self.group.wait_applied(self.batcher.receipts().answered_index());
+        // Nothing but statistics and the timing of messages depends on it.
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await;
     }
 
-    /// Ends a watch.
-    pub fn forget_watch(&self, watch: &Watch) {
-        match watch.home {
-            Home::Here => self.watches.remove(watch),
-            Home::At(leader) => self.links.unwatch(leader, watch.shard, watch.session),
-        }
+    /// The last entry that apply has begun here.
+    pub fn reached_index(&self) -> u64 {
+        self.tracking.reached_index().max(self.group.applied())
     }
 
     /// Unblocks a client of this node, here or at the leader.

@@ -29,6 +29,7 @@ use crate::watch::Watches;
 
 mod applying;
 mod drafted;
+mod forwarded;
 mod serving;
 
 pub use applying::run_reads;
@@ -93,6 +94,7 @@ impl Machine for ShardMachine {
         self.consistency.begin_replacing();
         self.slots.begin_restoring();
         self.watches.break_all();
+        self.batcher.begin_restoring();
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
         self.stats.units_loaded.store(0, Ordering::Relaxed);
@@ -132,11 +134,19 @@ impl ShardMachine {
     fn apply_commands(&self, entry: &Committed<'_>) -> Result<(), Unreadable> {
         let reader = EntryReader::new(entry.payload).map_err(of_entry)?;
         let origin = reader.origin();
+        count(&self.stats.entries, 1);
+        if reader.fence().is_some_and(|term| term != entry.term) {
+            self.batcher.skipped(origin);
+            return Ok(());
+        }
         let flight = self.batcher.take(origin);
         let is_ours = flight.is_some();
-        count(&self.stats.entries, 1);
         let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
         let listed = match flight {
+            None if self.batcher.receipts().any() => {
+                applying.run_forwarded(reader.receipts(), entry.index)?;
+                None
+            }
             None => {
                 applying.run_all()?;
                 None

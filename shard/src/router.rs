@@ -4,6 +4,9 @@
 //! executed" is true. Retries end at a deadline. Time that the segment spent with a working leader
 //! does not count.
 
+mod forwarding;
+mod in_doubt;
+mod put_back;
 mod reading;
 mod split_segment;
 
@@ -18,15 +21,16 @@ use resp::Reply;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+pub use self::put_back::put_back;
 use self::split_segment::Piece;
 use crate::base::hangups::Hangups;
-use crate::base::stats::count;
 use crate::batch::Batcher;
 use crate::blocked::{Ending, UNBLOCKED};
 use crate::delivery::SegmentReceiver;
 use crate::local_clients::RequestGrouping;
 use crate::local_shard::LocalShard;
-use crate::segment::{Outcome, Seen, Segment, UnknownCause};
+use crate::segment::{Outcome, Segment, UnknownCause};
+use crate::watch::Watch;
 
 /// Retry interval while no leader is known. A change of leadership ends it early.
 pub const LEADER_POLL: Duration = Duration::from_millis(20);
@@ -42,6 +46,9 @@ const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
 /// A slot takes milliseconds to move, and longer only if one of the two shards has no leader. Up to
 /// this limit, waiting for the move does not count against the deadline.
 const MOVING_MAX: Duration = Duration::from_secs(4);
+
+/// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
+const RENEWALS_MAX: usize = 8;
 
 /// Reply when nothing was executed because the shard has no leader.
 pub const NO_LEADER: &str = "CLUSTERDOWN The shard has no leader: the command was not executed";
@@ -116,7 +123,8 @@ impl ReplySink for RequestReplySink {
     }
 }
 
-/// Executes a segment on `shard`, wherever its leader is. Returns it with all its replies.
+/// Executes a segment on `shard`, wherever its leader is. Returns it with all its replies, which are errors unless its
+/// outcome is [`Outcome::Done`].
 pub async fn execute(
     local: &Arc<LocalShard>,
     sink: &impl ReplySink,
@@ -130,6 +138,39 @@ pub async fn execute(
         segment = route_pieces(local, sink, segment, &mut deadline).await;
     }
     sink.set_in_flight(false);
+    segment
+}
+
+/// The same for an EXEC with a watch, which is renewed if its leader has lost it and that is possible.
+pub async fn execute_watched(
+    local: &Arc<LocalShard>,
+    sink: &impl ReplySink,
+    mut segment: Box<Segment>,
+    watch: &mut Watch,
+) -> Box<Segment> {
+    for _ in 0..RENEWALS_MAX {
+        segment = execute(local, sink, watch.shard, segment).await;
+        if segment.outcome != Outcome::WatchOutdated {
+            return segment;
+        }
+        sink.set_in_flight(true);
+        match local.renew_watch(watch).await {
+            Some(true) => segment.replace_watch(watch),
+            Some(false) => break,
+            None => {
+                sink.set_in_flight(false);
+                return unavailable(segment, NO_LEADER);
+            }
+        }
+    }
+    sink.set_in_flight(false);
+    aborted(segment)
+}
+
+/// Answers an EXEC as one whose watched keys have changed.
+fn aborted(mut segment: Box<Segment>) -> Box<Segment> {
+    Reply::NullArray.encode(segment.protocol, &mut segment.out);
+    segment.outcome = Outcome::Done;
     segment
 }
 
@@ -175,6 +216,9 @@ fn append_replies(whole: &mut Segment, piece: Segment, is_ours: bool) {
     }
     whole.seen = whole.seen.max(piece.seen);
     whole.ends = piece.ends;
+    if piece.outcome != Outcome::Done {
+        whole.outcome = piece.outcome;
+    }
 }
 
 /// Sends a segment to `shard` until it is executed or refused there, or belongs to another shard:
@@ -200,13 +244,17 @@ pub async fn route(
                 redirect_blocked_reply(local, &mut segment);
                 return segment;
             }
-            Outcome::Unknown(cause) => return refused(segment, &cause.reply()),
+            Outcome::Unknown(cause) => {
+                segment.refuse(&cause.reply());
+                return segment;
+            }
+            Outcome::WatchOutdated => return segment,
             Outcome::Moved if !split_segment::belongs_to(local, shard, &segment) => return segment,
             // This node does not know the new owner yet.
-            Outcome::Moved | Outcome::NotLeader | Outcome::Pending => {}
+            Outcome::Moved | Outcome::NotLeader | Outcome::Pending | Outcome::Unavailable => {}
         }
         if sink.has_hung_up().await {
-            return refused(segment, &Reply::error(HUNG_UP));
+            return unavailable(segment, HUNG_UP);
         }
         let now = Instant::now();
         let is_moving = segment.outcome == Outcome::Moved && now < moving_until;
@@ -221,7 +269,7 @@ pub async fn route(
         // Without a quorum, this node does not learn of a new leader either.
         let has_lost_quorum = shard == local.id && local.batcher.quorum().is_lost();
         if now >= *deadline || has_lost_quorum {
-            return refused(segment, &Reply::error(NO_LEADER));
+            return unavailable(segment, NO_LEADER);
         }
         segment.out.clear();
         segment.ends.clear();
@@ -234,9 +282,9 @@ pub async fn route(
     }
 }
 
-fn refused(mut segment: Box<Segment>, error: &Reply<'_>) -> Box<Segment> {
-    segment.refuse(error);
-    segment.outcome = Outcome::Done;
+fn unavailable(mut segment: Box<Segment>, error: &'static str) -> Box<Segment> {
+    segment.refuse(&Reply::error(error));
+    segment.outcome = Outcome::Unavailable;
     segment
 }
 
@@ -268,11 +316,14 @@ fn redirect_blocked_reply(local: &LocalShard, segment: &mut Segment) {
 
 /// Why a blocking segment has to end instead of being sent again.
 fn ending(local: &LocalShard, segment: &Segment) -> Option<Ending> {
-    let ticket = &segment.blocking.as_ref()?.ticket;
+    let blocking = segment.blocking.as_ref()?;
+    let ticket = &blocking.ticket;
     if ticket.ending().is_none() && local.blocked.is_stopping() {
         ticket.end(Ending::Stopping);
     }
-    ticket.ending()
+    // Elsewhere it gets an error long before.
+    let times_out = local.settings.is_single_redis() && blocking.is_overdue();
+    ticket.ending().or(times_out.then_some(Ending::TimedOut))
 }
 
 async fn attempt(
@@ -285,11 +336,15 @@ async fn attempt(
     let here = shard == local.id && local.group.leads();
     let watch_kept_here = segment.watch.is_some();
     let watch_kept_at_leader = segment.watch_session.is_some();
-    if (here && watch_kept_at_leader) || (!here && watch_kept_here) {
+    let has_moved = (here && watch_kept_at_leader) || (!here && watch_kept_here);
+    match segment.watch_epoch {
+        Some(epoch) if has_moved || epoch != local.watch_epoch() => {
+            segment.outcome = Outcome::WatchOutdated;
+            return segment;
+        }
         // Leadership changed since WATCH, and the new leader does not know what changed in between.
-        Reply::NullArray.encode(segment.protocol, &mut segment.out);
-        segment.outcome = Outcome::Done;
-        return segment;
+        None if has_moved => return aborted(segment),
+        _ => {}
     }
     if here {
         return lead(local, sink, segment).await;
@@ -300,15 +355,7 @@ async fn attempt(
         segment.outcome = if exists { Outcome::NotLeader } else { Outcome::Moved };
         return segment;
     };
-    count(&local.stats.forwarded, 1);
-    let (return_to, finished) = sink.promise();
-    segment.return_to = Some(return_to);
-    local.links.send(leader, shard, segment, deadline);
-    let mut segment = finished.await.unwrap_or_else(reply_lost);
-    if shard != local.id {
-        segment.seen = Seen::Elsewhere;
-    }
-    segment
+    forwarding::forward(local, sink, (leader, shard), segment, deadline).await
 }
 
 /// Executes a segment as the leader.
@@ -378,7 +425,12 @@ mod tests {
     #[test]
     fn wait_does_not_use_an_index_of_another_shards_log() {
         let mut whole = Segment::default();
-        let piece = |index| Segment { index, out: "+OK\r\n".into(), ..Segment::default() };
+        let piece = |index| Segment {
+            index,
+            out: "+OK\r\n".into(),
+            outcome: Outcome::Done,
+            ..Segment::default()
+        };
         append_replies(&mut whole, piece(7), true);
         append_replies(&mut whole, piece(1_000), false);
         assert_eq!((whole.index, &whole.out[..]), (7, &b"+OK\r\n+OK\r\n"[..]));

@@ -21,11 +21,13 @@ use tokio::time::Instant;
 use crate::base::long_work;
 use crate::base::measure::command_log::Logged;
 use crate::base::measure::errors;
+use crate::base::measure::report::Report;
 use crate::blocked::{Blocking, Ending};
 use crate::delivery::SegmentReceiver;
 use crate::migration::Admission;
+use crate::receipts::Receipt;
 use crate::user_name::ScriptUser;
-use crate::watch::{Home, Watch, WatchFlag};
+use crate::watch::{Home, Watch, WatchEpoch, WatchFlag};
 
 /// What one operation does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,10 @@ pub enum Outcome {
     Moved,
     /// The writes may or may not have been executed.
     Unknown(UnknownCause),
+    /// Certainly not executed: no leader took it in time, or its client has left.
+    Unavailable,
+    /// Certainly not executed: it is an EXEC whose watch has to be renewed first.
+    WatchOutdated,
 }
 
 /// Why it is unknown whether writes were executed.
@@ -154,12 +160,19 @@ pub struct Segment {
     pub seen: Seen,
     /// When all its slots were found to be served here.
     pub admission: Admission,
+    /// A command has keys of several slots, or reaches keys that it does not name. Then the segment runs only on a
+    /// shard that owns all slots.
+    pub needs_all_slots: bool,
+    /// On a forwarded segment: by what the node of its client recognizes it in the log.
+    pub receipt: Option<Receipt>,
     /// When it was first held back because its slots are moving. A batch that checks it again does not extend that.
     pub held_since: Option<Instant>,
     /// The watch of the EXEC that is this segment's only operation.
     pub watch: Option<Arc<WatchFlag>>,
     /// For a forwarded EXEC: the session under which the leader keeps the watch.
     pub watch_session: Option<u64>,
+    /// For an EXEC whose watch can be renewed: it runs only in this epoch.
+    pub watch_epoch: Option<WatchEpoch>,
     /// Whether it contains scripts. Then it runs on a draft, before its entry exists.
     pub has_scripts: bool,
     /// The user that scripts run as; `None`: without restrictions.
@@ -170,6 +183,8 @@ pub struct Segment {
     pub blocking: Option<Blocking>,
     /// Its slow commands and large replies, for the node that knows their client.
     pub logged: Vec<Logged>,
+    /// On a forwarded segment: the statistics that the node of its client keeps instead of the leader.
+    pub report: Option<Box<Report>>,
     /// Who receives it when it is finished.
     pub return_to: Option<SegmentReceiver>,
 }
@@ -194,15 +209,35 @@ impl Segment {
         self.client = 0;
         self.seen = Seen::Here;
         self.admission = Admission::NONE;
+        self.needs_all_slots = false;
+        self.receipt = None;
         self.held_since = None;
         self.watch = None;
         self.watch_session = None;
+        self.watch_epoch = None;
         self.has_scripts = false;
         self.script_user = None;
         self.drafted.clear();
         self.blocking = None;
         self.logged.clear();
+        self.report = None;
         self.return_to = None;
+    }
+
+    /// A copy with what it takes to compute the replies from an entry that has its writes.
+    pub fn without_writes(&self) -> Box<Segment> {
+        let mut copy = Box::new(Segment {
+            ops: self.ops.clone(),
+            literals: self.literals.clone(),
+            protocol: self.protocol,
+            client: self.client,
+            blocking: self.blocking.clone(),
+            ..Segment::default()
+        });
+        if self.reads.records() > 0 {
+            copy.reads.append(&self.reads);
+        }
+        copy
     }
 
     /// Whether it has no operations.
@@ -312,8 +347,22 @@ impl Segment {
         }
     }
 
+    /// Replaces the watch of a segment whose only operation is an EXEC by the renewed one.
+    pub fn replace_watch(&mut self, watch: &Watch) {
+        let before = std::mem::take(&mut self.writes);
+        let Ok(Some(Record::Transaction { watched, commands, .. })) = before.reader().next_record()
+        else {
+            panic!("a watched segment has one transaction");
+        };
+        let commands = commands.iter().map(|(db, args)| (*db, &args[..]));
+        self.writes.transaction(watch.term, watched.into_iter(), commands);
+        (self.watch, self.watch_session) = (None, None);
+        self.attach_watch(watch);
+    }
+
     /// Attaches the watch to a segment whose only operation is an EXEC.
     fn attach_watch(&mut self, watch: &Watch) {
+        self.watch_epoch = watch.shadow.as_ref().map(|shadow| shadow.epoch);
         match watch.home {
             Home::Here => self.watch = Some(watch.flag.clone()),
             Home::At(_) => self.watch_session = Some(watch.session),

@@ -18,6 +18,8 @@ const STAYS_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 /// cluster should start at its final level.
 const CHECK_DELAY: Duration = Duration::from_millis(100);
 const CHECK_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The longest delay in a new cluster, whose nodes may start minutes apart.
+const NEW_CHECK_DELAY_MAX: Duration = Duration::from_millis(400);
 /// Timeout for a node's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same while a node waits to be admitted. Shorter, since that node soon times out itself.
@@ -25,6 +27,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a new cluster refuses clients until it is at its final level: a few of the checks above.
 const FIRST_RISE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for a single Redis, which lacks its databases and refuses keys of several slots until then.
+const SINGLE_REDIS_RISE_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_RISE_POLL: Duration = Duration::from_millis(5);
 
 /// What a leader has to know of every node before it raises the feature level.
@@ -67,8 +71,9 @@ pub async fn run(local: Weak<LocalShard>) {
     let mut delay = CHECK_DELAY;
     loop {
         tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(CHECK_DELAY_MAX);
         let Some(local) = local.upgrade() else { return };
+        let is_new = local.group.began_empty() && local.group.level() == 0;
+        delay = (delay * 2).min(if is_new { NEW_CHECK_DELAY_MAX } else { CHECK_DELAY_MAX });
         if local.groups().all(|group| group.level() >= LEVEL_MAX) {
             return;
         }
@@ -94,7 +99,9 @@ pub async fn wait_for_first_rise(local: &Arc<LocalShard>) {
         }
     };
     // A replica that joins a cluster of an older version continues without.
-    let _ = tokio::time::timeout(FIRST_RISE_TIMEOUT, risen).await;
+    let is_single_redis = local.settings.is_single_redis();
+    let limit = if is_single_redis { SINGLE_REDIS_RISE_TIMEOUT } else { FIRST_RISE_TIMEOUT };
+    let _ = tokio::time::timeout(limit, risen).await;
 }
 
 /// Raises the groups that this node leads now, if every node understands a higher level. Downgrades are then

@@ -5,7 +5,9 @@
 //! watched EXEC only when nothing else is in flight, and drops the EXEC if its flag is set. Within
 //! the entry, `apply` compares the watched keys with those that earlier records changed, and checks
 //! whether one has expired. A change of leader or term breaks every watch, which aborts the
-//! transaction. That is always safe.
+//! transaction, unless the watch has a [`Shadow`].
+
+mod placing;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -60,19 +62,42 @@ pub struct Watch {
     pub home: Home,
     /// Database and key.
     pub keys: Vec<(u8, Vec<u8>)>,
+    /// With `single-redis`.
+    pub shadow: Option<Shadow>,
+}
+
+/// Watches the same keys in this node's own replica, so that a watch can be renewed after its leader has lost it.
+/// Some programs take an aborted EXEC for proof that a key changed: arq drops its job.
+///
+/// A replica that lags also notices changes from just before the WATCH. So the shadow decides only at a renewal.
+#[derive(Debug)]
+pub struct Shadow {
+    /// Shared with this node's table.
+    pub flag: Arc<WatchFlag>,
+    /// When the leader took all keys; the default if it has not.
+    pub epoch: WatchEpoch,
+}
+
+/// While this stays the same, the leader of this node's shard has the watches that it took.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WatchEpoch {
+    /// The leader's term.
+    pub term: u64,
+    /// [`Links::breaks`](crate::forward::link::Links::breaks)
+    pub link_breaks: u64,
 }
 
 impl Watch {
     /// A watch without keys.
     pub fn new(session: u64, shard: u32) -> Watch {
         let flag = Arc::default();
-        Watch { flag, term: 0, session, shard, home: Home::Here, keys: Vec::new() }
+        Watch { flag, term: 0, session, shard, home: Home::Here, keys: Vec::new(), shadow: None }
     }
 
     /// Whether EXEC has to abort, as far as this node knows.
     pub fn is_broken(&self, local: &LocalShard) -> bool {
         let term_changed = self.home == Home::Here && self.term != local.group.term();
-        term_changed || self.flag.is_set()
+        (term_changed && self.shadow.is_none()) || self.flag.is_set()
     }
 
     /// Whether all of its keys have moved to `shard`, where nobody watched them.
@@ -99,7 +124,7 @@ pub fn deletion_of_expired<'k>(
 /// Database and key.
 type WatchedKey = (u8, Vec<u8>);
 
-/// The watched keys of this node while it leads.
+/// The keys that this node watches: as the leader, and for shadows.
 #[derive(Default)]
 pub struct Watches {
     /// Number of watched keys, so that `apply` skips the lock while there are none.
@@ -118,11 +143,16 @@ impl Watches {
     /// Removes a watch (UNWATCH, EXEC, end of the connection). An EXEC that nobody waits for any
     /// more may still use it, and would miss later changes. So it is aborted.
     pub fn remove(&self, watch: &Watch) {
-        watch.flag.set();
+        self.remove_flag(&watch.flag, &watch.keys);
+    }
+
+    /// The same for one flag of these keys.
+    pub fn remove_flag(&self, removed: &Arc<WatchFlag>, keys: &[WatchedKey]) {
+        removed.set();
         let mut by_key = self.by_key.lock();
-        for key in &watch.keys {
+        for key in keys {
             if let Some(flags) = by_key.get_mut(key) {
-                flags.retain(|flag| !Arc::ptr_eq(flag, &watch.flag));
+                flags.retain(|flag| !Arc::ptr_eq(flag, removed));
                 if flags.is_empty() {
                     by_key.remove(key);
                 }

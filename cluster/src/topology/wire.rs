@@ -12,8 +12,9 @@ use crate::ring::{SLOTS, SlotMap};
 
 /// The newest format that this version understands. An older version would drop parts that it does
 /// not know: users were added with format 2, announced addresses with format 3, databases with
-/// format 4.
-const FORMAT: u32 = 4;
+/// format 4, the use of several slots with format 5.
+const FORMAT: u32 = 5;
+const FORMAT_WITH_DATABASES: u32 = 4;
 const FORMAT_WITH_ANNOUNCED: u32 = 3;
 const FORMAT_WITH_USERS: u32 = 2;
 
@@ -44,8 +45,10 @@ impl Topology {
         });
         // Write the oldest format that can hold the content, so that older versions can still read
         // it.
-        let format = if self.databases > 1 {
+        let format = if self.cross_slot_command.is_some() {
             FORMAT
+        } else if self.databases > 1 {
+            FORMAT_WITH_DATABASES
         } else if !self.announced.is_empty() {
             FORMAT_WITH_ANNOUNCED
         } else if self.users != UserList::default() {
@@ -65,6 +68,7 @@ impl Topology {
             users: (self.users != UserList::default()).then(|| self.users.to_message()),
             announced: self.announced().map(|(node, at)| announced(node, Some(at))).collect(),
             databases: if self.databases > 1 { self.databases.into() } else { 0 },
+            cross_slot_command: self.cross_slot_command.clone().unwrap_or_default(),
         }
     }
 
@@ -98,6 +102,8 @@ impl Topology {
             users: message.users.as_ref().map(UserList::of_message).unwrap_or_default(),
             announced: announced.collect::<Result<_, Malformed>>()?,
             databases: databases(message.databases)?,
+            cross_slot_command: Some(message.cross_slot_command.clone())
+                .filter(|command| !command.is_empty()),
         };
         Ok(topology.checked()?)
     }
@@ -142,12 +148,14 @@ impl Change {
         let kind = match self {
             Change::Found(topology) => Kind::Found(topology.to_message()),
             Change::AddShard(shard) => Kind::AddShard(shard_message(shard)),
-            Change::Scale { epoch, shards, weights, now_ms } => Kind::Scale(proto::Scale {
+            Change::Scale { epoch, shards, weights, now_ms, force } => Kind::Scale(proto::Scale {
                 epoch: *epoch,
                 shards: *shards,
                 now_ms: *now_ms,
                 weights: weights.clone(),
+                force: *force,
             }),
+            Change::NoteCrossSlot(command) => Kind::NoteCrossSlot(command.clone()),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
                 migration: *migration,
                 number: *number,
@@ -188,7 +196,9 @@ impl Change {
                 shards: scale.shards,
                 weights: scale.weights.clone(),
                 now_ms: scale.now_ms,
+                force: scale.force,
             },
+            Kind::NoteCrossSlot(command) => Change::NoteCrossSlot(command.clone()),
             Kind::Resolve(resolve) => Change::Resolve {
                 migration: resolve.migration,
                 number: resolve.number,

@@ -217,13 +217,15 @@ async fn answers_and_refusals_are_returned() {
         admin.transfer_leader(0, None).await,
         Err(AdminError::Refused { address: address.clone(), why: "not the leader".into() })
     );
-    assert_eq!(admin.scale(4, vec![], 7).await, Ok(11));
+    let to =
+        |shards| cluster::admin::proto::ScaleRequest { shards, epoch: 7, ..Default::default() };
+    assert_eq!(admin.scale(to(4)).await, Ok(11));
     let replica = Replica { node_id: 7, ..Replica::default() };
     assert_eq!(admin.reserve_replica(3, replica).await, Ok(10));
     assert_eq!(admin.remove_replica(3).await, Ok(()));
     let refused = admin.add_replica(9).await.unwrap_err().to_string();
     assert!(refused.ends_with("node 9 is a replica of no shard"), "{refused}");
-    let none = admin.scale(0, vec![], 7).await.unwrap_err().to_string();
+    let none = admin.scale(to(0)).await.unwrap_err().to_string();
     assert!(none.ends_with("a cluster has at least one shard"), "{none}");
     assert_eq!(admin.cancel_scale().await, Ok(8));
     assert_eq!(admin.measurements(true).await.unwrap().slots, [1.5]);

@@ -402,6 +402,9 @@ pub struct StatusResponse {
     /// How far the archives are that the node knows of. Only leaders know any.
     #[prost(message, repeated, tag = "19")]
     pub archives: ::prost::alloc::vec::Vec<ArchiveProgress>,
+    /// Its setting `single-redis`.
+    #[prost(bool, tag = "20")]
+    pub single_redis: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveProgress {
@@ -442,6 +445,10 @@ pub struct Topology {
     /// The number of databases; 0: the node's version has one.
     #[prost(uint32, tag = "10")]
     pub databases: u32,
+    /// The first command in which a client used several slots while one shard owned all; empty: none. With one, a
+    /// second shard gets slots only by force.
+    #[prost(string, tag = "11")]
+    pub cross_slot_command: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Announced {
@@ -605,6 +612,9 @@ pub struct ScaleRequest {
     /// New weights of the first `shards` shards, in order; none: they keep theirs. Needs feature level 2.
     #[prost(uint32, repeated, tag = "3")]
     pub weights: ::prost::alloc::vec::Vec<u32>,
+    /// Spread the slots although clients use several of them in one command.
+    #[prost(bool, tag = "4")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScaleResponse {

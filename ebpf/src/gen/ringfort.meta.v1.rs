@@ -41,6 +41,9 @@ pub struct Topology {
     /// The number of databases; 0 stands for 1.
     #[prost(uint32, tag = "11")]
     pub databases: u32,
+    /// The first command in which a client used several slots while one shard owned all; empty: none.
+    #[prost(string, tag = "12")]
+    pub cross_slot_command: ::prost::alloc::string::String,
 }
 /// The address at which clients outside reach a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -143,7 +146,7 @@ pub struct Span {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub change: ::core::option::Option<change::Change>,
 }
 /// Nested message and enum types in `Change`.
@@ -169,6 +172,9 @@ pub mod change {
         /// Only from feature level 2 on.
         #[prost(message, tag = "9")]
         SetDatabases(super::SetDatabases),
+        /// A client used several slots in this command. Only from feature level 3 on.
+        #[prost(string, tag = "10")]
+        NoteCrossSlot(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -202,6 +208,9 @@ pub struct Scale {
     /// nodes would ignore them.
     #[prost(uint32, repeated, tag = "4")]
     pub weights: ::prost::alloc::vec::Vec<u32>,
+    /// Spread the slots although clients use several of them in one command.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Resolve {

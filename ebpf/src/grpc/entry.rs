@@ -9,6 +9,9 @@ use crate::fingerprint::Fingerprint;
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 2 + 4 * 8;
 
+/// A term and a table of receipts follow the header.
+const FLAG_FENCED: u8 = 2;
+
 const TAG_COMMAND: u8 = 1;
 const TAG_TRANSACTION: u8 = 2;
 const TAG_WAITER: u8 = 3;
@@ -24,7 +27,12 @@ pub fn commands(payload: &[u8], emit: Emit<'_>) -> Option<()> {
     if header[0] != VERSION {
         return None;
     }
-    records_of(records, emit)
+    let mut reader = Reader { rest: records };
+    if header[1] & FLAG_FENCED != 0 {
+        reader.number()?;
+        reader.bytes()?;
+    }
+    records_of(reader.rest, emit)
 }
 
 /// Takes a number of commands and their fingerprint.

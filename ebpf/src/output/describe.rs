@@ -18,7 +18,7 @@ const CONTAINERS: [&str; 16] = [
 
 /// Beginnings of errors that contain nothing that a client sent. Other errors may repeat arguments, and
 /// scripts can return any text.
-const ERRORS: [&str; 39] = [
+const ERRORS: [&str; 40] = [
     "BUSY Redis is busy running a script",
     "BUSYGROUP Consumer Group name already exists",
     "BUSYKEY Target key name already exists",
@@ -53,6 +53,7 @@ const ERRORS: [&str; 39] = [
     "TRYAGAIN Multiple keys request during rehashing of slot",
     "TRYAGAIN the slot is moving to another shard",
     "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+    "TRYAGAIN slots have begun to move to a second shard: the command was not executed",
     "UNKNOWN leadership was lost before a quorum acknowledged the command",
     "UNKNOWN no quorum of the shard's replicas answers its leader",
     "UNKNOWN some shards executed their part of the command",

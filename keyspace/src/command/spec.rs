@@ -100,6 +100,9 @@ pub struct Spec {
     pub secrets: Option<fn(Args<'_>) -> std::ops::Range<usize>>,
     /// Returns an error if a cluster with this number of databases refuses these arguments.
     pub refused_in_cluster: Option<fn(Args<'_>, u8) -> Option<&'static str>>,
+    /// If these arguments reach keys of any slot without naming them, returns the error for a cluster in which no
+    /// shard has all slots.
+    pub reaches_any_slot: Option<fn(Args<'_>) -> Option<&'static str>>,
     /// The feature level that it needs.
     pub needs_level: NeededLevel,
     /// How a Redis that follows by PSYNC repeats it.
@@ -133,6 +136,7 @@ impl Spec {
         channels: ChannelArgs::None,
         secrets: None,
         refused_in_cluster: None,
+        reaches_any_slot: None,
         needs_level: None,
         repeat: Repeat::Values,
         due: None,

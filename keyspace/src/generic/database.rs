@@ -3,7 +3,7 @@
 use resp::Reply;
 
 use crate::access::{Txn, View};
-use crate::argument::{Answer, NO_SUCH_DB, SYNTAX, into_reply, is, small_integer};
+use crate::argument::{Answer, NO_SUCH_DB, NO_SUCH_DB_TEXT, SYNTAX, into_reply, is, small_integer};
 use crate::command::{
     Arg, ArgKind, Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec,
 };
@@ -105,12 +105,20 @@ pub(super) const SWAPDB: Command = Command {
             .and(Flags::OTHER_DB),
         args: &[Arg::new("index1", ArgKind::Integer), Arg::new("index2", ArgKind::Integer)],
         coverage: Coverage::Database(DatabaseCommand::Swap),
-        refused_in_cluster: Some(|_, _| Some("ERR SWAPDB is not allowed in cluster mode")),
+        refused_in_cluster: Some(refused_swap),
+        reaches_any_slot: Some(|_| Some("ERR SWAPDB is not allowed in cluster mode")),
         repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(swapdb(txn, args))),
 };
+
+/// Refuses SWAPDB with a database that the cluster does not have. The handler reports what is no index at all.
+fn refused_swap(args: Args<'_>, databases: u8) -> Option<&'static str> {
+    let index = |argument: &[u8]| i32::try_from(parse_i64(argument)?).ok();
+    let indexes = [index(args[1])?, index(args[2])?];
+    indexes.iter().any(|db| !(0..databases.into()).contains(db)).then_some(NO_SUCH_DB_TEXT)
+}
 
 fn swapdb(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let index = |argument: &[u8], error: &'static str| {

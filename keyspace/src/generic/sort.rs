@@ -72,7 +72,7 @@ pub(super) const SORT: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Reads, KeyAccess::Overwrites]),
         events: Events::store(Class::List, "sortstore", Destination::LastKey),
         misses: Misses::First,
-        refused_in_cluster: Some(refused_in_cluster),
+        reaches_any_slot: Some(reaches_any_slot),
         categories: Some(&["@write", "@set", "@sortedset", "@list", "@slow", "@dangerous"]),
         ..Spec::BASE
     },
@@ -114,15 +114,15 @@ pub(super) const SORT_RO: Command = Command {
             .and(Flags::DANGEROUS)
             .and(Flags::PATTERN_KEYS),
         args: &[Arg::key("key"), BY, LIMIT, GET, ORDER, ALPHA],
-        refused_in_cluster: Some(refused_in_cluster),
+        reaches_any_slot: Some(reaches_any_slot),
         categories: Some(&["@read", "@set", "@sortedset", "@list", "@slow", "@dangerous"]),
         ..Spec::BASE
     },
     run: Run::Read(|view, args| into_reply(sort_ro(view, args))),
 };
 
-/// Refuses SORT in a cluster if a pattern may stand for keys of other slots, since they may be on another shard.
-fn refused_in_cluster(args: Args<'_>, _: u8) -> Option<&'static str> {
+/// The error for a cluster if a pattern may stand for keys of other slots, since they may be on another shard.
+fn reaches_any_slot(args: Args<'_>) -> Option<&'static str> {
     let slot = Some(slot_of(args[1]));
     let refused = patterns(&args[2..]).find(|pattern| match pattern {
         PatternOption::By(by) => by.contains(&b'*') && slot_of_keys(by) != slot,

@@ -14,6 +14,7 @@ use crate::command::{
 use crate::events::{Class, Events};
 use crate::number::parse_i64;
 use crate::psync::{self, Repeat};
+use crate::put_back::PutBack;
 use crate::timeout::timeout_ms;
 use crate::txn::Edit;
 use crate::value::WrongType;
@@ -124,6 +125,7 @@ pub(super) const BLPOP: Command = Command {
         timeout_ms: last_timeout_ms,
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|_| PutBack::Left),
     }),
 };
 
@@ -141,6 +143,7 @@ pub(super) const BRPOP: Command = Command {
         timeout_ms: last_timeout_ms,
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|_| PutBack::Right),
     }),
 };
 

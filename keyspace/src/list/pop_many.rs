@@ -13,6 +13,7 @@ use crate::command::{
 use crate::events::{Class, Events, Notifier};
 use crate::number::parse_i64;
 use crate::psync::{self, Executed, Repeat};
+use crate::put_back::PutBack;
 use crate::timeout::timeout_ms;
 
 const NUMKEYS: Arg = Arg::new("numkeys", ArgKind::Integer);
@@ -69,6 +70,10 @@ pub(super) const BLMPOP: Command = Command {
         timeout_ms: |args| timeout_ms(args.get(1)?, 0).ok(),
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|args| match PopRequest::read(&args[2..]) {
+            Ok(PopRequest { end: End::Right, .. }) => PutBack::Right,
+            _ => PutBack::Left,
+        }),
     }),
 };
 

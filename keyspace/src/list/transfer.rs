@@ -102,6 +102,7 @@ pub(super) const BLMOVE: Command = Command {
         timeout_ms: last_timeout_ms,
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: None,
     }),
 };
 
@@ -132,6 +133,7 @@ pub(super) const BRPOPLPUSH: Command = Command {
         timeout_ms: last_timeout_ms,
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: None,
     }),
 };
 

@@ -80,6 +80,7 @@ pub(super) const BLMOVEM: Command = Command {
         timeout_ms: |args| timeout_ms(args.get(5)?, 0).ok(),
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: None,
     }),
 };
 

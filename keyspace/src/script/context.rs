@@ -30,6 +30,17 @@ pub trait ScriptHost: Send + Sync {
     /// more.
     fn is_cluster(&self) -> bool;
 
+    /// Whether the cluster answers as a single Redis does, so that it runs scripts with the flag `no-cluster`.
+    fn is_single_redis(&self) -> bool {
+        false
+    }
+
+    /// Called in a cluster when a script accesses a slot other than that of its first declared key. Returns
+    /// whether it may do so whatever its flags are.
+    fn admits_any_slot(&self) -> bool {
+        false
+    }
+
     /// How many of the keyspace's databases scripts may select.
     fn databases(&self) -> u8 {
         DATABASES_MAX
@@ -121,6 +132,8 @@ pub(crate) struct ScriptRun {
     /// Memory was full when the script started: commands with DENYOOM fail until its first write.
     pub(crate) memory_was_full: bool,
     pub(crate) wrote: bool,
+    /// In a cluster, the slot of its first declared key.
+    pub(crate) declared_slot: Option<u16>,
     /// The slot of the first key that it accessed.
     pub(crate) slot: Option<u16>,
     pub(crate) crosses_slots: bool,

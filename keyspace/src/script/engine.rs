@@ -18,6 +18,7 @@ use crate::command::{Args, Run};
 use crate::entry::Effects;
 use crate::keyspace::{Call, Clock, Keyspace};
 use crate::number::parse_i64;
+use crate::slot::slot_of;
 
 /// A message that a script published. It is sent once the script's effects are applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -205,7 +206,7 @@ impl Engine {
             return Reply::Error(refusal.into());
         }
         let (keys, rest) = args[3..].split_at(keys);
-        self.enter(invocation, args);
+        self.enter(invocation, args, keys);
         // Not by `script_interpreter()`: it could return a new state, where the script is not
         // compiled.
         let interpreter = if invocation.is_function { &self.functions } else { &self.scripts };
@@ -222,7 +223,8 @@ impl Engine {
         }
         let context = self.context.borrow();
         let writes = !invocation.flags.has(ScriptFlags::NO_WRITES);
-        if invocation.flags.has(ScriptFlags::NO_CLUSTER) && context.host.is_cluster() {
+        let is_cluster = context.host.is_cluster() && !context.host.is_single_redis();
+        if invocation.flags.has(ScriptFlags::NO_CLUSTER) && is_cluster {
             return Some("ERR Can not run script on cluster, 'no-cluster' flag is set.");
         }
         if writes && invocation.reads_only {
@@ -235,17 +237,19 @@ impl Engine {
         )
     }
 
-    fn enter(&mut self, invocation: &Invocation<'_>, args: Args<'_>) {
+    fn enter(&mut self, invocation: &Invocation<'_>, args: Args<'_>, keys: Args<'_>) {
         let mut context = self.context.borrow_mut();
         let eval_compat = invocation.flags.has(ScriptFlags::EVAL_COMPAT);
         let may_fill = !eval_compat && invocation.flags.has(ScriptFlags::ALLOW_OOM);
         let memory_was_full = !may_fill && context.host.is_out_of_memory();
+        let first_key = keys.first().filter(|_| context.host.is_cluster());
         context.script = Some(ScriptRun {
             db: self.db,
             protocol: FIRST_PROTOCOL,
             reads_only: invocation.reads_only || invocation.flags.has(ScriptFlags::NO_WRITES),
             memory_was_full,
             wrote: false,
+            declared_slot: first_key.map(|key| slot_of(key)),
             slot: None,
             crosses_slots: eval_compat || invocation.flags.has(ScriptFlags::ALLOW_CROSS_SLOT),
         });

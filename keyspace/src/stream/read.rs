@@ -45,6 +45,7 @@ pub(super) const XREAD: Command = Command {
         timeout_ms: |args| Request::read(args, 0).ok()?.block_ms,
         later,
         waits_on_wrong_type: true,
+        put_back: None,
     }),
 };
 

@@ -68,6 +68,7 @@ pub(super) const XREADGROUP: Command = Command {
         timeout_ms: |args| Request::read(args, 0).ok()?.block_ms,
         later: |_, _| None,
         waits_on_wrong_type: false,
+        put_back: None,
     }),
 };
 

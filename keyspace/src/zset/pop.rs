@@ -11,6 +11,7 @@ use crate::command::{
 };
 use crate::events::{Class, Events, Notifier};
 use crate::psync::{self, Repeat};
+use crate::put_back::PutBack;
 use crate::timeout::timeout_ms;
 use crate::value::WrongType;
 
@@ -126,6 +127,7 @@ pub(super) const BZPOPMIN: Command = Command {
         timeout_ms: |args| timeout_ms(args[args.len() - 1], 0).ok(),
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|_| PutBack::Scored),
     }),
 };
 
@@ -153,6 +155,7 @@ pub(super) const BZPOPMAX: Command = Command {
         timeout_ms: |args| timeout_ms(args[args.len() - 1], 0).ok(),
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|_| PutBack::Scored),
     }),
 };
 
@@ -194,6 +197,7 @@ pub(super) const BZMPOP: Command = Command {
         timeout_ms: |args| timeout_ms(args[1], 0).ok(),
         later: |_, _| None,
         waits_on_wrong_type: true,
+        put_back: Some(|_| PutBack::Scored),
     }),
 };
 

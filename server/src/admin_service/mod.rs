@@ -109,7 +109,7 @@ impl Admin for AdminService {
         request: Request<proto::ScaleRequest>,
     ) -> Result<Response<proto::ScaleResponse>, Status> {
         let node = self.node()?;
-        let proto::ScaleRequest { shards, epoch, weights } = request.into_inner();
+        let proto::ScaleRequest { shards, epoch, weights, force } = request.into_inner();
         let weights = weights_to_set(&node, shards, weights)?;
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         while let Some(shard) = shard_without_leader(&node, shards, &weights).await {
@@ -119,7 +119,7 @@ impl Admin for AdminService {
             }
             tokio::time::sleep(ELECTION_POLL).await;
         }
-        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms() };
+        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms(), force };
         let epoch = change_topology(&node, &change).await?;
         Ok(Response::new(proto::ScaleResponse { epoch }))
     }
@@ -337,6 +337,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         databases: need.setting.into(),
         databases_in_use: need.in_use.into(),
         archives: node.archives().into_iter().map(archive).collect(),
+        single_redis: node.config.settings.is_single_redis(),
     }
 }
 
@@ -458,6 +459,7 @@ pub(crate) fn topology(node: &Node) -> proto::Topology {
             .collect(),
         migrations_over: topology.migrations_over(),
         databases: node.shard.databases().into(),
+        cross_slot_command: topology.cross_slot_command().unwrap_or_default().into(),
     }
 }
 

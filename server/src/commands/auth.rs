@@ -79,7 +79,7 @@ pub(super) fn hello(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         return error;
     }
     let mode = if scope.node.config.settings.cluster_enabled() { "cluster" } else { "standalone" };
-    let role = if scope.node.shard.group.leads() { "master" } else { "replica" };
+    let role = if super::replication::is_master(scope.node) { "master" } else { "replica" };
     let zone = scope.node.config.settings.availability_zone().borrow().clone();
     hello_reply(scope.session, &scope.node.shard.keyspace, [mode, role], &zone)
 }

@@ -299,7 +299,7 @@ const fn refused_row(
 }
 
 fn asking(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    if !scope.node.shard.clustered {
+    if !scope.node.config.settings.cluster_enabled() {
         return DISABLED;
     }
     scope.session.asking = true;
@@ -315,7 +315,7 @@ fn readwrite(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 }
 
 fn set_readonly(scope: &mut Scope<'_>, readonly: bool) -> Reply<'static> {
-    if !scope.node.shard.clustered {
+    if !scope.node.config.settings.cluster_enabled() {
         return DISABLED;
     }
     scope.session.readonly = readonly;
@@ -324,7 +324,7 @@ fn set_readonly(scope: &mut Scope<'_>, readonly: bool) -> Reply<'static> {
 }
 
 fn refuse(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    if !scope.node.shard.clustered {
+    if !scope.node.config.settings.cluster_enabled() {
         return DISABLED;
     }
     let name = errors::word(args[1]).to_ascii_uppercase();
@@ -353,7 +353,7 @@ fn is_already_so(node: &Node, name: &str, args: Args<'_>) -> bool {
 }
 
 fn keyslot(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
-    match node.shard.clustered {
+    match node.config.settings.cluster_enabled() {
         true => Reply::Integer(slot_of(args[2]).into()),
         false => DISABLED,
     }
@@ -362,7 +362,7 @@ fn keyslot(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
 /// Answers all queries whose reply may depend on the client, after their common check.
 fn query(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let node = scope.node;
-    if !node.shard.clustered {
+    if !node.config.settings.cluster_enabled() {
         return DISABLED;
     }
     let subcommand = args[1].to_ascii_lowercase();

@@ -37,7 +37,7 @@ pub(super) const CLUSTERSCAN: ServerCommand = ServerCommand {
 };
 
 fn cluster_scan(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
-    let step = match scope.node.shard.clustered {
+    let step = match scope.node.config.settings.cluster_enabled() {
         true => Step::parse(args),
         false => Err(DISABLED),
     };

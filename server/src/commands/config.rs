@@ -12,6 +12,8 @@ use keyspace::{Args, Spec};
 use resp::Reply;
 use shard::base::measure;
 use shard::base::settings::{CheckedValues, Settings, limits as names};
+use shard::forward::configure_others;
+use shard::forward::proto::ConfigureRequest;
 use shard::limits;
 
 use super::server::BASE;
@@ -111,6 +113,10 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// changes are refused.
 const PROTECTED: [&str; 2] = ["dir", "dbfilename"];
 
+/// How the names of settings begin that CONFIG SET never passes on. The password has a way of its own.
+const NOT_SHARED: [&str; 4] =
+    ["requirepass", "availability-zone", "cluster-announce-", "replica-announce-"];
+
 fn get(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let node = scope.node;
     let mut reply =
@@ -167,6 +173,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
     let shown: Vec<_> =
         args[2..].iter().step_by(2).map(|name| errors::word(name).into_owned()).collect();
     let change = change(&node.config.settings, &args[2..]);
+    let shared = for_other_nodes(&args[2..]);
     async move {
         let Change { own, sizes } = match change {
             Ok(change) => change,
@@ -189,9 +196,40 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
         }
         apply(&node, own);
         tracing::info!(client, settings = %shown.join(" "), "CONFIG SET");
-        Reply::OK
+        if shared.settings.is_empty() {
+            return Reply::OK;
+        }
+        configure_others(&node.shard, shared)
+            .await
+            .map_or_else(|text| Reply::Error(text.into()), |()| Reply::OK)
     }
     .boxed()
+}
+
+/// The settings that the other nodes of a single Redis get: not those that are replicated anyway, and not those that
+/// describe this node.
+fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
+    let is_shared = |pair: &&[&[u8]]| {
+        let name = String::from_utf8_lossy(pair[0]).to_ascii_lowercase();
+        names::find(&name).is_none() && !NOT_SHARED.iter().any(|start| name.starts_with(start))
+    };
+    let words = args.chunks_exact(2).filter(is_shared).flatten();
+    ConfigureRequest {
+        settings: words.map(|word| word.to_vec().into()).collect(),
+        active_expire: None,
+    }
+}
+
+/// Changes settings that a client has changed at another node. Fails with the error for that client.
+pub fn set_for_peer(node: &Node, settings: Args<'_>) -> Result<(), String> {
+    match change(&node.config.settings, settings) {
+        Ok(Change { own, .. }) => {
+            apply(node, own);
+            Ok(())
+        }
+        Err(Reply::Error(text)) => Err(text.into_owned()),
+        Err(_) => unreachable!("a refusal is an error"),
+    }
 }
 
 /// CONFIG SET inside MULTI, which cannot wait for a log entry.
@@ -200,6 +238,14 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     match change(settings, &args[2..]) {
         Ok(Change { own, sizes }) if sizes.is_empty() && own.password().is_none() => {
             apply(scope.node, own);
+            let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
+            if node.config.settings.is_single_redis() {
+                tokio::spawn(async move {
+                    if let Err(why) = configure_others(&node.shard, shared).await {
+                        tracing::warn!("CONFIG SET in a transaction: {why}");
+                    }
+                });
+            }
             Reply::OK
         }
         Ok(_) => Reply::error("ERR replicated settings cannot be changed inside MULTI"),

@@ -200,7 +200,7 @@ fn reset(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 
 fn select(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let shard = &scope.node.shard;
-    match database(args[1], shard.databases(), shard.clustered) {
+    match database(args[1], shard.databases(), shard.settings.cluster_enabled()) {
         Ok(db) => {
             scope.session.select(db);
             Reply::OK

@@ -5,11 +5,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Call, Spec};
 use resp::Reply;
 use shard::base::settings::DebugAccess;
+use shard::forward::configure_others;
+use shard::forward::proto::ConfigureRequest;
 
 use super::server::BASE;
 use super::{Scope, ServerCommand, ServerRun, errors};
@@ -25,7 +29,7 @@ pub(super) const DEBUG: ServerCommand = ServerCommand {
         flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
         ..BASE
     },
-    run: ServerRun::Ordered(debug),
+    run: ServerRun::Deferred(debug_everywhere, Some(debug)),
 };
 
 const NOT_ALLOWED: Reply<'static> = Reply::error(
@@ -51,6 +55,21 @@ const HELP: &[&str] = &[
     "SLEEP <seconds>",
     "    Block the thread that serves this client.",
 ];
+
+/// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis passes a change of that on.
+fn debug_everywhere(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
+    let (reply, local) = (debug(scope, args), scope.node.shard.clone());
+    let is_passed_on = reply == Reply::OK && args[1].eq_ignore_ascii_case(b"set-active-expire");
+    async move {
+        let active_expire = Some(local.expires.load(Ordering::Relaxed));
+        let request = ConfigureRequest { settings: Vec::new(), active_expire };
+        if is_passed_on && let Err(text) = configure_others(&local, request).await {
+            return Reply::Error(text.into());
+        }
+        reply
+    }
+    .boxed()
+}
 
 fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let is_local = scope.session.client.addr.ip().is_loopback();

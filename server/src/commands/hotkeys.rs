@@ -142,7 +142,7 @@ const HELP: &[&str] = &[
 ];
 
 fn start(node: &Node, args: Args<'_>) -> Reply<'static> {
-    match parse(&args[2..], node.shard.clustered).map(session::start) {
+    match parse(&args[2..], node.config.settings.cluster_enabled()).map(session::start) {
         Ok(Ok(())) => Reply::OK,
         Ok(Err(Active)) => Reply::error("ERR hotkeys tracking is already active"),
         Err(error) => error,
@@ -219,7 +219,7 @@ fn get(node: &Node, report: SessionReport) -> Reply<'static> {
     let mut fields = vec![
         ("tracking-active", number(report.is_active.into())),
         ("sample-ratio", number(options.sample_ratio.into())),
-        ("selected-slots", selected_slots(&options.slots, node.shard.clustered)),
+        ("selected-slots", selected_slots(&options.slots, node.config.settings.cluster_enabled())),
         ("all-commands-all-slots-us", number(all.ns / 1_000)),
         ("net-bytes-all-commands-all-slots", number(all.input_bytes + all.output_bytes)),
     ];

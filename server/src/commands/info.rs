@@ -96,7 +96,8 @@ fn server_section(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "redis_git_sha1", commit());
     field(lines, "redis_git_dirty", 0);
     field(lines, "redis_build_id", env!("CARGO_PKG_VERSION"));
-    field(lines, "redis_mode", if node.shard.clustered { "cluster" } else { "standalone" });
+    let mode = if node.config.settings.cluster_enabled() { "cluster" } else { "standalone" };
+    field(lines, "redis_mode", mode);
     field(lines, "os", os());
     field(lines, "arch_bits", usize::BITS);
     field(lines, "process_id", std::process::id());
@@ -268,7 +269,7 @@ fn cpu(_: &Node, _: u64, lines: &mut String) {
 /// First the progress of the whole migration, as every node knows it. Then the slots that this node
 /// moves to other shards: all zero unless it leads a shard that does so.
 fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
-    field(lines, "cluster_enabled", u8::from(node.shard.clustered));
+    field(lines, "cluster_enabled", u8::from(node.config.settings.cluster_enabled()));
     if !node.shard.clustered {
         return;
     }

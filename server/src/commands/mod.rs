@@ -53,6 +53,7 @@ pub(crate) mod testing;
 mod transactions;
 
 pub use client_list::client_line;
+pub use config::set_for_peer;
 pub use key_access::{Access, accesses};
 pub use lookup_errors::{
     TOO_NEW, unknown_command, unknown_inner_command, unknown_subcommand, wrong_arity,

@@ -230,7 +230,7 @@ const fn row(spec: Spec) -> ServerCommand {
 /// REPLICAOF. A standalone node is a master, so NO ONE, which setup scripts send, asks for nothing.
 fn replicaof(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let is_no_one = args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one");
-    match is_no_one && !scope.node.shard.clustered {
+    match is_no_one && !scope.node.config.settings.cluster_enabled() {
         true => Reply::OK,
         false => refuse(scope, args),
     }

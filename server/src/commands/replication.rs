@@ -22,11 +22,17 @@ use crate::node::Node;
 /// Interval at which WAIT checks the followers' logs: a fraction of a round trip with fsync.
 const WAIT_POLL: Duration = Duration::from_millis(1);
 
+/// Whether this node calls itself a master. Every node of a single Redis does, since it takes writes: some clients
+/// refuse to send any to a replica.
+pub(super) fn is_master(node: &Node) -> bool {
+    node.shard.group.leads() || node.config.settings.is_single_redis()
+}
+
 /// ROLE
 pub(super) fn role(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     let node = scope.node;
     let status = node.shard.group.status();
-    if node.shard.group.leads() {
+    if is_master(node) {
         let replicas = followers(node, &status).into_iter().map(|follower| {
             Reply::Array(vec![
                 text(follower.address.host),
@@ -167,13 +173,13 @@ fn replicas_with(status: &GroupStatus, leads: bool, index: u64) -> i64 {
 /// INFO's section `Replication`.
 pub(super) fn info(node: &Node, section: &mut String) {
     let status = node.shard.group.status();
-    let leads = node.shard.group.leads();
+    let is_master = is_master(node);
     let mut line = |key: &str, value: &dyn std::fmt::Display| {
         // Writing to a String cannot fail.
         let _ = write!(section, "{key}:{value}\r\n");
     };
-    line("role", if leads { &"master" } else { &"slave" });
-    if leads {
+    line("role", if is_master { &"master" } else { &"slave" });
+    if is_master {
         let followers = followers(node, &status);
         line("connected_slaves", &followers.len());
         for (number, Follower { address, matched }) in followers.into_iter().enumerate() {
@@ -212,6 +218,7 @@ pub(super) fn info(node: &Node, section: &mut String) {
     line("repl_backlog_active", &1);
     line("repl_backlog_first_byte_offset", &(status.purged + 1));
     line("repl_backlog_histlen", &status.last_log.saturating_sub(status.purged));
+    line("raft_role", if node.shard.group.leads() { &"leader" } else { &"follower" });
     line("raft_term", &status.term);
     line("raft_leader", &status.leader.map_or("none".to_owned(), |leader| leader.to_string()));
     line("raft_voters", &status.voters.len());

@@ -84,7 +84,7 @@ enum Selection {
 }
 
 fn slot_stats(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
-    if !node.shard.clustered {
+    if !node.config.settings.cluster_enabled() {
         return DISABLED;
     }
     let shows_costs = node.config.settings.shows_slot_costs();

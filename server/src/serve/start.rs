@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raft::{
     Fsync, Group, GroupOptions, Groups, Identity, NodeId, Peers, Storage, StorageOptions, Timing,
 };
+use shard::any_slots::AnySlots;
 use shard::base::clock::unix_ms;
 use shard::base::random::random_u64;
 use shard::base::stats::Stats;
@@ -206,6 +207,8 @@ fn local_shard(
     tokio::spawn(due_checks.run_due_checks(machine.keyspace.clone(), machine.batcher.clone()));
     let known_leaders = (leaders.clone(), group.clone());
     let replica_lag = ReplicaLag::new(config.settings.clone(), group.clone(), Handle::current());
+    let any_slots =
+        AnySlots::new(config.settings.clone(), machine.keyspace.clone(), meta.topology.clone());
     LocalShard {
         node_id: assignment.id,
         links: Links::new(identity.clone(), peers.clone(), known_leaders, Handle::current()),
@@ -213,6 +216,7 @@ fn local_shard(
         peers: peers.clone(),
         id: assignment.shard,
         clustered: config.cluster.is_some(),
+        any_slots: Arc::new(any_slots),
         settings: config.settings.clone(),
         meta: Arc::new(meta),
         replica_lag: Arc::new(replica_lag),

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use admin::control::{ClusterChange, Progress};
-use admin::is_spread;
+use admin::{check_second_shard, is_spread};
 use cluster::admin::proto::{self, StatusResponse};
 use cluster::admin::{Admin, AdminError};
 use tokio::sync::mpsc;
@@ -36,7 +36,8 @@ pub(super) struct Changer<'a> {
 impl Changer<'_> {
     pub(super) async fn carry_out(&self, wanted: ClusterChange) -> Result<(), String> {
         match wanted {
-            ClusterChange::Shards(count) => self.shards(count).await,
+            ClusterChange::Shards(count) => self.shards(count, false).await,
+            ClusterChange::ShardsByForce(count) => self.shards(count, true).await,
             ClusterChange::Replicas(count) => self.replicas(count).await,
             ClusterChange::Replaced(node) => self.replace(node).await,
         }
@@ -88,18 +89,22 @@ impl Changer<'_> {
         self.leave(id, old).await
     }
 
-    async fn shards(&self, count: u32) -> Result<(), String> {
+    async fn shards(&self, count: u32, force: bool) -> Result<(), String> {
         if count == 0 {
             return Err("a cluster has at least one shard".into());
         }
         let (_, replicas) = self.supervisor.layout.borrow().size();
-        let mut known = self.topology().await?.shards.len() as u32;
+        let topology = self.topology().await?;
+        if !force {
+            check_second_shard(&topology, count)?;
+        }
+        let mut known = topology.shards.len() as u32;
         while known < count {
             self.form(known, replicas).await?;
             known += 1;
         }
-        let epoch =
-            self.any(|mut admin| async move { admin.scale(count, Vec::new(), 0).await }).await?;
+        let request = move || proto::ScaleRequest { shards: count, force, ..Default::default() };
+        let epoch = self.any(|mut admin| async move { admin.scale(request()).await }).await?;
         self.follow(count, epoch).await?;
         let nodes: Vec<NodeLayout> = self.supervisor.layout.borrow().nodes().collect();
         for node in nodes.into_iter().filter(|node| node.shard >= count) {

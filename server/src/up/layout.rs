@@ -38,6 +38,9 @@ pub(super) const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const SHARDS: u32 = 3;
 const REPLICAS: u32 = 3;
 
+/// The setting with which a cluster answers as a single Redis.
+const SINGLE_REDIS: &str = "single-redis";
+
 /// Most existing nodes that a new node's configuration lists. It learns of the others from them.
 const CONTACTS_MAX: usize = 16;
 
@@ -127,9 +130,14 @@ impl Layout {
         if let Some(layout) = Layout::find(args)? {
             return Ok(layout);
         }
+        let settings = new_settings(args)?;
+        let is_single_redis = has_single_redis(&settings);
+        if is_single_redis && args.shards.is_some_and(|shards| shards > 1) {
+            return Err("a cluster that is a single Redis has one shard: leave out --shards".into());
+        }
         let shape = Shape {
             cluster_id: random_id(),
-            shards: args.shards.unwrap_or(SHARDS),
+            shards: args.shards.unwrap_or(if is_single_redis { 1 } else { SHARDS }),
             replicas: args.replicas.unwrap_or(REPLICAS),
             port: args.port.unwrap_or(crate::cli::UP_PORT),
             nodes: BTreeMap::new(),
@@ -178,11 +186,19 @@ impl Layout {
             true => load_wire(&certificates)?,
             false => Wire::Plain,
         };
-        Ok(Some(Layout { dir, shape, wire }))
+        let layout = Layout { dir, shape, wire };
+        if args.single_redis && !layout.is_single_redis() {
+            return Err(format!(
+                "the cluster in {} was created without --single-redis: use another --dir, or add \
+                 `single-redis = true` to the [settings] of its nodes' node.toml files",
+                layout.dir.display()
+            ));
+        }
+        Ok(Some(layout))
     }
 
     fn create(mut self, args: &UpArgs) -> Result<Layout, String> {
-        let mut settings = args.config.as_deref().map(settings_of).transpose()?.unwrap_or_default();
+        let mut settings = new_settings(args)?;
         if args.tls {
             self.wire = certify(&self.dir.join(TLS), &self.shape.cluster_id)?;
         } else {
@@ -221,6 +237,12 @@ impl Layout {
     /// How the nodes connect to each other: with TLS or without.
     pub(super) fn wire(&self) -> &Wire {
         &self.wire
+    }
+
+    /// Whether the first node's configuration has the setting `single-redis`.
+    pub(super) fn is_single_redis(&self) -> bool {
+        let settings = self.nodes().next().and_then(|node| settings_within(&node.config()).ok());
+        settings.is_some_and(|settings| has_single_redis(&settings))
     }
 
     /// The TLS options for `redis-cli`, with a trailing space.
@@ -468,6 +490,22 @@ fn check_shape(shape: &Shape) -> Result<(), String> {
     Ok(())
 }
 
+/// The settings that every node of a new cluster gets.
+fn new_settings(args: &UpArgs) -> Result<toml::Table, String> {
+    let mut settings = args.config.as_deref().map(settings_of).transpose()?.unwrap_or_default();
+    if args.single_redis {
+        settings.insert(SINGLE_REDIS.into(), true.into());
+    }
+    Ok(settings)
+}
+
+fn has_single_redis(settings: &toml::Table) -> bool {
+    settings.get(SINGLE_REDIS).is_some_and(|value| {
+        value.as_bool() == Some(true)
+            || value.as_str().is_some_and(|word| word.eq_ignore_ascii_case("yes"))
+    })
+}
+
 /// The `[settings]` of a file that may have nothing else, since `ringfort up` decides where nodes listen.
 fn settings_of(path: &Path) -> Result<toml::Table, String> {
     #[derive(Deserialize)]
@@ -508,6 +546,8 @@ mod tests {
             dir: dir.to_owned(),
             config: None,
             tls: false,
+            single_redis: false,
+            force: false,
         }
     }
 

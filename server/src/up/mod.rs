@@ -65,7 +65,8 @@ fn differences(layout: &Layout, args: &UpArgs) -> Vec<ClusterChange> {
     let (shards, replicas) = layout.size();
     let mut wanted = Vec::new();
     wanted.extend(args.replicas.filter(|count| *count != replicas).map(ClusterChange::Replicas));
-    wanted.extend(args.shards.filter(|count| *count != shards).map(ClusterChange::Shards));
+    let scale = if args.force { ClusterChange::ShardsByForce } else { ClusterChange::Shards };
+    wanted.extend(args.shards.filter(|count| *count != shards).map(scale));
     wanted
 }
 
@@ -312,7 +313,8 @@ async fn carry_out_all(supervisor: Rc<Supervisor>, wanted: Vec<ClusterChange>) {
 
 fn print_ready(layout: &Layout) -> Result<(), String> {
     let mut out = std::io::stdout().lock();
-    writeln!(out, "ready: redis-cli {}-c -p {}", layout.tls_flags(), layout.port())
+    let follows_redirects = if layout.is_single_redis() { "" } else { "-c " };
+    writeln!(out, "ready: redis-cli {}{follows_redirects}-p {}", layout.tls_flags(), layout.port())
         .and_then(|()| out.flush())
         .map_err(|error| format!("cannot print: {error}"))
 }

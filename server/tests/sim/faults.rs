@@ -376,7 +376,8 @@ fn scale(world: &mut World, host: Host, random: &mut Random) -> bool {
     let shards = random.between(1, world.plan.shards as u64) as u32;
     let meta = server.shard.meta.clone();
     world.nodes[host].machine.spawn(world.now_ns, async move {
-        let change = Change::Scale { epoch: 0, shards, weights: Vec::new(), now_ms: unix_ms() };
+        let change =
+            Change::Scale { epoch: 0, shards, weights: Vec::new(), now_ms: unix_ms(), force: true };
         // Refused while other slots move, which the meta group logs.
         let _ = meta.change(&change).await;
     });

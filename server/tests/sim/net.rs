@@ -211,6 +211,17 @@ impl Net {
         self.ready.remove(&host);
     }
 
+    /// Resets the connections that one machine has opened to another, as a firewall may. Their other side learns of
+    /// it later.
+    pub fn reset_connections(&mut self, from: Host, to: Host) {
+        let is_between = |ends: &[Endpoint; 2]| (ends[0].host, ends[1].host) == (from, to);
+        let found = self.connections.iter().filter(|(_, connection)| is_between(&connection.ends));
+        for number in found.map(|(number, _)| *number).collect::<Vec<u64>>() {
+            self.connections.get_mut(&number).expect("it was found").directions[1].packets.clear();
+            self.deliver(number, 0, Packet::Reset);
+        }
+    }
+
     /// A machine has power again.
     pub fn power_on(&mut self, host: Host) {
         if self.powered_off.remove(&host) {

@@ -67,7 +67,7 @@ impl Plan {
         for (name, value) in self.settings.iter().chain(next) {
             settings.configure(name, value).expect("the plan's settings are valid");
         }
-        settings.report_cluster(true);
+        settings.complete(true).expect("the plan's settings fit together");
         let replica = |host: Host| {
             let at = |port| Address { host: address(host, port).ip().to_string(), port };
             let (client, peer, http) = (at(CLIENT_PORT), at(PEER_PORT), at(PEER_PORT + 1));

@@ -2,6 +2,8 @@
 //!
 //! Each runs in a process of its own, as the seeds do (`runs`).
 
+mod failover;
+
 use std::cell::RefCell;
 use std::env;
 use std::process::Command;
@@ -36,6 +38,9 @@ const MARK_SAVED_S: u64 = 24;
 /// The reply that a client got, and its latency in milliseconds; `None` while the client waits.
 type PendingReply = Rc<RefCell<Option<(String, u64)>>>;
 
+/// A setting's name and value.
+type Setting = (&'static str, &'static str);
+
 /// A cluster without random faults and random clients.
 struct TestCluster {
     world: World,
@@ -43,12 +48,12 @@ struct TestCluster {
 
 impl TestCluster {
     /// Starts a cluster of shards with three replicas each. Every node forwards commands to other shards.
-    fn new(shards: usize, fsync: &str, dir: &std::path::Path) -> TestCluster {
+    fn new(shards: usize, setting: Setting, dir: &std::path::Path) -> TestCluster {
         os::begin(1);
         trace::begin(env::var_os("SIM_TRACE").is_some(), || {
             (NOW_US.load(std::sync::atomic::Ordering::Relaxed), format!("at {}", os::host() + 1))
         });
-        let settings = [("tls-cluster", "no"), ("redirect", "forward"), ("fsync", fsync)];
+        let settings = [("tls-cluster", "no"), ("redirect", "forward"), setting];
         let plan = Plan {
             shards,
             replicas: 3,
@@ -62,7 +67,7 @@ impl TestCluster {
         };
         let world = World::new(plan, Faults::none(), (0, 0, 0), &mut Random::new(1));
         let mut cluster = TestCluster { world };
-        if fsync != "always" {
+        if setting.0 == "fsync" && setting.1 != "always" {
             cluster.world.allow_losses();
         }
         cluster.run_for(START_NS / MS);
@@ -130,6 +135,23 @@ impl TestCluster {
         pending
     }
 
+    /// Sends commands one after the other, each after a pause in milliseconds; returns the last reply.
+    fn converse(&mut self, host: Host, lines: &'static [(u64, &str)]) -> PendingReply {
+        let pending = PendingReply::default();
+        let finished = pending.clone();
+        self.world.add_client(async move {
+            let mut stream = TcpStream::connect(address(host, CLIENT_PORT)).await.expect("it runs");
+            let mut reply = None;
+            for (pause_ms, line) in lines {
+                sleep(Duration::from_millis(*pause_ms)).await;
+                let words = line.split(' ').map(str::to_owned).collect();
+                reply = Some(exchange(&mut stream, words, Duration::from_secs(60)).await);
+            }
+            *finished.borrow_mut() = reply;
+        });
+        pending
+    }
+
     /// Sends a command, and waits for the reply.
     fn call(&mut self, host: Host, line: &str) -> (String, u64) {
         let pending = self.send(host, line, 60_000);
@@ -148,6 +170,14 @@ async fn send(host: Host, words: Vec<String>, time_limit: Duration) -> (String, 
         return ("refused".to_owned(), 0);
     };
     sleep(COMMAND_DELAY).await;
+    exchange(&mut stream, words, time_limit).await
+}
+
+async fn exchange(
+    stream: &mut TcpStream,
+    words: Vec<String>,
+    time_limit: Duration,
+) -> (String, u64) {
     let started = Instant::now();
     let mut bytes = BytesMut::new();
     encode_request(&words, &mut bytes);
@@ -161,6 +191,11 @@ async fn send(host: Host, words: Vec<String>, time_limit: Duration) -> (String, 
                     Value::Status(text) | Value::Error(text) => text,
                     Value::Integer(number) => number.to_string(),
                     Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
+                    // A pop's reply.
+                    Value::Array(mut values) if matches!(values.last(), Some(Value::Bulk(_))) => {
+                        let Some(Value::Bulk(text)) = values.pop() else { unreachable!() };
+                        String::from_utf8_lossy(&text).into_owned()
+                    }
                     other => format!("{other:?}"),
                 };
             }
@@ -175,20 +210,20 @@ async fn send(host: Host, words: Vec<String>, time_limit: Duration) -> (String, 
 
 /// Runs a test in a process of its own.
 fn run_in_process(name: &str, shards: usize, story: fn(TestCluster)) {
-    run_in_process_with(name, shards, "always", story);
+    run_in_process_with(name, shards, ("fsync", "always"), story);
 }
 
-fn run_in_process_with(name: &str, shards: usize, fsync: &str, story: fn(TestCluster)) {
+fn run_in_process_with(name: &str, shards: usize, setting: Setting, story: fn(TestCluster)) {
     if env::var_os(IN_PROCESS).is_some() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        return story(TestCluster::new(shards, fsync, dir.path()));
+        return story(TestCluster::new(shards, setting, dir.path()));
     }
     let mut run = Command::new(env::current_exe().expect("it runs"));
     run.args(["--exact", &format!("stories::{name}"), "--nocapture", "--test-threads=1"]);
     let ended = run.env(IN_PROCESS, "1").output().expect("a program can start itself");
     let (stdout, stderr) =
         (String::from_utf8_lossy(&ended.stdout), String::from_utf8_lossy(&ended.stderr));
-    assert!(ended.status.success(), "{stdout}\n{stderr}");
+    assert!(ended.status.success() && stdout.contains(" 1 passed"), "{stdout}\n{stderr}");
 }
 
 #[test]
@@ -338,7 +373,7 @@ fn an_empty_data_folder_loses_no_acknowledged_write() {
 #[test]
 fn replicas_converge_after_two_lost_power_while_the_third_was_frozen() {
     let name = "replicas_converge_after_two_lost_power_while_the_third_was_frozen";
-    run_in_process_with(name, 1, "everysec", |mut cluster| {
+    run_in_process_with(name, 1, ("fsync", "everysec"), |mut cluster| {
         let leader = cluster.leader(0);
         let others = cluster.followers(leader);
         assert_eq!(cluster.call(leader, "SET synced 1").0, "OK");

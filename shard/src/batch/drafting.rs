@@ -7,11 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyspace::Clock;
 use keyspace::script::Published;
-use raft::{Group, ProposeError};
+use raft::{Group, PAYLOAD_BYTES_MAX, ProposeError};
 use resp::Reply;
 use tokio::time::Instant;
 
-use super::{Batcher, seed};
+use super::taking::Selection;
+use super::{Batch, Batcher, Preamble, seed};
 use crate::base::clock::unix_ms;
 use crate::base::settings::ReadConsistency;
 use crate::delivery::Deliveries;
@@ -26,21 +27,77 @@ const BUSY: Reply<'static> = Reply::error(
     "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
 );
 
+/// Plain writes follow effects up to this size. With more, the entry could be too large, and they would be refused
+/// with it.
+const FOLLOWED_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
+
+/// What a batch that began with scripts proposes.
+pub(super) struct DraftedEntry {
+    /// `None`: all its segments are answered.
+    pub(super) payload: Option<Bytes>,
+    /// Number of its clients' segments.
+    pub(super) segments: usize,
+    /// The messages to publish after the entry.
+    pub(super) published: Vec<Published>,
+}
+
 impl Batcher {
     /// Sets where scripts run. Until then, this node answers them as if it did not lead.
     pub fn run_scripts(&self, scripts: Scripts) {
         assert!(self.scripts.set(scripts).is_ok(), "a node has one script thread");
     }
 
-    /// Runs segments and encodes their effects as an entry; also returns the messages to publish
-    /// after it. `None`: all segments are answered. Nothing else may be in flight or be proposed
-    /// meanwhile.
+    /// Where scripts run; `None`: the node is still starting.
+    pub fn scripts(&self) -> Option<&Scripts> {
+        self.scripts.get()
+    }
+
+    /// Runs segments, and encodes an entry with their effects and with the plain writes that wait by then. Nothing
+    /// else may be in flight or be proposed meanwhile.
     pub(super) async fn draft(
         self: &Arc<Batcher>,
-        batch: u64,
-        segments: Vec<Box<Segment>>,
+        batch: Batch,
+        scripts: Vec<Box<Segment>>,
         group: &Group,
-    ) -> Option<(Bytes, Vec<Published>)> {
+    ) -> DraftedEntry {
+        let (count, stall_epoch) = (scripts.len(), self.quorum.stall_epoch());
+        let term = group.term();
+        let Some((carrier, published, now_ms)) =
+            self.run_on_draft(batch, scripts, term, group).await
+        else {
+            return DraftedEntry { payload: None, segments: count, published: Vec::new() };
+        };
+        let effects_bytes = carrier.as_ref().map_or(0, |carrier| carrier.writes.bytes());
+        // After a stall or in another term, the proposer first has to confirm this leader.
+        let is_confirmed = stall_epoch.is_some() && self.quorum.stall_epoch() == stall_epoch;
+        let plain =
+            match is_confirmed && group.term() == term && effects_bytes <= FOLLOWED_BYTES_MAX {
+                true => self.take_segments(batch, Selection::AfterScripts),
+                false => Vec::new(),
+            };
+        let segments = count + plain.len();
+        let payload = match carrier {
+            // A record before the effects would change the data that the scripts saw.
+            Some(carrier) => self.close(
+                batch,
+                [carrier].into_iter().chain(plain).collect(),
+                now_ms,
+                Preamble::None,
+            ),
+            None => self.close(batch, plain, unix_ms(), Preamble::WithRoomFor(0)),
+        };
+        DraftedEntry { payload, segments, published }
+    }
+
+    /// Runs segments. Returns the segment that carries their effects if they need an entry, their messages, and
+    /// their time. `None`: this node does not lead, and they were returned.
+    async fn run_on_draft(
+        &self,
+        batch: Batch,
+        segments: Vec<Box<Segment>>,
+        term: u64,
+        group: &Group,
+    ) -> Option<(Option<Box<Segment>>, Vec<Published>, u64)> {
         // Scripts need the same guarantee as reads: this node led when they were sent, or later.
         let by_lease = self.settings.read_consistency() == ReadConsistency::Lease;
         let leads = (by_lease && group.lease_valid()) || self.quorum.confirm(group).await.is_ok();
@@ -48,8 +105,8 @@ impl Batcher {
             deliver(segments, Outcome::NotLeader);
             return None;
         };
-        let clock = Clock { now_ms: unix_ms(), seed: seed(self.boot, batch) };
-        let job = Job { segments, clock, term: group.term(), batch };
+        let clock = Clock { now_ms: unix_ms(), seed: seed(self.boot, batch.number) };
+        let job = Job { segments, clock, term, batch: batch.number };
         let drafted = self.wait_for_scripts(scripts.run(job), group).await?;
         let Drafted { segments, killed, deferred, effects, published } = drafted;
         self.queue.lock().put_back(deferred);
@@ -60,16 +117,17 @@ impl Batcher {
             return None;
         }
         deliver(killed, Outcome::Done);
-        if effects.is_empty() {
+        // Without an entry, the node that forwarded a script would take it for not executed, and send it again.
+        let needs_receipts =
+            !published.is_empty() && segments.iter().any(|segment| segment.receipt.is_some());
+        if effects.is_empty() && !needs_receipts {
             deliver(segments, Outcome::Done);
             scripts.publish(&published);
-            return None;
+            return Some((None, Vec::new(), clock.now_ms));
         }
         let mut carrier = Box::new(Segment { drafted: segments, ..Segment::default() });
         carrier.effects(&effects);
-        // `false`: a record before the effects would change the data that the scripts saw.
-        let payload = self.close(batch, vec![carrier], clock.now_ms, false);
-        Some((payload.expect("the batch has a segment"), published))
+        Some((Some(carrier), published, clock.now_ms))
     }
 
     /// Notes whether the effects of the scripts in flight were applied. If not, the scripts run

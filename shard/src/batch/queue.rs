@@ -48,6 +48,21 @@ impl Queue {
         self.waiting.len()
     }
 
+    /// Bytes of their writes.
+    pub(super) fn bytes(&self) -> usize {
+        self.waiting.iter().map(|segment| segment.writes.bytes()).sum()
+    }
+
+    /// Whether any of them has scripts.
+    pub(super) fn has_scripts(&self) -> bool {
+        self.waiting.iter().any(|segment| segment.has_scripts)
+    }
+
+    /// Removes the first segment unchecked, to be put back later.
+    pub(super) fn pass(&mut self) -> Option<Box<Segment>> {
+        self.waiting.pop_front()
+    }
+
     /// Whether the next batch lingers for more segments.
     pub(super) fn lingers(&mut self, linger: &mut Linger, now: Instant) -> bool {
         self.wanted = linger.wanted(self.waiting.len(), now);

@@ -13,6 +13,7 @@ use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Args, Command, Run};
 
 use super::{Keys, Registry, Wanted};
+use crate::receipts::Receipt;
 use crate::segment::Segment;
 
 /// Waiters that one entry lists. Each costs a command on every replica, a microsecond or two.
@@ -31,6 +32,8 @@ pub struct Listed {
     pub waiters: Vec<u64>,
     /// Ready keys.
     pub ready_keys: Vec<(u8, Vec<u8>)>,
+    /// The waiters that other nodes forwarded with a receipt.
+    pub receipts: Vec<(u64, Receipt)>,
 }
 
 impl Listed {
@@ -56,7 +59,7 @@ impl Registry {
         }
         plan.list_noted();
         let waiters = plan.chosen.into_iter().collect();
-        let mut listed = Listed { waiters, ready_keys: Vec::new() };
+        let mut listed = Listed { waiters, ..Listed::default() };
         for ReadyKey { key, listed_up_to, is_listed } in ready_keys {
             if is_listed {
                 listed.ready_keys.push(key.clone());
@@ -70,6 +73,7 @@ impl Registry {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
             blocked.listed_in = Some(batch);
             writer.waiter(*waiter, &blocked.segment.writes);
+            listed.receipts.extend(blocked.segment.receipt.map(|receipt| (*waiter, receipt)));
         }
         for (db, key) in &listed.ready_keys {
             writer.ready(*db, key);

@@ -343,6 +343,19 @@ impl Blocked {
         sent.into_iter().for_each(|segment| deliveries.deliver(segment));
     }
 
+    /// The same for the waiters whose segments match.
+    pub fn reroute_segments(
+        &self,
+        matches: impl Fn(&Segment) -> bool,
+        deliveries: &mut Deliveries,
+    ) {
+        let mut registry = self.registry.lock();
+        let sent = registry.reroute_where(|blocked| matches(&blocked.segment));
+        self.note_counts(&registry);
+        drop(registry);
+        sent.into_iter().for_each(|segment| deliveries.deliver(segment));
+    }
+
     /// No segment blocks any more, since the node is stopping.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
@@ -477,21 +490,18 @@ impl Registry {
         }
         self.leading_term = term;
         self.ready_keys.clear();
-        let mut unlisted = Vec::new();
-        for (waiter, blocked) in &mut self.blocked {
-            blocked.must_reroute = true;
-            if blocked.listed_in.is_none() {
-                unlisted.push(*waiter);
-            }
-        }
-        unlisted.into_iter().filter_map(|waiter| Some(self.remove(waiter)?.ended())).collect()
+        self.reroute_where(|_| true)
     }
 
     fn reroute(&mut self, is_affected: impl Fn(&[u8]) -> bool) -> Vec<Box<Segment>> {
         self.ready_keys.retain(|(_, key), _| !is_affected(key));
+        self.reroute_where(|blocked| blocked.awaited.iter().any(|key| is_affected(key)))
+    }
+
+    fn reroute_where(&mut self, matches: impl Fn(&BlockedCommand) -> bool) -> Vec<Box<Segment>> {
         let mut unlisted = Vec::new();
         for (waiter, blocked) in &mut self.blocked {
-            if blocked.awaited.iter().any(|key| is_affected(key)) {
+            if matches(blocked) {
                 blocked.must_reroute = true;
                 if blocked.listed_in.is_none() {
                     unlisted.push(*waiter);

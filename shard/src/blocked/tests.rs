@@ -12,10 +12,11 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::base::settings::Settings;
-use crate::batch::Batcher;
+use crate::batch::{Batch, Batcher, Preamble};
 use crate::consistency::Consistency;
 use crate::delivery::SegmentReceiver;
 use crate::machine::ShardMachine;
+use crate::receipts::{Receipts, Verdict};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const TERM: u64 = 3;
@@ -109,6 +110,22 @@ fn segment(blocked: &Blocked, line: &str) -> (Box<Segment>, Client) {
 }
 
 impl TestShard {
+    /// Closes and applies a batch of one command that the follower forwarded to the leader of `term`.
+    fn forward(&mut self, line: &str, receipts: &Receipts, term: u64) -> (Client, Option<String>) {
+        let (mut segment, client) = segment(&self.leader.blocked, line);
+        let expectation = receipts.expect(&segment, term);
+        segment.receipt = Some(expectation.receipt);
+        self.batch += 1;
+        let batch = Batch { number: self.batch, fence: Some(TERM) };
+        let payload = self.leader.batcher.close(batch, vec![segment], NOW_MS, Preamble::None);
+        self.apply((self.batch, payload.unwrap()));
+        let replies = expectation.verdict().map(|verdict| match verdict {
+            Verdict::Executed(segment) => segment.out.escape_ascii().to_string(),
+            Verdict::Lost => "lost".into(),
+        });
+        (client, replies)
+    }
+
     fn new() -> TestShard {
         let shard = TestShard { leader: machine(1), follower: machine(2), batch: 0 };
         shard.leader.blocked.set_leading_term(Some(TERM));
@@ -120,7 +137,12 @@ impl TestShard {
         let made = lines.iter().map(|line| segment(&self.leader.blocked, line));
         let (segments, clients): (Vec<_>, Vec<_>) = made.unzip();
         self.batch += 1;
-        let payload = self.leader.batcher.close(self.batch, segments, NOW_MS, true);
+        let payload = self.leader.batcher.close(
+            Batch { number: self.batch, fence: Some(TERM) },
+            segments,
+            NOW_MS,
+            Preamble::WithRoomFor(0),
+        );
         (payload.map(|payload| (self.batch, payload)), clients)
     }
 
@@ -169,6 +191,28 @@ impl TestShard {
 
 fn texts(clients: &mut [Client]) -> Vec<String> {
     clients.iter_mut().map(Client::text).collect()
+}
+
+#[test]
+fn a_forwarded_pop_is_executed_only_in_the_term_of_its_receipt() {
+    let mut shard = TestShard::new();
+    let follower = shard.follower.batcher.clone();
+    shard.run_one("rpush k a");
+    let (mut late, replies) = shard.forward("blpop k 0", follower.receipts(), TERM - 1);
+    assert_eq!((late.text().as_str(), replies), ("NotLeader", None));
+    let (mut client, replies) = shard.forward("blpop k 0", follower.receipts(), TERM);
+    assert_eq!(client.text(), "*2 $1 k $1 a");
+    assert_eq!(replies.as_deref(), Some("*2\\r\\n$1\\r\\nk\\r\\n$1\\r\\na\\r\\n"));
+    shard.expect_equal_replicas();
+}
+
+#[test]
+fn a_snapshot_makes_the_outcome_of_a_forwarded_pop_unknown() {
+    let follower = machine(2);
+    let (segment, _) = segment(&follower.blocked, "blpop k 0");
+    let expectation = follower.batcher.receipts().expect(&segment, TERM);
+    follower.restore(&mut std::iter::empty()).unwrap();
+    assert!(matches!(expectation.verdict(), Some(Verdict::Lost)));
 }
 
 #[test]
@@ -237,7 +281,12 @@ fn a_reader_claims_an_entry_when_it_has_been_pending_for_long_enough() {
     leader.blocked.mark_due(&leader.keyspace, 0, NOW_MS + 999);
     assert!(!leader.blocked.has_ready_keys());
     leader.blocked.mark_due(&leader.keyspace, 0, NOW_MS + 1000);
-    let entry = leader.batcher.close(100, Vec::new(), NOW_MS + 1000, true);
+    let entry = leader.batcher.close(
+        Batch { number: 100, fence: Some(TERM) },
+        Vec::new(),
+        NOW_MS + 1000,
+        Preamble::WithRoomFor(0),
+    );
     shard.apply((100, entry.expect("the key is ready")));
     assert_eq!(waits.text(), "*1 *2 $1 s *1 *4 $3 1-1 *2 $1 f $1 v :1000 :1");
     assert_eq!(shard.run_until_idle(), 0);

@@ -19,7 +19,11 @@ pub const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, in
 /// Reply to a client that CLIENT UNBLOCK ERROR unblocked.
 const UNBLOCKED_BY_CLIENT: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
+/// Clients wait for the reply of a blocking command for its timeout and a margin: Sidekiq's is three seconds.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+
 /// Marks a segment whose only command may block.
+#[derive(Clone)]
 pub struct Blocking {
     /// Shared with the client's connection.
     pub ticket: Arc<Ticket>,
@@ -43,6 +47,12 @@ impl Blocking {
         let Some(deadline) = self.deadline else { return 0 };
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         u64::try_from(left).unwrap_or(u64::MAX).max(1)
+    }
+
+    /// Whether its timeout passed so long ago that its client may have stopped reading. Sidekiq does, and leaves
+    /// the connection open.
+    pub fn is_overdue(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline.elapsed() > OVERDUE_AFTER)
     }
 
     /// Whether the command may change data. If so, it is not retried after an unknown outcome.

@@ -3,13 +3,14 @@
 //! Invariant: a write that was sent on the stream and not answered has an unknown outcome; one that
 //! was not sent has certainly not been executed. A segment that was blocked at the leader may have
 //! been served when the stream breaks. The same holds for requests at a former leader that does not
-//! answer, since it may be stalled or cut off.
+//! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`receipts`).
 //!
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
 //! sent to it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -23,10 +24,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::proto::forward_client::ForwardClient;
 use super::proto::{self, ExecuteRequest, ExecuteResponse};
-use super::{MESSAGE_BYTES_MAX, REQUESTS_MAX, encode_ops, outcome, resp_version, stamped};
+use super::{
+    MESSAGE_BYTES_MAX, REQUESTS_MAX, encode_ops, outcome, receipt_message, resp_version, stamped,
+};
 use crate::blocked::{Blocking, Ending, Ticket};
 use crate::delivery::{Deliveries, SegmentReceiver};
 use crate::leaders::Leaders;
+use crate::receipts::Receipt;
 use crate::segment::{Outcome, Seen, Segment, UnknownCause};
 use crate::watch::Watch;
 
@@ -62,7 +66,18 @@ pub struct Links {
     /// The runtime for the links; callers are on I/O threads.
     runtime: Handle,
     next_id: AtomicU64,
+    /// Streams that have ended.
+    breaks: Arc<AtomicU64>,
     by_node: Mutex<HashMap<NodeId, mpsc::Sender<LinkRequest>>>,
+}
+
+/// A leader's answer to a request without commands.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    /// Its term.
+    pub term: u64,
+    /// The last entry that it had begun to apply; 0: its version does not say.
+    pub as_of: u64,
 }
 
 /// A request to a link.
@@ -83,9 +98,12 @@ enum LinkRequest {
         ticket: u64,
         ending: Ending,
     },
-    Watch {
+    /// A request without commands, which can be repeated: a WATCH, or a revocation.
+    Question {
         request: ExecuteRequest,
-        answer: oneshot::Sender<Option<u64>>,
+        shard: u32,
+        /// `None`: the other node has not done it.
+        answer: oneshot::Sender<Option<Answer>>,
         deadline: Instant,
     },
     Unwatch {
@@ -102,7 +120,7 @@ impl Links {
         runtime: Handle,
     ) -> Links {
         let (next_id, by_node) = (AtomicU64::new(1), Mutex::default());
-        Links { identity, peers, leaders, runtime, next_id, by_node }
+        Links { identity, peers, leaders, runtime, next_id, breaks: Arc::default(), by_node }
     }
 
     /// Sends a segment. It always comes back to its receiver.
@@ -123,6 +141,10 @@ impl Links {
             }),
             waits_on: true,
             scripts_unrestricted: segment.has_scripts && segment.script_user.is_none(),
+            receipt: segment.receipt.map(receipt_message),
+            needs_all_slots: segment.needs_all_slots,
+            wants_report: segment.report.is_some(),
+            is_monitored: segment.report.as_ref().is_some_and(|report| report.is_monitored),
             ..self.request(shard, sent_at + NO_KEEPALIVE_TIMEOUT)
         };
         let (deadline, has_disconnected) = (Some(deadline), false);
@@ -142,15 +164,14 @@ impl Links {
         }
     }
 
-    /// Watches more keys at the leader for a session of this node. Returns the leader's term;
-    /// `None`: try again.
+    /// Watches more keys at the leader for a session of this node. `None`: try again.
     pub async fn watch(
         &self,
         to: NodeId,
         watch: &Watch,
         keys: &[(u8, Vec<u8>)],
         deadline: Instant,
-    ) -> Option<u64> {
+    ) -> Option<Answer> {
         let watched = |(db, key): &(u8, Vec<u8>)| proto::WatchedKey {
             db: u32::from(*db),
             key: key.clone().into(),
@@ -161,9 +182,30 @@ impl Links {
             watched_exec: !watch.keys.is_empty(),
             ..self.request(watch.shard, deadline)
         };
-        let (answer, answered) = oneshot::channel();
-        self.enqueue(to, LinkRequest::Watch { request, answer, deadline });
+        self.ask(to, request, deadline).await
+    }
+
+    /// Makes sure that a leader does not execute a request after the entry that it names. `None`: try again.
+    pub async fn revoke(
+        &self,
+        to: NodeId,
+        shard: u32,
+        receipt: Receipt,
+        deadline: Instant,
+    ) -> Option<Answer> {
+        let revoke = Some(receipt_message(receipt));
+        self.ask(to, ExecuteRequest { revoke, ..self.request(shard, deadline) }, deadline).await
+    }
+
+    async fn ask(&self, to: NodeId, request: ExecuteRequest, deadline: Instant) -> Option<Answer> {
+        let ((answer, answered), shard) = (oneshot::channel(), request.shard);
+        self.enqueue(to, LinkRequest::Question { request, shard, answer, deadline });
         answered.await.ok().flatten()
+    }
+
+    /// Number of streams that have ended. With each, a leader has dropped this node's watches.
+    pub fn breaks(&self) -> u64 {
+        self.breaks.load(Ordering::Acquire)
     }
 
     /// Ends a session's watch at the leader. If the message is lost, the stream has broken, which
@@ -195,6 +237,7 @@ impl Links {
                     identity: self.identity.clone(),
                     peers: self.peers.clone(),
                     leaders: self.leaders.clone(),
+                    breaks: self.breaks.clone(),
                     to,
                 };
                 self.runtime.spawn(run(context, link_requests));
@@ -211,7 +254,7 @@ impl Links {
 impl LinkRequest {
     /// Whether the sender waits for an answer.
     fn expects_answer(&self) -> bool {
-        matches!(self, LinkRequest::Segment { .. } | LinkRequest::Watch { .. })
+        matches!(self, LinkRequest::Segment { .. } | LinkRequest::Question { .. })
     }
 }
 
@@ -228,7 +271,7 @@ fn return_request(link_request: LinkRequest, outcome: Outcome, deliveries: &mut 
             deliveries.flush();
         }
         // An error means that the caller has given up.
-        LinkRequest::Watch { answer, .. } => {
+        LinkRequest::Question { answer, .. } => {
             let _ = answer.send(None);
         }
         LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. } => {}
@@ -240,6 +283,7 @@ struct Context {
     identity: Identity,
     peers: Peers,
     leaders: (Leaders, Group),
+    breaks: Arc<AtomicU64>,
     to: NodeId,
 }
 
@@ -264,6 +308,7 @@ async fn run(context: Context, mut link_requests: mpsc::Receiver<LinkRequest>) {
     if let Err(why) = run_stream(&context, &mut link_requests, &mut in_flight).await {
         tracing::debug!(node = context.to, "forwarding link ended: {why}");
     }
+    context.breaks.fetch_add(1, Ordering::AcqRel);
     link_requests.close();
     let mut deliveries = Deliveries::default();
     #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
@@ -362,6 +407,12 @@ async fn next_link_request<'a>(
     Some((room, link_request))
 }
 
+/// Whether only the node that a segment was sent to can be relied on to tell its replies. The log has those of scripts
+/// only if they are short.
+fn needs_answer(segment: &Segment) -> bool {
+    !segment.is_repeatable() && (segment.receipt.is_none() || segment.has_scripts)
+}
+
 fn end_wait(id: u64, ending: Ending) -> ExecuteRequest {
     let ending = match ending {
         Ending::Gone => proto::Ending::Gone,
@@ -377,7 +428,7 @@ impl InFlight {
     fn register(&mut self, mut link_request: LinkRequest) -> Option<ExecuteRequest> {
         let request = match &mut link_request {
             LinkRequest::Segment { request, .. }
-            | LinkRequest::Watch { request, .. }
+            | LinkRequest::Question { request, .. }
             | LinkRequest::Unwatch { request } => std::mem::take(request),
             LinkRequest::EndWait { ticket, ending } => {
                 return self.tickets.get(ticket).map(|id| end_wait(*id, *ending));
@@ -449,6 +500,9 @@ impl InFlight {
         match self.remove(response.id) {
             Some(LinkRequest::Segment { mut segment, .. }) => {
                 segment.outcome = match outcome {
+                    proto::Outcome::Done if response.lost_quorum => {
+                        Outcome::Unknown(UnknownCause::Quorum)
+                    }
                     proto::Outcome::Done => Outcome::Done,
                     proto::Outcome::Unknown => Outcome::Unknown(UnknownCause::Leadership),
                     proto::Outcome::Moved => Outcome::Moved,
@@ -462,15 +516,18 @@ impl InFlight {
                 segment.index = response.index;
                 segment.seen = Seen::Through(Reverse(response.as_of));
                 segment.ends = response.ends;
+                if let (Some(message), Some(report)) = (response.report, &mut segment.report) {
+                    segment.logged = super::report::decode(message, report);
+                }
                 segment.out.extend_from_slice(&response.replies);
                 let mut deliveries = Deliveries::default();
                 deliveries.deliver(segment);
                 deliveries.flush();
             }
-            Some(LinkRequest::Watch { answer, .. }) => {
-                let kept = outcome == proto::Outcome::Done;
+            Some(LinkRequest::Question { answer, .. }) => {
+                let done = Answer { term: response.term, as_of: response.as_of };
                 // An error means that the connection is gone. It also sends an unwatch.
-                let _ = answer.send(kept.then_some(response.term));
+                let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
             }
             Some(LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. }) | None => {}
         }
@@ -519,23 +576,28 @@ impl InFlight {
         let mut is_at_former_leader = |shard: u32, segment: &Segment| {
             context.is_led_elsewhere(shard) && {
                 let since = *led_elsewhere.entry(shard).or_insert(now);
-                segment.is_repeatable() || now - since >= FORMER_LEADER_TIMEOUT
+                !needs_answer(segment) || now - since >= FORMER_LEADER_TIMEOUT
             }
         };
         let expired = link_requests.iter().filter_map(|(id, link_request)| {
             let has_expired = match link_request {
                 // Without a deadline, it is blocked at the leader and may be served at any time.
-                LinkRequest::Segment { deadline: None, .. } => false,
+                LinkRequest::Segment { deadline: None, segment, .. } if needs_answer(segment) => {
+                    false
+                }
                 LinkRequest::Segment { shard, segment, .. }
                     if is_at_former_leader(*shard, segment) =>
                 {
                     return Some((*id, UnknownCause::Leadership));
                 }
+                LinkRequest::Segment { deadline: None, .. } => false,
                 LinkRequest::Segment { deadline: Some(deadline), .. } if *sends_keepalives => {
                     is_unresponsive && *deadline <= now
                 }
                 LinkRequest::Segment { sent_at, .. } => now - *sent_at >= NO_KEEPALIVE_TIMEOUT,
-                LinkRequest::Watch { deadline, .. } => *deadline <= now,
+                LinkRequest::Question { shard, deadline, .. } => {
+                    *deadline <= now || context.is_led_elsewhere(*shard)
+                }
                 LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. } => true,
             };
             has_expired.then_some((*id, UnknownCause::Leader))

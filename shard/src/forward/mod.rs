@@ -3,16 +3,21 @@
 //! One long-lived stream per pair of nodes and direction carries all requests. Each request has an
 //! id. A connection has at most one request in flight, so its replies keep their order.
 
+mod configuring;
 pub mod link;
 /// The messages and the service of `proto/forward.proto`.
 #[path = "../gen/ringfort.forward.v1.rs"]
 pub mod proto;
+mod report;
 pub mod service;
 
+use keyspace::entry::RequestId;
 use raft::{Identity, NodeId};
 use resp::Protocol;
 use tonic::Request;
 
+pub use self::configuring::configure_others;
+use crate::receipts::Receipt;
 use crate::segment::{Op, OpKind};
 
 /// Requests in flight on one stream. Further ones are refused as not executed, and retried.
@@ -46,6 +51,14 @@ fn protocol(resp: u32) -> Option<Protocol> {
         3 => Some(Protocol::Resp3),
         _ => None,
     }
+}
+
+fn receipt_message(Receipt { id, term }: Receipt) -> proto::Receipt {
+    proto::Receipt { boot: id.boot, number: id.number, term }
+}
+
+fn receipt(proto::Receipt { boot, number, term }: proto::Receipt) -> Receipt {
+    Receipt { id: RequestId { boot, number }, term }
 }
 
 /// The outcome of a response. The generated getter would read an unknown outcome from a newer

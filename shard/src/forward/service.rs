@@ -27,9 +27,10 @@ use super::proto::{
     self, ExecuteRequest, ExecuteResponse, FollowLeaderRequest, Leader, PublishRequest,
     PublishResponse,
 };
-use super::{REQUESTS_MAX, RESPONSE_BYTES_MAX, decode_ops, protocol};
+use super::{REQUESTS_MAX, RESPONSE_BYTES_MAX, decode_ops, protocol, receipt};
 use crate::base::hangups::{self, Hangups};
 use crate::base::measure::command_log;
+use crate::base::measure::report::Report;
 use crate::blocked::{BlockedNote, Blocking, Ending, Ticket};
 use crate::local_shard::LocalShard;
 use crate::migration::{Admission, SlotGate, SlotState};
@@ -116,6 +117,21 @@ impl Forward for ForwardService {
             clients.upgrade().ok_or_else(stopping)?.publish(shard, &channel, &message);
         }
         Ok(Response::new(PublishResponse {}))
+    }
+
+    async fn configure(
+        &self,
+        request: Request<proto::ConfigureRequest>,
+    ) -> Result<Response<proto::ConfigureResponse>, Status> {
+        let local = self.local()?;
+        local.identity.admit(&request)?;
+        let proto::ConfigureRequest { settings, active_expire } = request.into_inner();
+        if let Some(expires) = active_expire {
+            local.expires.store(expires, Ordering::Relaxed);
+        }
+        let settings: Vec<&[u8]> = settings.iter().map(|word| &word[..]).collect();
+        let set = local.clients.upgrade().ok_or_else(stopping)?.configure(&settings);
+        Ok(Response::new(proto::ConfigureResponse { error: set.err().unwrap_or_default() }))
     }
 }
 
@@ -381,8 +397,13 @@ async fn answer(
         ..ExecuteResponse::default()
     };
     let done = ExecuteResponse { outcome: proto::Outcome::Done.into(), ..not_leader.clone() };
+    let done_in = |term| ExecuteResponse { term, as_of: local.reached_index(), ..done.clone() };
     if let Watched::Now(term) = watched {
-        return term.map_or(not_leader, |term| ExecuteResponse { term, ..done });
+        return term.map_or(not_leader, done_in);
+    }
+    if let Some(revoked) = request.revoke.map(receipt) {
+        let is_revoked = local.batcher.revoke(revoked, &local.group).await;
+        return if is_revoked { done_in(revoked.term) } else { not_leader };
     }
     if let Watched::After(deletion) = watched {
         // The other node sees the result when it asks to watch the keys again.
@@ -431,22 +452,27 @@ async fn answer(
 
 /// The response with a finished segment. The shard had applied all entries up to `before` when the segment was sent.
 fn response(id: u64, mut segment: Box<Segment>, before: u64) -> ExecuteResponse {
-    if let Outcome::Unknown(cause @ (UnknownCause::Quorum | UnknownCause::Leader)) = segment.outcome
-    {
-        // The protocol has only one kind of unknown outcome.
-        segment.refuse(&cause.reply());
+    let lost_quorum = segment.outcome == Outcome::Unknown(UnknownCause::Quorum);
+    if lost_quorum {
+        // Older versions know only one kind of unknown outcome, and pass these replies on.
+        segment.refuse(&UnknownCause::Quorum.reply());
         segment.outcome = Outcome::Done;
     }
     limit_replies(&mut segment, RESPONSE_BYTES_MAX);
     // Reads in a segment with writes saw every earlier entry.
     let as_of = before.max(segment.index.saturating_sub(1));
+    let report = segment.report.take();
+    let report =
+        report.map(|report| super::report::encode(*report, std::mem::take(&mut segment.logged)));
     if !segment.logged.is_empty() {
         // Only the node that sent it knows its client.
         command_log::add(std::mem::take(&mut segment.logged), "", b"");
     }
     let outcome = match segment.outcome {
         Outcome::Done => proto::Outcome::Done,
-        Outcome::NotLeader => proto::Outcome::NotExecuted,
+        Outcome::NotLeader | Outcome::Unavailable | Outcome::WatchOutdated => {
+            proto::Outcome::NotExecuted
+        }
         Outcome::Moved => proto::Outcome::Moved,
         Outcome::Unknown(_) | Outcome::Pending => proto::Outcome::Unknown,
     };
@@ -457,6 +483,8 @@ fn response(id: u64, mut segment: Box<Segment>, before: u64) -> ExecuteResponse 
         as_of,
         ends: segment.ends,
         replies: segment.out.freeze(),
+        lost_quorum,
+        report,
         ..ExecuteResponse::default()
     }
 }
@@ -480,6 +508,9 @@ fn decode_segment(
     let use_of_writes = if ticket.is_some() { RecordUse::Block } else { RecordUse::Write };
     let gate = local.slots.gate();
     let (admission, mut state) = (gate.admission(), SlotState::Served);
+    if request.needs_all_slots {
+        state = gate.state_of_all(None);
+    }
     let writes = checked_records(&request.writes, use_of_writes, gate, &mut state)?;
     let reads = checked_records(&request.reads, RecordUse::Read, gate, &mut state)?;
     let has_scripts = has_scripts(&writes);
@@ -507,6 +538,9 @@ fn decode_segment(
         blocking,
         has_scripts,
         script_user,
+        needs_all_slots: request.needs_all_slots,
+        receipt: request.receipt.map(receipt),
+        report: request.wants_report.then(|| Report::new(request.is_monitored)),
         admission: if state == SlotState::Served { admission } else { Admission::NONE },
         ..Segment::default()
     }))

@@ -53,6 +53,34 @@ pub struct ExecuteRequest {
     /// Scripts among the writes may do everything. 0.1.0 says that by naming no user.
     #[prost(bool, tag = "17")]
     pub scripts_unrestricted: bool,
+    /// The entry that executes the writes has to name this receipt. Only from feature level 3 on.
+    #[prost(message, optional, tag = "18")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// A command reaches keys that it does not name, so the asked shard has to own all slots. Only from feature
+    /// level 3 on.
+    #[prost(bool, tag = "19")]
+    pub needs_all_slots: bool,
+    /// Never execute this request, or an earlier one of its process, unless that has happened already (no ops). The
+    /// answer's `as_of` is the last entry that may have it.
+    #[prost(message, optional, tag = "20")]
+    pub revoke: ::core::option::Option<Receipt>,
+    /// The sender keeps the statistics of these commands, and wants a report. It also has clients that monitor.
+    #[prost(bool, tag = "21")]
+    pub wants_report: bool,
+    #[prost(bool, tag = "22")]
+    pub is_monitored: bool,
+}
+/// By which the sender recognizes a request in the shard's log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receipt {
+    /// Identifies the sender's process, and the request within it.
+    #[prost(fixed64, tag = "1")]
+    pub boot: u64,
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The request is executed in this term or never.
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct User {
@@ -68,7 +96,7 @@ pub struct WatchedKey {
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecuteResponse {
     /// 0: about no request. The asked node goes on; it says so first of all, and then now and again while
     /// it owes answers.
@@ -88,12 +116,93 @@ pub struct ExecuteResponse {
     /// The leader's term, for a WATCH.
     #[prost(uint64, tag = "6")]
     pub term: u64,
-    /// The reads saw every entry of the shard's log up to this one.
+    /// The reads saw every entry of the shard's log up to this one. For a WATCH: it notices all later ones.
     #[prost(uint64, tag = "8")]
     pub as_of: u64,
     /// With PARKED: the record to send to another leader in place of the first one, if not empty.
     #[prost(bytes = "bytes", tag = "7")]
     pub later: ::prost::bytes::Bytes,
+    /// With DONE: the replies are errors which say that the outcome is unknown, since the leader has no quorum.
+    #[prost(bool, tag = "10")]
+    pub lost_quorum: bool,
+    #[prost(message, optional, tag = "11")]
+    pub report: ::core::option::Option<Report>,
+}
+/// What the leader observed while it executed a request, and has left out of its own statistics.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Report {
+    #[prost(message, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<CommandCount>,
+    #[prost(message, repeated, tag = "2")]
+    pub errors: ::prost::alloc::vec::Vec<ErrorCount>,
+    /// Of the slowest command above the threshold of LATENCY, and of the slowest with the flag `fast`; 0: none.
+    #[prost(uint64, tag = "3")]
+    pub slow_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub slow_fast_ns: u64,
+    #[prost(uint64, tag = "5")]
+    pub hits: u64,
+    #[prost(uint64, tag = "6")]
+    pub misses: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub logged: ::prost::alloc::vec::Vec<LoggedCommand>,
+    /// The commands of scripts, for MONITOR, and those that their user may not run, for ACL LOG.
+    #[prost(message, repeated, tag = "8")]
+    pub script_calls: ::prost::alloc::vec::Vec<ScriptCall>,
+    #[prost(message, repeated, tag = "9")]
+    pub denied_calls: ::prost::alloc::vec::Vec<ScriptCall>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommandCount {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub subcommand: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub calls: u32,
+    #[prost(uint32, tag = "4")]
+    pub failed: u32,
+    #[prost(uint64, tag = "5")]
+    pub ns: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ErrorCount {
+    #[prost(string, tag = "1")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoggedCommand {
+    /// For its time in microseconds, or else for the bytes of its reply.
+    #[prost(bool, tag = "1")]
+    pub is_slow: bool,
+    #[prost(uint64, tag = "2")]
+    pub amount: u64,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScriptCall {
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub args: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureRequest {
+    /// Names and values in turn, as for CONFIG SET.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub settings: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// DEBUG SET-ACTIVE-EXPIRE
+    #[prost(bool, optional, tag = "2")]
+    pub active_expire: ::core::option::Option<bool>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureResponse {
+    /// The error that a client would get; empty: everything was set.
+    #[prost(string, tag = "1")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowLeaderRequest {
@@ -350,6 +459,22 @@ pub mod forward_client {
             req.extensions_mut().insert(GrpcMethod::new("ringfort.forward.v1.Forward", "Publish"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// What a client has set at another node of a single Redis.
+        pub async fn configure(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureRequest>,
+        ) -> std::result::Result<tonic::Response<super::ConfigureResponse>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/ringfort.forward.v1.Forward/Configure");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringfort.forward.v1.Forward", "Configure"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -390,6 +515,11 @@ pub mod forward_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
         ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status>;
+        /// What a client has set at another node of a single Redis.
+        async fn configure(
+            &self,
+            request: tonic::Request<super::ConfigureRequest>,
+        ) -> std::result::Result<tonic::Response<super::ConfigureResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ForwardServer<T> {
@@ -579,6 +709,44 @@ pub mod forward_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.forward.v1.Forward/Configure" => {
+                    #[allow(non_camel_case_types)]
+                    struct ConfigureSvc<T: Forward>(pub Arc<T>);
+                    impl<T: Forward> tonic::server::UnaryService<super::ConfigureRequest> for ConfigureSvc<T> {
+                        type Response = super::ConfigureResponse;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConfigureRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut =
+                                async move { <T as Forward>::configure(&inner, request).await };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ConfigureSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -1,6 +1,6 @@
 //! Applies one entry: runs its records in order and, on the leader, the segments' reads in between.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Instant;
 
 use bytes::BytesMut;
@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 
 use super::serving::{AttemptResult, Serving, Waiter};
 use super::{ShardMachine, of_entry};
-use crate::base::measure::{self, Meter, Timed};
+use crate::base::measure::{self, Meter, Timed, report};
 use crate::base::stats::count;
 use crate::blocked::Blocked;
 use crate::client_events::{ClientEvents, KeyspaceEvent, TrackingProgress};
@@ -190,6 +190,16 @@ pub(super) struct Applying<'a> {
     pub(super) meter: Meter,
     /// Records to run before the next prefetch.
     prefetched: usize,
+    /// Records begun so far.
+    position: usize,
+    /// Whether the entry has effects of scripts, and they were applied.
+    pub(super) has_applied_effects: bool,
+    /// The client of this node whose scripts alone made the effects in another leader's entry, or 0.
+    pub(super) effects_writer: u64,
+    /// The listed waiters that this node forwarded, with the numbers of their requests.
+    pub(super) forwarded_waiters: BTreeMap<u64, u64>,
+    /// Those requests that were served, with their replies.
+    pub(super) forwarded_served: Vec<(u64, BytesMut)>,
 }
 
 impl<'a> Applying<'a> {
@@ -224,6 +234,11 @@ impl<'a> Applying<'a> {
             commands: 0,
             meter: Meter::default(),
             prefetched: 0,
+            position: 0,
+            has_applied_effects: false,
+            effects_writer: 0,
+            forwarded_waiters: BTreeMap::new(),
+            forwarded_served: Vec::new(),
         }
     }
 
@@ -260,6 +275,7 @@ impl<'a> Applying<'a> {
     /// Called before each record.
     #[inline]
     fn before_record(&mut self) {
+        self.position += 1;
         match self.prefetched.checked_sub(1) {
             Some(left) => self.prefetched = left,
             None => self.prefetch(),
@@ -311,6 +327,16 @@ impl<'a> Applying<'a> {
         Ok(())
     }
 
+    /// Runs the records before the one at `position`. None of their clients waits here.
+    pub(super) fn run_until(&mut self, position: usize) -> Result<(), Unreadable> {
+        let mut args = ArgVec::new();
+        while self.position < position && self.run_next(&mut args, None)? {}
+        match self.position == position {
+            true => Ok(()),
+            false => Err("a receipt names a record that the entry does not have there".into()),
+        }
+    }
+
     /// Runs the records before those of the first segment: evictions, in `evictions` records, then
     /// the waiters.
     pub(super) fn run_preamble(&mut self, evictions: usize) -> Result<(), Unreadable> {
@@ -330,6 +356,21 @@ impl<'a> Applying<'a> {
 
     /// Runs one segment's records, with its leader-only reads in between.
     pub(super) fn run_segment(&mut self, segment: &mut Segment) -> Result<Disposition, Unreadable> {
+        if segment.report.is_none() {
+            return self.run_operations(segment);
+        }
+        self.meter.pause();
+        let mut report = segment.report.take();
+        let disposition = report::collect(&mut report, || {
+            let disposition = self.run_operations(segment);
+            self.meter.pause();
+            disposition
+        });
+        segment.report = report;
+        disposition
+    }
+
+    fn run_operations(&mut self, segment: &mut Segment) -> Result<Disposition, Unreadable> {
         self.changes.writer = segment.client;
         if segment.blocking.is_some() {
             return self.run_blocking(segment);
@@ -428,7 +469,9 @@ impl<'a> Applying<'a> {
                 serving.touched(*db, key);
             }
             Record::Effects { after, commands } => {
-                self.write_effects(*after, commands)?;
+                self.changes.writer = self.effects_writer;
+                self.has_applied_effects = self.write_effects(*after, commands)?;
+                self.changes.writer = 0;
             }
         }
         self.serve()
@@ -456,7 +499,11 @@ impl<'a> Applying<'a> {
         let Applying { machine, changes, .. } = self;
         let changed = changes.serving.as_ref().map_or(0, |serving| serving.changes());
         let awaited = changes.awaited_changes.len();
-        let protocol = self.is_own.then(|| machine.blocked.encoding(id)).flatten();
+        let forwarded = self.forwarded_waiters.get(&id).copied();
+        let protocol = match forwarded {
+            Some(number) => machine.batcher.receipts().encoding(number),
+            None => self.is_own.then(|| machine.blocked.encoding(id)).flatten(),
+        };
         let mut out = BytesMut::new();
         let (mut result, mut error) = (AttemptResult::Nothing, None);
         let call = Call { command: waiter.command, args: &waiter.args, db: waiter.db };
@@ -495,13 +542,16 @@ impl<'a> Applying<'a> {
             return Ok(false);
         }
         serving.served(id, &waiter);
-        if self.is_own
+        if let Some(number) = forwarded {
+            self.forwarded_served.push((number, out));
+        } else if self.is_own
             && let Some(mut segment) = machine.blocked.take(id)
         {
             if let Some(begun) = begun {
                 let (spec, time, error) = (&waiter.command.spec, begun.elapsed(), error.as_deref());
                 let bytes = out.len();
-                let logged = measure::record_unblocked(spec, &waiter.args, time, error, bytes);
+                let record = || measure::record_unblocked(spec, &waiter.args, time, error, bytes);
+                let logged = report::collect(&mut segment.report, record);
                 segment.logged.extend(logged);
             }
             segment.out = out;

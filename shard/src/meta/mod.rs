@@ -27,8 +27,8 @@ pub use self::follow::{follow, form, join};
 pub use self::machine::MetaMachine;
 pub use self::service::MetaService;
 pub use self::topology_cache::TopologyCache;
-use crate::databases;
 use crate::forward::stamped;
+use crate::{any_slots, databases};
 
 /// The meta group's id; shards are numbered from 0, far below.
 pub const META_GROUP: GroupId = GroupId::MAX;
@@ -96,6 +96,9 @@ impl MetaHost {
             return ChangeAnswer::Refused(
                 "a node does not understand several databases yet".into(),
             );
+        }
+        if matches!(change, Change::NoteCrossSlot(_)) && self.group.level() < any_slots::LEVEL {
+            return ChangeAnswer::Refused("the upgrade is not finished yet".into());
         }
         let _one = self.changes.lock().await;
         let (token, payload) = self.machine.proposal(change);

@@ -10,7 +10,7 @@
 //! a slot served before and after it read data, with [`SlotGate::has_served`] for what happened in between, has
 //! seen complete data. A hold applies to whole batches: those from its first one on.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 
 use cluster::migration::{GroupSlots, Phase, SlotSet};
 use keyspace::command::Flags;
@@ -49,6 +49,8 @@ pub struct SlotGate {
     states: Box<[AtomicU8]>,
     /// The generation of each slot's last change.
     changed: Box<[AtomicU64]>,
+    /// Number of slots that are not served.
+    unserved: AtomicUsize,
     /// Increases with every change; never 0.
     generation: AtomicU64,
     holds: Mutex<Vec<Hold>>,
@@ -77,6 +79,7 @@ impl SlotGate {
         SlotGate {
             states: (0..SLOTS).map(|_| AtomicU8::new(state as u8)).collect(),
             changed: (0..SLOTS).map(|_| AtomicU64::new(0)).collect(),
+            unserved: AtomicUsize::new(if state == SlotState::Served { 0 } else { SLOTS.into() }),
             generation: AtomicU64::new(1),
             holds: Mutex::default(),
             has_holds: AtomicBool::new(false),
@@ -104,6 +107,16 @@ impl SlotGate {
     /// Whether the group owns a slot and serves it.
     pub fn serves(&self, slot: u16) -> bool {
         self.state(slot) == SlotState::Served
+    }
+
+    /// The state for a command that needs all slots, for a batch or for now. Foreign, if one of them is not served
+    /// or about to move: the command must not wait for a move that makes it impossible.
+    pub fn state_of_all(&self, batch: Option<u64>) -> SlotState {
+        let is_held = batch.is_some_and(|batch| self.has_hold(batch));
+        match self.unserved.load(Ordering::SeqCst) == 0 && !is_held {
+            true => SlotState::Served,
+            false => SlotState::Foreign,
+        }
     }
 
     /// Whether writes to a slot may be in a batch.
@@ -137,6 +150,9 @@ impl SlotGate {
 
     fn of_segment(&self, segment: &Segment, batch: Option<u64>) -> SlotState {
         let mut state = SlotState::Served;
+        if segment.needs_all_slots {
+            state = self.state_of_all(batch);
+        }
         for records in [&segment.writes, &segment.reads] {
             each_command(records, &mut |args| {
                 if let Some(command) = keyspace::lookup(args) {
@@ -193,6 +209,7 @@ impl SlotGate {
     pub fn has_served_reads(&self, segment: &Segment, since: Admission) -> bool {
         let mut has_served = true;
         if self.admission() != since {
+            has_served = !segment.needs_all_slots;
             each_command(&segment.reads, &mut |args| {
                 let Some(command) = keyspace::lookup(args) else { return };
                 has_served &= self.has_served(command, args, since);
@@ -241,7 +258,12 @@ impl SlotGate {
         let next = self.generation.load(Ordering::SeqCst) + 1;
         for slot in slots.iter() {
             self.changed[usize::from(slot)].store(next, Ordering::SeqCst);
-            self.states[usize::from(slot)].store(state as u8, Ordering::SeqCst);
+            let before = self.states[usize::from(slot)].swap(state as u8, Ordering::SeqCst);
+            match (before == SlotState::Served as u8, state == SlotState::Served) {
+                (true, false) => _ = self.unserved.fetch_add(1, Ordering::SeqCst),
+                (false, true) => _ = self.unserved.fetch_sub(1, Ordering::SeqCst),
+                _ => {}
+            }
         }
         self.generation.store(next, Ordering::SeqCst);
     }

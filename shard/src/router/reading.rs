@@ -14,6 +14,7 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
 use crate::base::clock::unix_ms;
+use crate::base::measure::report;
 use crate::machine::run_reads;
 use crate::migration::{SlotGate, SlotState, Slots};
 use crate::segment::{Outcome, Segment, each_command};
@@ -90,7 +91,10 @@ fn run(
     if gate.for_reads(segment) != SlotState::Served {
         return Ok(Outcome::Moved);
     }
-    let is_settled = run_reads(keyspace, segment, now_ms).map_err(|bad| bad.to_string())?;
+    let mut report = segment.report.take();
+    let is_settled = report::collect(&mut report, || run_reads(keyspace, segment, now_ms));
+    segment.report = report;
+    let is_settled = is_settled.map_err(|bad| bad.to_string())?;
     let has_kept_slots = gate.has_served_reads(segment, admission);
     if is_settled && has_kept_slots {
         return Ok(Outcome::Done);

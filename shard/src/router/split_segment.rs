@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use keyspace::Args;
 use keyspace::entry::{EntryWriter, Record, RecordReader};
+use keyspace::{Args, inner_command};
 
+use crate::across;
+use crate::any_slots::SLOTS_SPREAD;
 use crate::local_clients::RequestGrouping;
 use crate::local_shard::LocalShard;
 use crate::migration::Admission;
@@ -24,7 +26,7 @@ pub(super) enum Piece {
 
 /// Whether `shard` owns all of the segment's slots, as far as this node knows.
 pub(super) fn belongs_to(local: &LocalShard, shard: u32, segment: &Segment) -> bool {
-    let mut belongs = true;
+    let mut belongs = !segment.needs_all_slots || local.any_slots.shard() == Some(shard);
     let mut check = |args: Args<'_>| {
         each_slot(args, &mut |slot| belongs &= local.owner(slot) == shard);
     };
@@ -35,7 +37,7 @@ pub(super) fn belongs_to(local: &LocalShard, shard: u32, segment: &Segment) -> b
 
 /// The segment's pieces, in order. A segment with a single command stays whole.
 pub(super) fn pieces(local: &Arc<LocalShard>, segment: Box<Segment>) -> Vec<Piece> {
-    if let Some(slot) = single_command_slot(&segment) {
+    if let Some(slot) = single_command_slot(&segment).filter(|_| !segment.needs_all_slots) {
         let owner = local.owner(slot);
         let grouping = if segment.blocking.is_some() {
             RequestGrouping::Alone
@@ -54,6 +56,8 @@ pub(super) fn pieces(local: &Arc<LocalShard>, segment: Box<Segment>) -> Vec<Piec
     let mut splitter = Splitter { pieces: Vec::new(), original: &segment };
     let (mut writes, mut reads) = (segment.writes.reader(), segment.reads.reader());
     let mut literals = &segment.literals[..];
+    // A piece could neither block nor keep a watch.
+    let is_alone = segment.writes.records() + segment.reads.records() == 1;
     for op in &segment.ops {
         if op.kind == OpKind::Literal {
             let (reply, rest) = literals.split_at(op.count as usize);
@@ -67,8 +71,12 @@ pub(super) fn pieces(local: &Arc<LocalShard>, segment: Box<Segment>) -> Vec<Piec
             let slot = slot_of_record(&record);
             let owner = slot.map_or(local.id, |slot| local.owner(slot));
             let grouping = RequestGrouping::Pipeline;
-            let moved =
-                slot.and_then(|slot| local.redirection(segment.client, slot, owner, grouping));
+            let moved = match segment.needs_all_slots && (is_alone || needs_all_slots(&record)) {
+                true => Some(SLOTS_SPREAD),
+                false => {
+                    slot.and_then(|slot| local.redirection(segment.client, slot, owner, grouping))
+                }
+            };
             match moved {
                 Some(moved) => {
                     let mut reply = BytesMut::new();
@@ -99,6 +107,8 @@ fn for_retry(mut segment: Box<Segment>) -> Box<Segment> {
     segment.out.clear();
     segment.ends.clear();
     segment.admission = Admission::NONE;
+    // Its keys may be in another shard now, where a watch cannot be renewed.
+    segment.watch_epoch = None;
     segment
 }
 
@@ -157,6 +167,21 @@ fn copy(record: &Record<'_>, to: &mut EntryWriter) {
     }
 }
 
+/// Whether a record has keys of several slots, or reaches keys that it does not name.
+fn needs_all_slots(record: &Record<'_>) -> bool {
+    let (mut first, mut needs_all) = (None, false);
+    each_command_of(record, &mut |outer| {
+        let inner = keyspace::lookup(outer).and_then(|command| inner_command(&command.spec, outer));
+        for args in [Some(outer), inner].into_iter().flatten() {
+            let Some(command) = keyspace::lookup(args) else { continue };
+            each_slot(args, &mut |slot| needs_all |= *first.get_or_insert(slot) != slot);
+            needs_all |= across::covers_all_shards(command)
+                || command.spec.reaches_any_slot.is_some_and(|reaches| reaches(args).is_some());
+        }
+    });
+    needs_all
+}
+
 /// The slot of a record's keys, which are all in one slot; `None`: it names no key.
 fn slot_of_record(record: &Record<'_>) -> Option<u16> {
     let mut slot = None;
@@ -164,8 +189,7 @@ fn slot_of_record(record: &Record<'_>) -> Option<u16> {
     slot
 }
 
-/// Calls `found` with every slot that a command names. Only commands about several shards (`across`)
-/// name more than one.
+/// Calls `found` with every slot that a command names.
 fn each_slot(args: Args<'_>, found: &mut dyn FnMut(u16)) {
     if let Some(command) = keyspace::lookup(args) {
         // Malformed key arguments name no key, and the answer will be an error.

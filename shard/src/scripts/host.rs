@@ -10,17 +10,22 @@ use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
 use resp::Reply;
 
+use crate::any_slots::AnySlots;
+use crate::base::measure::report;
 use crate::base::settings::Settings;
 use crate::eviction::is_full;
 use crate::local_shard::LocalShard;
 use crate::meta::TopologyCache;
-use crate::migration::Slots;
+use crate::migration::{SlotState, Slots};
 use crate::user_name::ScriptUser;
 
 /// What scripts use of the server.
 pub trait ScriptServer: Send + Sync {
-    /// Sends a call to the clients that monitor.
-    fn monitor(&self, call: &Call<'_>);
+    /// Whether any client monitors.
+    fn is_monitored(&self) -> bool;
+
+    /// Sends a command of a script to the clients that monitor.
+    fn monitor(&self, db: u8, args: Args<'_>);
 
     /// [`ScriptHost::denies`], for scripts of this user; `None`: without restrictions.
     fn denies(&self, user: Option<&ScriptUser>, args: Args<'_>, is_trial: bool) -> Option<String>;
@@ -41,8 +46,8 @@ pub(super) struct ShardScriptHost {
     keyspace: Arc<Keyspace>,
     settings: Arc<Settings>,
     slots: Arc<Slots>,
-    /// The cluster's topology; `None` on a standalone node.
-    topology: Option<Arc<TopologyCache>>,
+    /// The cluster's topology, and its rules about slots; `None` on a standalone node.
+    cluster: Option<(Arc<TopologyCache>, Arc<AnySlots>)>,
     /// The batch of the scripts that run.
     batch: AtomicU64,
     /// The user that the script runs as; `None`: without restrictions.
@@ -56,7 +61,9 @@ impl ShardScriptHost {
             keyspace: local.keyspace.clone(),
             settings: local.settings.clone(),
             slots: local.slots.clone(),
-            topology: local.clustered.then(|| local.meta.topology.clone()),
+            cluster: local
+                .clustered
+                .then(|| (local.meta.topology.clone(), local.any_slots.clone())),
             batch: AtomicU64::new(0),
             user: Mutex::default(),
         }
@@ -70,7 +77,7 @@ impl ShardScriptHost {
             keyspace,
             settings: Arc::default(),
             slots: Arc::new(Slots::standalone()),
-            topology: None,
+            cluster: None,
             batch: AtomicU64::new(0),
             user: Mutex::default(),
         }
@@ -89,19 +96,20 @@ impl ShardScriptHost {
 
 impl ScriptHost for ShardScriptHost {
     fn refuses(&self, call: &Call<'_>) -> Option<String> {
-        self.server.monitor(call);
-        let Some(topology) = &self.topology else { return None };
-        let refused = call.command.spec.refused_in_cluster;
-        if let Some(refusal) =
-            refused.and_then(|refusal| refusal(call.args, topology.now().databases()))
-        {
-            return Some(refusal.into());
+        if !report::divert(|report| report.note_script_call(call.db, call.args)) {
+            self.server.monitor(call.db, call.args);
         }
-        let mut served = true;
+        let (_, any_slots) = self.cluster.as_ref()?;
+        let batch = self.batch.load(Ordering::Relaxed);
+        let mut served = match any_slots.check(&call.command.spec, call.args) {
+            Ok(None) => true,
+            Ok(Some(_)) => self.slots.gate().state_of_all(Some(batch)) == SlotState::Served,
+            Err(refusal) => return Some(refusal.into()),
+        };
         // Malformed key arguments name no key, and the answer will be an error.
         let _ = call.command.spec.key_indexes(call.args, &mut |index| {
             let slot = slot_of(call.args[index]);
-            served &= self.slots.gate().takes_writes(slot, self.batch.load(Ordering::Relaxed));
+            served &= self.slots.gate().takes_writes(slot, batch);
         });
         if !served {
             return Some("ERR Script attempted to access a non local key in a cluster node".into());
@@ -112,15 +120,29 @@ impl ScriptHost for ShardScriptHost {
 
     fn denies(&self, args: Args<'_>, is_trial: bool) -> Option<String> {
         let user = self.user.lock();
-        self.server.denies(user.as_ref(), args, is_trial)
+        // The node that gets a report logs the denial itself.
+        let is_reported = report::divert(|_| {});
+        let denial = self.server.denies(user.as_ref(), args, is_trial || is_reported)?;
+        if !is_trial {
+            report::divert(|report| report.note_denied_call(args));
+        }
+        Some(denial)
     }
 
     fn is_cluster(&self) -> bool {
-        self.topology.is_some()
+        self.cluster.is_some()
+    }
+
+    fn is_single_redis(&self) -> bool {
+        self.settings.is_single_redis()
+    }
+
+    fn admits_any_slot(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|(_, any_slots)| any_slots.admit("eval").is_some())
     }
 
     fn databases(&self) -> u8 {
-        self.topology.as_ref().map_or(DATABASES_MAX, |topology| topology.now().databases())
+        self.cluster.as_ref().map_or(DATABASES_MAX, |(topology, _)| topology.now().databases())
     }
 
     fn answer(&self, args: Args<'_>) -> Option<Reply<'static>> {
@@ -150,7 +172,10 @@ struct NoServer;
 
 #[cfg(test)]
 impl ScriptServer for NoServer {
-    fn monitor(&self, _: &Call<'_>) {}
+    fn is_monitored(&self) -> bool {
+        false
+    }
+    fn monitor(&self, _: u8, _: Args<'_>) {}
     fn denies(&self, _: Option<&ScriptUser>, _: Args<'_>, _: bool) -> Option<String> {
         None
     }

@@ -103,6 +103,11 @@ impl Scripts {
         self.started.load(Ordering::Relaxed)
     }
 
+    /// What scripts use of the server.
+    pub fn server(&self) -> &dyn ScriptServer {
+        &*self.server
+    }
+
     /// Kills the running script.
     pub fn kill(&self) {
         self.keyspace.kill_script();

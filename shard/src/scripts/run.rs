@@ -10,7 +10,7 @@ use resp::{Protocol, Reply, encode_array_header};
 
 use super::host::ShardScriptHost;
 use super::{Drafted, Job};
-use crate::base::measure::{Meter, Timed};
+use crate::base::measure::{Meter, Timed, report};
 use crate::segment::{OpKind, Segment, put_read};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
@@ -56,7 +56,13 @@ pub(super) fn run(
             segment.out.clear();
             segment.ends.clear();
             host.set_user(segment.script_user.clone());
-            let was_killed = run_segment(engine, segment, term, &mut meter).is_err();
+            let mut report = segment.report.take();
+            let was_killed = report::collect(&mut report, || {
+                let ran = run_segment(engine, segment, term, &mut meter);
+                meter.pause();
+                ran.is_err()
+            });
+            segment.report = report;
             segment.logged = meter.take_logged();
             was_killed
         });
@@ -67,7 +73,6 @@ pub(super) fn run(
         segment.refuse(&KILLED);
         killed.push(segment);
     };
-    meter.pause();
     let (effects, published) = engine.finish();
     Drafted { segments: remaining, killed, deferred, effects, published }
 }

@@ -42,6 +42,27 @@ fn moved(mut now: Topology) -> Topology {
 }
 
 #[test]
+fn a_second_shard_gets_slots_only_by_force_once_clients_use_several() {
+    let note = |command: &str| Change::NoteCrossSlot(command.into());
+    let scale =
+        |shards, force| Change::Scale { epoch: 0, shards, weights: vec![], now_ms: 5, force };
+    let noted = after(&after(&formed(1), note("BRPOP")), note("MSET"));
+    assert_eq!((noted.epoch(), noted.cross_slot_command()), (2, Some("BRPOP")));
+    let noted = Topology::of_message(&noted.to_message()).unwrap();
+
+    let two = after(&noted, Change::AddShard(shard(1, 4)));
+    assert_eq!(two.sole_owner(), Some(0), "the new shard has no slots yet");
+    assert!(refused(&two, scale(2, false)).contains("first seen: BRPOP"));
+    assert_eq!(after(&two, scale(1, false)).cross_slot_command(), Some("BRPOP"));
+
+    let moving = after(&after(&two, scale(2, true)), note("MSET"));
+    assert_eq!((moving.sole_owner(), moving.cross_slot_command()), (None, None));
+    let spread = moved(moving);
+    assert_eq!(spread.sole_owner(), None);
+    assert_eq!(moved(after(&spread, scale(1, false))).sole_owner(), Some(0));
+}
+
+#[test]
 fn a_new_shard_is_empty_until_slots_move_to_it() {
     let three = formed(3);
     let four = after(&three, Change::AddShard(shard(3, 10)));
@@ -52,7 +73,10 @@ fn a_new_shard_is_empty_until_slots_move_to_it() {
         "a repeated request adds one shard"
     );
 
-    let moving = after(&four, Change::Scale { epoch: 2, shards: 4, weights: vec![], now_ms: 5 });
+    let moving = after(
+        &four,
+        Change::Scale { epoch: 2, shards: 4, weights: vec![], now_ms: 5, force: false },
+    );
     let migration = moving.migration().unwrap();
     let wanted: u32 =
         SlotMap::even(3).moves(&SlotMap::even(4)).iter().map(crate::ring::SlotMove::slots).sum();
@@ -70,15 +94,21 @@ fn a_new_shard_is_empty_until_slots_move_to_it() {
     assert_eq!(done.slots(), &SlotMap::even(4));
     assert_eq!(done.epoch(), moving.epoch() + migration.moves.len() as u64);
     assert_eq!(
-        after(&done, Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5 }).epoch(),
+        after(
+            &done,
+            Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5, force: false }
+        )
+        .epoch(),
         done.epoch()
     );
 }
 
 #[test]
 fn empty_shards_are_removed_after_scaling_down() {
-    let moving =
-        after(&formed(4), Change::Scale { epoch: 0, shards: 2, weights: vec![], now_ms: 5 });
+    let moving = after(
+        &formed(4),
+        Change::Scale { epoch: 0, shards: 2, weights: vec![], now_ms: 5, force: false },
+    );
     assert_eq!(moving.shards().len(), 4, "they serve until everything has moved");
     let two = moved(moving);
     assert_eq!((two.shards().len(), two.slots()), (2, &SlotMap::even(2)));
@@ -90,7 +120,10 @@ fn empty_shards_are_removed_after_scaling_down() {
 #[test]
 fn the_next_migration_moves_slots_that_a_cancelled_one_left() {
     let four = after(&formed(3), Change::AddShard(shard(3, 10)));
-    let mut now = after(&four, Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5 });
+    let mut now = after(
+        &four,
+        Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5, force: false },
+    );
     now = after(&now, resolve(1, 0, true));
     assert!(refused(&now, resolve(1, 1, false)).contains("cannot end so"), "not cancelled");
     now = after(&now, Change::Cancel(1));
@@ -107,15 +140,18 @@ fn the_next_migration_moves_slots_that_a_cancelled_one_left() {
         now.epoch(),
         "a late repetition has no effect"
     );
-    let back =
-        moved(after(&now, Change::Scale { epoch: 0, shards: 3, weights: vec![], now_ms: 5 }));
+    let back = moved(after(
+        &now,
+        Change::Scale { epoch: 0, shards: 3, weights: vec![], now_ms: 5, force: false },
+    ));
     assert_eq!((back.shards().len(), back.slots()), (3, &SlotMap::even(3)));
 }
 
 #[test]
 fn invalid_changes_are_refused_with_a_reason() {
     let three = formed(3);
-    let scale = |epoch, shards| Change::Scale { epoch, shards, weights: vec![], now_ms: 5 };
+    let scale =
+        |epoch, shards| Change::Scale { epoch, shards, weights: vec![], now_ms: 5, force: false };
     assert_eq!(refused(&three, scale(0, 0)), "a cluster has at least one shard");
     assert_eq!(
         refused(&three, scale(0, 4)),
@@ -175,6 +211,7 @@ fn new_weights_move_slots_and_a_repeated_request_moves_none() {
         shards: 3,
         weights: weights.to_vec(),
         now_ms: 5,
+        force: false,
     };
     let moving = after(&three, scale(&[1, 2, 1]));
     assert_eq!(after(&moving, scale(&[1, 2, 1])).epoch(), moving.epoch());
@@ -194,7 +231,7 @@ fn new_weights_move_slots_and_a_repeated_request_moves_none() {
 fn any_change() -> impl Strategy<Value = Change> {
     prop_oneof![
         3 => (0u64..4, 0u32..7, prop::collection::vec(1u32..4, 0..4)).prop_map(
-            |(epoch, shards, weights)| Change::Scale { epoch, shards, weights, now_ms: 5 }
+            |(epoch, shards, weights)| Change::Scale { epoch, shards, weights, now_ms: 5, force: false }
         ),
         2 => (0u32..6, 1u64..40).prop_map(|(id, first)| Change::AddShard(shard(id, first))),
         1 => (0u64..6).prop_map(Change::Cancel),
@@ -247,7 +284,7 @@ proptest! {
                 let id = now.shards().len() as u32;
                 now = after(&now, Change::AddShard(shard(id, now.next_node_id())));
             }
-            now = moved(after(&now, Change::Scale { epoch: 0, shards: count, weights: vec![], now_ms: 5 }));
+            now = moved(after(&now, Change::Scale { epoch: 0, shards: count, weights: vec![], now_ms: 5, force: false }));
             prop_assert_eq!(now.slots(), &SlotMap::even(count));
         }
     }

@@ -9,4 +9,5 @@ mod multi_shard;
 mod replica_comparison;
 mod routing;
 mod scale;
+mod single_redis;
 mod views;

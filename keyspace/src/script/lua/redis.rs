@@ -185,7 +185,7 @@ fn run(
         return Err(refusal);
     }
     if host.is_cluster() {
-        stay_in_slot(script, &call)?;
+        stay_in_slot(script, &call, &**host)?;
     }
     let mut answered = Err(String::new());
     draft.call(&call, &mut |reply| answered = answer(reply));
@@ -196,14 +196,20 @@ const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scrip
 const NOT_FROM_SCRIPTS: &str = "ERR This Redis command is not allowed from script";
 pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Refuses keys of a second slot, unless the script's flags allow them.
-fn stay_in_slot(script: &mut ScriptRun, call: &Call<'_>) -> std::result::Result<(), String> {
-    let mut crossed = false;
+/// Refuses keys of a second slot, unless the script's flags or the host allow them.
+fn stay_in_slot(
+    script: &mut ScriptRun,
+    call: &Call<'_>,
+    host: &dyn crate::script::ScriptHost,
+) -> std::result::Result<(), String> {
+    let (mut crossed, mut strays) = (false, false);
     let _ = call.command.spec.key_indexes(call.args, &mut |index| {
         let slot = slot_of(call.args[index]);
         crossed |= *script.slot.get_or_insert(slot) != slot;
+        strays |= script.declared_slot != Some(slot);
     });
-    match crossed && !script.crosses_slots {
+    let is_admitted = (crossed || strays) && host.admits_any_slot();
+    match crossed && !script.crosses_slots && !is_admitted {
         true => Err("ERR Script attempted to access keys that do not hash to the same slot".into()),
         false => Ok(()),
     }

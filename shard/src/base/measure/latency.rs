@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::report::{self, Report};
 use crate::base::clock::unix_ms;
 
 /// Samples kept per event, as in Redis.
@@ -22,8 +23,16 @@ pub struct Event {
 
 static EVENTS: Mutex<BTreeMap<&'static str, Event>> = Mutex::new(BTreeMap::new());
 
-/// Records that an event took `ns` nanoseconds.
-pub(super) fn record(event: &'static str, ns: u64) {
+/// Records that a command took `ns` nanoseconds, here or in the report that this thread collects.
+pub(super) fn record(is_fast: bool, ns: u64) {
+    let keep_longest = |report: &mut Report| {
+        let longest = &mut report.slowest_ns[usize::from(is_fast)];
+        *longest = ns.max(*longest);
+    };
+    if report::divert(keep_longest) {
+        return;
+    }
+    let event = if is_fast { "fast-command" } else { "command" };
     let ms = u64::try_from(Duration::from_nanos(ns).as_millis()).unwrap_or(u64::MAX);
     add(EVENTS.lock().entry(event).or_default(), unix_ms() / 1000, ms);
 }

@@ -20,6 +20,8 @@ const SHORT_ARGS_MAX: usize = 64;
 /// command.
 #[derive(Default)]
 pub struct Meter {
+    /// It counts nothing that [`Timed`] reports.
+    is_off: bool,
     /// The last clock reading: the time since then is not assigned to commands yet. `None`: paused.
     clock_read_at: Option<Instant>,
     /// The last command's row, to recognize a repeated command without a lookup.
@@ -47,6 +49,7 @@ impl<'m, 'c> Timed<'m, 'c> {
     /// Starts timing: the first call is about to run.
     #[inline]
     pub fn begin(meter: &'m mut Meter, calls: &'c [Call<'c>]) -> Timed<'m, 'c> {
+        let calls = if meter.is_off { &[] } else { calls };
         if let Some(first) = calls.first() {
             meter.begin(&first.command.spec);
         }
@@ -56,7 +59,9 @@ impl<'m, 'c> Timed<'m, 'c> {
     /// Reports the reply of the next call, and its length in bytes.
     #[inline]
     pub fn answered(&mut self, reply: &Reply<'_>, reply_bytes: usize) {
-        if let Reply::Error(text) = reply {
+        if let Reply::Error(text) = reply
+            && !self.meter.is_off
+        {
             self.meter.failed();
             errors::count(text);
         }
@@ -73,6 +78,11 @@ impl<'m, 'c> Timed<'m, 'c> {
 }
 
 impl Meter {
+    /// A meter for commands that another node has counted already.
+    pub fn off() -> Meter {
+        Meter { is_off: true, ..Meter::default() }
+    }
+
     /// A command is about to run.
     #[inline]
     pub fn begin(&mut self, spec: &'static Spec) {
@@ -194,7 +204,7 @@ fn large_reply(traits: CommandTraits, args: Args<'_>, bytes: usize) -> Option<Lo
 /// Records a command's time for LATENCY; returns the command if it belongs into SLOWLOG.
 fn record_if_slow(traits: CommandTraits, args: Args<'_>, ns: u64) -> Option<Logged> {
     if ns >= SETTINGS.latency_threshold_ns() {
-        latency::record(if traits.is_fast { "fast-command" } else { "command" }, ns);
+        latency::record(traits.is_fast, ns);
     }
     if ns < SETTINGS.slowlog_threshold_ns() {
         return None;

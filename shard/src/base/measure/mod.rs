@@ -15,6 +15,7 @@ pub mod histogram;
 pub mod latency;
 mod meter;
 pub mod recent;
+pub mod report;
 pub mod table;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use super::SETTINGS;
 use super::histogram::{Histogram, Times};
+use super::report::{self, Count, Report};
 
 /// Commands have lower numbers than this. There are some 400.
 pub const COMMANDS_MAX: usize = 1024;
@@ -76,20 +77,34 @@ fn add(count: &AtomicU64, by: u64) {
 
 /// Counts calls of a command that took `ns` each.
 pub(super) fn add_calls(traits: CommandTraits, calls: u32, ns: u64) {
+    add_count(traits.id, Count { calls, failed: 0, ns: ns * u64::from(calls) });
+}
+
+/// Adds to the counters of a command, or to the report that this thread collects.
+#[inline]
+pub(super) fn add_count(id: CommandId, Count { calls, failed, ns }: Count) {
+    let is_reported = report::divert(|report| {
+        let sum = report.of(id);
+        *sum = Count { calls: sum.calls + calls, failed: sum.failed + failed, ns: sum.ns + ns };
+    });
+    if is_reported {
+        return;
+    }
     let calls = u64::from(calls);
     THREAD_TABLE.with(|table| {
-        let counts = &table[usize::from(traits.id.0)];
+        let counts = &table[usize::from(id.0)];
         add(&counts.calls, calls);
-        add(&counts.ns, ns * calls);
-        if SETTINGS.histograms() {
-            counts.times.get_or_init(Box::default).add(ns, calls);
+        add(&counts.failed, failed.into());
+        add(&counts.ns, ns);
+        if SETTINGS.histograms() && calls > 0 {
+            counts.times.get_or_init(Box::default).add(ns / calls, calls);
         }
     });
 }
 
 /// Adds execution time to a command whose call was counted before.
 pub(super) fn add_time(traits: CommandTraits, ns: u64) {
-    THREAD_TABLE.with(|table| add(&table[usize::from(traits.id.0)].ns, ns));
+    add_count(traits.id, Count { ns, ..Count::default() });
 }
 
 /// Keyspace hits and misses.
@@ -97,8 +112,15 @@ static LOOKUPS: [AtomicU64; 2] = [AtomicU64::new(0), AtomicU64::new(0)];
 
 /// Collects the keyspace hits and misses of this thread.
 pub(super) fn collect_lookups() {
-    let Lookups { hits, misses } = keyspace::take_lookups();
-    if hits + misses > 0 {
+    add_lookups(keyspace::take_lookups());
+}
+
+pub(super) fn add_lookups(Lookups { hits, misses }: Lookups) {
+    let add_to = |report: &mut Report| {
+        report.lookups.hits += hits;
+        report.lookups.misses += misses;
+    };
+    if hits + misses > 0 && !report::divert(add_to) {
         LOOKUPS[0].fetch_add(hits, Ordering::Relaxed);
         LOOKUPS[1].fetch_add(misses, Ordering::Relaxed);
     }
@@ -112,7 +134,7 @@ pub fn lookups() -> Lookups {
 
 /// Counts a command that replied with an error.
 pub(super) fn failed(traits: CommandTraits) {
-    THREAD_TABLE.with(|table| add(&table[usize::from(traits.id.0)].failed, 1));
+    add_count(traits.id, Count { failed: 1, ..Count::default() });
 }
 
 /// Counts a command that was refused before it ran.

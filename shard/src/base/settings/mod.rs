@@ -15,6 +15,7 @@ pub mod inert;
 pub mod limits;
 #[cfg(test)]
 mod page;
+mod single_redis;
 pub mod startup;
 mod table;
 #[cfg(test)]
@@ -94,6 +95,8 @@ pub enum DebugAccess {
 pub struct Settings {
     /// By `Id`; unused for texts and output limits.
     numbers: [AtomicU64; table::COUNT],
+    /// The rows that the configuration names.
+    configured: RwLock<Vec<Id>>,
     /// By `OutputClass`.
     output_limits: RwLock<[OutputLimit; 3]>,
     /// `requirepass` as it was last set on this node; empty: none. Authentication uses the default
@@ -154,6 +157,7 @@ impl Default for Settings {
     fn default() -> Settings {
         let settings = Settings {
             numbers: std::array::from_fn(|_| AtomicU64::new(0)),
+            configured: RwLock::default(),
             output_limits: RwLock::default(),
             password: RwLock::default(),
             aclfile: RwLock::default(),
@@ -224,7 +228,8 @@ impl Settings {
             let value = match row.change {
                 _ if repeated => Err("duplicate parameter".into()),
                 Change::Live => value::parse(row.kind, text)
-                    .and_then(|value| files::check_open_files(row.id, value)),
+                    .and_then(|value| files::check_open_files(row.id, value))
+                    .and_then(|value| self.check_single_redis(row.id, value)),
                 Change::Never if self.text(row).eq_ignore_ascii_case(text) => continue,
                 Change::AtStart
                     if value::parse(row.kind, text).is_ok_and(|v| self.may_keep(row, v)) =>
@@ -343,6 +348,7 @@ impl Settings {
         let value =
             value::parse(row.kind, text).map_err(|reason| Unfit::Value(row.name, reason))?;
         self.store(row, value);
+        self.configured.write().push(row.id);
         Ok(())
     }
 
@@ -367,7 +373,7 @@ impl Settings {
             |row: &&Row| row.change != Change::Never && !matches!(row.kind, Kind::Alias(_));
         let rows = ROWS.iter().filter(is_configurable);
         let mut all: Vec<_> =
-            rows.map(|row| (row.name, self.text(row), row.default.to_owned())).collect();
+            rows.map(|row| (row.name, self.text(row), self.default_of(row))).collect();
         let texts = self.texts.read();
         let given = text_row::all().filter_map(|row| Some((row, texts.get(row.name)?)));
         all.extend(given.map(|(row, value)| (row.name, value.clone(), row.default.to_owned())));
@@ -393,11 +399,6 @@ impl Settings {
             one.is_ok() && one == other
         };
         one == other || kind.is_some_and(is_same)
-    }
-
-    /// Sets `cluster-enabled`, which clients can read: whether the node has peers decides it.
-    pub fn report_cluster(&self, enabled: bool) {
-        self.store(Id::ClusterEnabled.row(), Value::Number(u64::from(enabled)));
     }
 
     fn store(&self, row: &Row, value: Value) {
@@ -657,7 +658,7 @@ impl Settings {
         self.number(Id::SentinelAuthRequired) == 1
     }
 
-    /// Whether this node is part of a cluster.
+    /// Whether this node tells its clients that it is part of a cluster.
     pub fn cluster_enabled(&self) -> bool {
         self.number(Id::ClusterEnabled) == 1
     }

@@ -26,6 +26,7 @@ pub enum Id {
     Databases,
     IoThreads,
     ReadConsistency,
+    SingleRedis,
     Redirect,
     ForwardTimeoutMs,
     SentinelMasterNames,
@@ -348,13 +349,24 @@ pub const ROWS: &[Row] = &[
                 that run at about the same rate, read-index asks a quorum each time.",
     },
     Row {
+        id: Id::SingleRedis,
+        name: "single-redis",
+        kind: Kind::Bool,
+        default: "no",
+        change: Change::AtStart,
+        about: "Whether the nodes of a cluster of one shard answer as a single Redis does, for programs that \
+                know no cluster. Set it on every node. It changes three defaults: `redirect` to forward, \
+                `cluster-databases` to `databases`, and `forward-timeout-ms` to 30000.",
+    },
+    Row {
         id: Id::Redirect,
         name: "redirect",
         kind: Kind::Choice(REDIRECT),
         default: "moved",
         change: Change::Live,
         about: "How a node handles a command for another shard's key: moved redirects the client, \
-                forward sends the command to that shard and returns the reply.",
+                forward sends the command to that shard and returns the reply. With forward, a cluster of one \
+                shard takes keys of any slots in one command.",
     },
     Row {
         id: Id::ForwardTimeoutMs,
@@ -391,7 +403,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::Never,
-        about: "Whether this node was started as part of a cluster.",
+        about: "Whether this node was started as part of a cluster, and without `single-redis`.",
     },
     Row {
         id: Id::ClusterDatabases,

@@ -98,6 +98,11 @@ impl Slots {
         }
     }
 
+    /// Whether these are the slots of a standalone node.
+    pub fn is_standalone(&self) -> bool {
+        self.alone
+    }
+
     /// Whether commands may run on these slots.
     #[inline]
     pub fn gate(&self) -> &SlotGate {
@@ -274,7 +279,7 @@ impl Slots {
     }
 
     /// Whether a write combines keys of outgoing slots with others. Replayed where only the former exist, it
-    /// would have another result. Only scripts write to several slots.
+    /// would have another result.
     pub fn spans_outgoing_slots(&self, call: &Call<'_>) -> bool {
         let is_joined = |group: &GroupSlots| {
             group.outgoing().values().any(|move_| joins(std::slice::from_ref(call), &move_.slots))
@@ -331,7 +336,8 @@ fn joins(calls: &[Call<'_>], slots: &SlotSet) -> bool {
             true => inside = true,
             false => outside = true,
         });
-        inside && outside
+        let reaches_any = call.command.spec.reaches_any_slot.and_then(|reaches| reaches(call.args));
+        (inside && outside) || reaches_any.is_some()
     })
 }
 

@@ -256,6 +256,9 @@ impl World {
                     return Some(reply);
                 }
                 Outcome::Unknown(_) => return None,
+                Outcome::Unavailable | Outcome::WatchOutdated => {
+                    unreachable!("only the router says so")
+                }
                 Outcome::Moved | Outcome::NotLeader | Outcome::Pending => {
                     tokio::time::sleep(POLL).await
                 }

@@ -1,0 +1,307 @@
+//! A cluster of one shard that forwards takes keys of any slots, and with `single-redis` answers as one Redis.
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use compat_tests::client::Client;
+use compat_tests::cluster::{Cluster, info_field};
+use compat_tests::process::Process;
+use compat_tests::resp::Value;
+use compat_tests::standalone::program;
+use compat_tests::{ports, wait};
+
+const LIMIT: Duration = Duration::from_secs(30);
+const SINGLE: &[&str] = &["single-redis=yes", "fsync=no"];
+const FORWARD: &[&str] = &["redirect=forward", "fsync=no"];
+
+/// Sends a command whose arguments are separated by spaces; `_` stands for a space within one.
+fn say(client: &mut Client, line: &str) -> String {
+    let words: Vec<String> = line.split(' ').map(|word| word.replace('_', " ")).collect();
+    client.call(&words).to_string()
+}
+
+fn expect(client: &mut Client, story: &[(&str, &str)]) {
+    for (line, reply) in story {
+        assert_eq!(say(client, line), *reply, "{line}");
+    }
+}
+
+/// The keys `a`, `b`, `l` and so on are all in different slots.
+const ANY_SLOTS: &[(&str, &str)] = &[
+    ("FLUSHALL", "+OK"),
+    ("MSETNX a 1 b 2", ":1"),
+    ("RENAME a c", "+OK"),
+    ("WATCH b c", "+OK"),
+    ("MULTI", "+OK"),
+    ("INCR b", "+QUEUED"),
+    ("RPUSH l b c", "+QUEUED"),
+    ("DBSIZE", "+QUEUED"),
+    ("EXEC", "[:3, :2, :3]"),
+    ("SORT l BY * GET *", "[\"1\", \"3\"]"),
+    ("BLMOVE l m LEFT RIGHT 0", "\"b\""),
+    ("BRPOP x y m 0", "[\"m\", \"b\"]"),
+    ("EVAL #!lua\nredis.call('incr','b')_return_redis.call('incr','c') 0", ":2"),
+];
+
+#[test]
+fn one_shard_that_forwards_takes_keys_of_any_slots_at_every_node() {
+    for settings in [SINGLE, FORWARD] {
+        let cluster = Cluster::start(1, 3, settings);
+        for index in 0..3 {
+            let mut client = cluster.client(index);
+            wait::until_true("the newest feature level", LIMIT, || {
+                say(&mut client, "SUNION a:0 b:0") == "[]"
+            });
+            expect(&mut client, ANY_SLOTS);
+            let now_ms =
+                SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
+            let once = format!("ONCE k {now_ms}-{index} RENAME b d");
+            expect(&mut client, &[(&once, "+OK"), (&once, "+OK"), ("MGET b d", "[null, \"4\"]")]);
+        }
+        cluster.wait_until_replicas_agree();
+    }
+}
+
+#[test]
+fn without_the_switch_a_cluster_stays_a_cluster() {
+    let cluster = Cluster::start(1, 1, FORWARD);
+    let mut client = cluster.client(0);
+    assert_eq!(
+        info_field(cluster.nodes[0].port, "server", "redis_mode").as_deref(),
+        Some("cluster")
+    );
+    let story = [
+        ("SELECT 1", "-ERR SELECT is not allowed in cluster mode"),
+        ("SWAPDB 0 0", "-ERR SWAPDB is not allowed in cluster mode"),
+        ("CONFIG SET redirect moved", "+OK"),
+        ("RENAME a b", "-CROSSSLOT Keys in request don't hash to the same slot"),
+    ];
+    expect(&mut client, &story);
+}
+
+#[test]
+fn a_cluster_becomes_a_single_redis_node_by_node() {
+    let mut cluster = Cluster::start(1, 3, &["fsync=no"]);
+    expect(&mut cluster.client(0), &[("SET a 1", "+OK")]);
+    for index in 0..3 {
+        cluster.configure(index, "single-redis", "yes");
+        cluster.stop_node(index);
+        cluster.start_node(index);
+        cluster.wait_until_ready();
+        wait::until_true("the status to name the other nodes", LIMIT, || {
+            cluster.admin(&["status"]).1.matches("lacks the setting single-redis").count()
+                == 2 - index
+        });
+    }
+    expect(&mut cluster.client(1), &[("COPY a b DB 15", ":1")]);
+}
+
+#[test]
+fn every_node_of_a_single_redis_is_a_standalone_master_with_sixteen_databases() {
+    let cluster = Cluster::start(1, 3, SINGLE);
+    for index in 0..3 {
+        let (mut client, port) = (cluster.client(index), cluster.nodes[index].port);
+        let fields =
+            [("server", "redis_mode"), ("cluster", "cluster_enabled"), ("replication", "role")];
+        let values = fields.map(|(section, field)| info_field(port, section, field).expect(field));
+        assert_eq!(values, ["standalone", "0", "master"]);
+        let hello = say(&mut client, "HELLO 2");
+        assert!(hello.contains("\"mode\", \"standalone\", \"role\", \"master\""), "{hello}");
+        let story = [
+            ("CLUSTER SLOTS", "-ERR This instance has cluster support disabled"),
+            ("SET k v", "+OK"),
+            ("SWAPDB 0 15", "+OK"),
+            ("SELECT 15", "+OK"),
+            ("GETDEL k", "\"v\""),
+            ("SELECT 16", "-ERR DB index is out of range"),
+            ("EVAL #!lua_flags=no-cluster\nreturn_1 0", ":1"),
+        ];
+        expect(&mut client, &story);
+    }
+    // It prints the file, and then waits for the node.
+    let (dir, node) = (tempfile::tempdir().expect("a folder"), ports::address(ports::free(), 0));
+    let mut command = Command::new(program());
+    let peer = ports::address(cluster.nodes[0].port, 10_000).to_string();
+    command.args(["admin", "--node", &peer, "add-replica", "0", &node.to_string()]);
+    let adding = Process::start("add-replica", &mut command, dir.path());
+    wait::until_true("the new node's file", LIMIT, || adding.log().contains("single-redis = true"));
+}
+
+#[test]
+fn a_follower_shows_the_commands_of_its_clients_and_passes_their_settings_on() {
+    let cluster = Cluster::start(1, 3, SINGLE);
+    let leader = cluster.leader(0);
+    let (port, mut client) =
+        (cluster.nodes[(leader + 1) % 3].port, cluster.client((leader + 1) % 3));
+    let mut monitor = cluster.client((leader + 1) % 3);
+    expect(&mut monitor, &[("MONITOR", "+OK")]);
+    let story = [
+        ("CONFIG SET slowlog-log-slower-than 0", "+OK"),
+        ("EVAL return_redis.call('sadd','s','x') 0", ":1"),
+        ("LPUSH s y", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+    ];
+    expect(&mut client, &story);
+    assert!(say(&mut client, "SLOWLOG GET 1").contains("\"LPUSH\", \"s\", \"y\""));
+    let pushes = info_field(port, "commandstats", "cmdstat_lpush").expect("it is counted here");
+    assert!(pushes.starts_with("calls=1,") && pushes.ends_with("failed_calls=1"), "{pushes}");
+    assert_eq!(info_field(cluster.nodes[leader].port, "commandstats", "cmdstat_lpush"), None);
+    assert_eq!(info_field(port, "errorstats", "errorstat_WRONGTYPE").as_deref(), Some("count=1"));
+    assert!(info_field(port, "keyspace", "db0").is_some_and(|db| db.starts_with("keys=1,")));
+    let lines = monitor.frames(3).expect("three lines");
+    assert!(lines.contains("[0 lua] \"sadd\" \"s\" \"x\""), "{lines}");
+
+    expect(&mut client, &[("CONFIG SET maxmemory 1 availability-zone a", "+OK")]);
+    let at_leader = [
+        ("SET k v", "-OOM command not allowed when used memory > 'maxmemory'."),
+        ("CONFIG GET availability-zone", "[\"availability-zone\", \"\"]"),
+    ];
+    expect(&mut cluster.client(leader), &at_leader);
+}
+
+/// Waits until the topology has recorded a use of several slots; returns the refusal.
+fn refusal(cluster: &Cluster) -> String {
+    wait::until("the refusal of a second shard", LIMIT, || {
+        let (_, output) = cluster.admin(&["scale", "--shards", "2", "--dry-run"]);
+        output.contains("several hash slots").then_some(output)
+    })
+}
+
+#[test]
+fn every_way_to_use_several_slots_is_recorded() {
+    for (name, lines) in [
+        ("BLPOP", &["BLPOP a b 0.01"][..]),
+        ("MULTI", &["MULTI", "GET a", "GET b", "EXEC"]),
+        ("WATCH", &["WATCH a", "MULTI", "GET b", "EXEC"]),
+        ("EVAL", &["EVAL return_redis.call('get','b') 1 a"]),
+        ("SORT", &["SORT a BY *"]),
+    ] {
+        let cluster = Cluster::start(1, 1, SINGLE);
+        let mut client = cluster.client(0);
+        for line in ["MSET {a}1 1 {a}2 2", "DBSIZE", "EVAL return_redis.call('get','{a}1') 1 a"] {
+            assert!(!say(&mut client, line).starts_with('-'), "{line}");
+        }
+        lines.iter().for_each(|line| assert!(!say(&mut client, line).starts_with('-'), "{line}"));
+        let refusal = refusal(&cluster);
+        assert!(refusal.contains(&format!("first seen: {name})")), "{refusal}");
+    }
+}
+
+#[test]
+fn a_second_shard_is_refused_until_it_is_forced_and_then_every_key_stays_in_its_database() {
+    let mut cluster = Cluster::start(1, 1, &["single-redis=yes"]);
+    let mut client = cluster.client(0);
+    for number in 0..200 {
+        say(&mut client, &format!("SET key{number} {number}"));
+    }
+    expect(&mut client, &[("SWAPDB 0 7", "+OK")]);
+    refusal(&cluster);
+    cluster.kill_node(0);
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    cluster.add_shard();
+    let (is_done, output) = cluster.admin(&["scale", "--shards", "2"]);
+    assert!(!is_done && output.contains("SWAPDB") && output.contains("--force"), "{output}");
+    // The second shard has no slots yet, so its node forwards everything.
+    expect(&mut cluster.client(1), &[("MSETNX a 1 b 2", ":1")]);
+
+    let (is_done, output) = cluster.admin(&["scale", "--shards", "2", "--force", "--wait"]);
+    assert!(is_done, "{output}");
+    for index in 0..2 {
+        let mut client = cluster.client(index);
+        wait::until_true("CROSSSLOT", LIMIT, || {
+            say(&mut client, "MSETNX a 1 b 2").starts_with("-CROSSSLOT")
+        });
+        expect(&mut client, &[("DBSIZE", ":2"), ("SELECT 7", "+OK"), ("DBSIZE", ":200")]);
+        for number in 0..200 {
+            assert_eq!(say(&mut client, &format!("GET key{number}")), format!("\"{number}\""));
+        }
+    }
+}
+
+/// Counts up one key with each command until `stops`, and checks every reply.
+fn count_up(mut client: Client, lines: &[String], rounds: &AtomicU64, stops: &AtomicBool) {
+    for count in 1.. {
+        let replies: Vec<String> = lines.iter().map(|line| say(&mut client, line)).collect();
+        let last = replies.last().expect("there is a command").trim_matches(['[', ']']);
+        assert_eq!(last, Value::Integer(count).to_string(), "{lines:?}: {replies:?}");
+        rounds.fetch_add(1, Ordering::Relaxed);
+        if stops.load(Ordering::Relaxed) {
+            return;
+        }
+    }
+}
+
+/// Runs writes, scripts and transactions at these nodes while `during` runs. Its argument waits for more rounds.
+fn under_load(
+    cluster: &mut Cluster,
+    nodes: &[usize],
+    name: &str,
+    during: impl FnOnce(&mut Cluster, &dyn Fn()),
+) -> u64 {
+    const CLIENTS: usize = 12;
+    let (rounds, stops) = (AtomicU64::new(0), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let clients = (0..CLIENTS).map(|number| {
+            let (client, key) =
+                (cluster.client(nodes[number % nodes.len()]), format!("{name}{number}"));
+            let lines = match number % 3 {
+                0 => vec![format!("INCR {key}")],
+                1 => vec![format!("EVAL return_redis.call('incr',KEYS[1]) 1 {key}")],
+                _ => vec!["MULTI".into(), format!("INCR {key}"), "EXEC".into()],
+            };
+            let (rounds, stops) = (&rounds, &stops);
+            scope.spawn(move || count_up(client, &lines, rounds, stops))
+        });
+        let clients: Vec<_> = clients.collect();
+        during(cluster, &|| {
+            let wanted = rounds.load(Ordering::Relaxed) + 1000;
+            // A client that has ended has failed, which the end of the scope reports.
+            wait::within(LIMIT, || {
+                let has_failed = clients.iter().any(|client| client.is_finished());
+                (has_failed || rounds.load(Ordering::Relaxed) >= wanted).then_some(())
+            });
+        });
+        stops.store(true, Ordering::Relaxed);
+    });
+    rounds.into_inner()
+}
+
+#[test]
+fn writes_scripts_and_transactions_at_surviving_nodes_count_once_when_the_leader_is_killed() {
+    let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    for round in 0..3 {
+        let leader = cluster.leader(0);
+        let followers = [(leader + 1) % 3, (leader + 2) % 3];
+        let rounds =
+            under_load(&mut cluster, &followers, &format!("r{round}:"), |cluster, more| {
+                more();
+                cluster.kill_node(leader);
+                more();
+            });
+        assert!(rounds >= 2000, "the clients did not go on: {rounds} rounds");
+        cluster.start_node(leader);
+        cluster.wait_until_ready();
+    }
+    cluster.wait_until_replicas_agree();
+}
+
+#[test]
+fn scripts_and_plain_writes_share_entries() {
+    let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    let leader = cluster.leader(0);
+    let port = cluster.nodes[leader].port;
+    let entries = || -> u64 {
+        info_field(port, "stats", "total_entries_applied")
+            .and_then(|count| count.parse().ok())
+            .expect("a count")
+    };
+    let before = entries();
+    let rounds = under_load(&mut cluster, &[leader], "k", |_, more| more());
+    let entries = entries() - before;
+    // Taking turns, twelve clients put two or three commands into an entry.
+    compat_tests::timing::expect(
+        rounds >= 4 * entries,
+        &format!("{rounds} commands took {entries} entries"),
+    );
+}

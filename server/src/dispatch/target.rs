@@ -1,0 +1,199 @@
+//! The gate about slots: which shard a request is for, and whether its client has to ask another node.
+
+use keyspace::command::Flags;
+use keyspace::slot::slot_of;
+use keyspace::{Args, Command, Spec, inner_command};
+use resp::Reply;
+use shard::across;
+use shard::any_slots::SLOTS_SPREAD;
+use shard::base::settings::Redirect;
+use shard::local_clients::RequestGrouping;
+use shard::migration::SlotState;
+
+use super::Dispatch;
+use crate::commands::{self, Row, TOO_NEW};
+use crate::redirect::{is_last, redirection};
+
+pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+const ACROSS_IN_MULTI: &str = "ERR the command covers every shard of the cluster, so it cannot run \
+     in a transaction";
+
+/// Which shards a request is for.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    /// A single shard.
+    Shard(u32),
+    /// Several shards, each of which executes its part.
+    Several(&'static Command),
+}
+
+/// The slots of a request's keys.
+#[derive(Default)]
+struct Slots {
+    first: Option<u16>,
+    are_several: bool,
+}
+
+impl Slots {
+    /// Adds a command's keys; `false`: its key arguments are malformed.
+    #[inline]
+    fn add(&mut self, spec: &Spec, args: Args<'_>) -> bool {
+        let found = spec.key_indexes(args, &mut |index| {
+            let slot = slot_of(args[index]);
+            self.are_several |= *self.first.get_or_insert(slot) != slot;
+        });
+        found.is_ok()
+    }
+}
+
+impl Dispatch {
+    /// The shards that a request is for. Fails if no shard can execute it, or if the client has to ask another node.
+    pub(super) fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
+        (self.owned, self.needs_all_slots) = (true, false);
+        if !self.node.shard.clustered {
+            return Ok(Target::Shard(self.node.shard.id));
+        }
+        let spec = row.spec();
+        let mut slots = Slots::default();
+        let is_well_formed = slots.add(spec, args);
+        let has_rules = spec.refused_in_cluster.is_some() || spec.reaches_any_slot.is_some();
+        if (has_rules || spec.flags.has(Flags::RUNS_COMMAND))
+            && let Some(shard) = self.check_rules(spec, args, &mut slots)?
+        {
+            return Ok(self.all_slots_of(shard));
+        }
+        // The handler reports malformed key arguments, since it knows the text.
+        let Some(slot) = slots.first.filter(|_| is_well_formed) else {
+            return self.target_without_keys(row);
+        };
+        let first_queued = self.session.multi.as_mut().map(|multi| *multi.slot.get_or_insert(slot));
+        if slots.are_several || first_queued.is_some_and(|first| first != slot) {
+            return self.target_of_several_slots(row, args);
+        }
+        self.owned = self.node.shard.slots.gate().serves(slot);
+        let shard = self.node.shard.owner(slot);
+        let grouping = match spec.flags.has(Flags::NEVER_FORWARDED) {
+            true => RequestGrouping::Alone,
+            false => self.grouping(args),
+        };
+        match redirection(&self.node, Some(&self.session.client), slot, shard, grouping) {
+            Some(moved) => Err(moved),
+            None => Ok(Target::Shard(shard)),
+        }
+    }
+
+    /// The shard of the open transaction. Fails with the reply if its slots have moved since it was queued.
+    pub(super) fn transaction_target(&mut self) -> Result<u32, Reply<'static>> {
+        let multi = self.session.multi.as_ref().expect("the caller checked");
+        let local = &self.node.shard;
+        if multi.needs_all_slots {
+            let shard = local.any_slots.shard().ok_or(SLOTS_SPREAD)?;
+            self.all_slots_of(shard);
+            return Ok(shard);
+        }
+        if let Some(watch) = self.session.watch.as_ref().filter(|_| local.clustered) {
+            let mut slots = watch.keys.iter().map(|(_, key)| slot_of(key)).chain(multi.slot);
+            let first = slots.next();
+            if slots.any(|slot| Some(slot) != first) {
+                // It runs on any shard that has these slots, but a second one may get some of them.
+                local.any_slots.admit("watch");
+            }
+        }
+        let Some(slot) = multi.slot else {
+            self.owned = !local.slots.is_moving();
+            return Ok(local.id);
+        };
+        self.owned = local.slots.gate().serves(slot);
+        let (shard, client) = (local.owner(slot), Some(&*self.session.client));
+        redirection(&self.node, client, slot, shard, RequestGrouping::Transaction)
+            .map_or(Ok(shard), Err)
+    }
+
+    /// Applies a cluster's rules to a command's arguments, and to those of the command that it runs (ONCE), whose
+    /// keys it adds to `slots`. Returns the shard for a command that reaches keys which it does not name.
+    #[cold]
+    fn check_rules(
+        &self,
+        spec: &'static Spec,
+        args: Args<'_>,
+        slots: &mut Slots,
+    ) -> Result<Option<u32>, Reply<'static>> {
+        let inner =
+            inner_command(spec, args).and_then(|args| Some((commands::lookup(args)?.spec(), args)));
+        if let Some((spec, args)) = inner {
+            // Malformed key arguments name no key, and the reply will be an error.
+            slots.add(spec, args);
+        }
+        let (spec, args) = inner.unwrap_or((spec, args));
+        self.node.shard.any_slots.check(spec, args).map_err(|refusal| self.refusal(refusal))
+    }
+
+    fn target_without_keys(&mut self, row: Row) -> Result<Target, Reply<'static>> {
+        let local = &self.node.shard;
+        // FLUSHALL covers every slot, including those that are moving.
+        self.owned = !(row.spec().flags.has(Flags::WRITE) && local.slots.is_moving());
+        let command = match row {
+            Row::Data(command) if self.forwards() && across::covers_all_shards(command) => command,
+            _ => return Ok(Target::Shard(local.id)),
+        };
+        if self.session.multi.is_some() {
+            let shard =
+                local.any_slots.admit("multi").ok_or_else(|| self.refusal(ACROSS_IN_MULTI))?;
+            return Ok(self.all_slots_of(shard));
+        }
+        // A single Redis runs the command itself, so that MONITOR and the statistics show it.
+        match local.any_slots.shard().filter(|_| local.settings.is_single_redis()) {
+            Some(shard) => Ok(self.all_slots_of(shard)),
+            None => Ok(Target::Several(command)),
+        }
+    }
+
+    fn target_of_several_slots(
+        &mut self,
+        row: Row,
+        args: Args<'_>,
+    ) -> Result<Target, Reply<'static>> {
+        let is_queued = self.session.multi.is_some();
+        let name = if is_queued { "multi" } else { row.spec().name };
+        if let Some(shard) = self.node.shard.any_slots.admit(name) {
+            return Ok(self.all_slots_of(shard));
+        }
+        match row {
+            Row::Data(command)
+                if self.forwards() && !is_queued && across::is_split(command, args) =>
+            {
+                Ok(Target::Several(command))
+            }
+            _ => Err(self.refusal(CROSSSLOT)),
+        }
+    }
+
+    /// Notes that the request, and the transaction that it is queued for, need all slots, which `shard` owns.
+    fn all_slots_of(&mut self, shard: u32) -> Target {
+        self.needs_all_slots = true;
+        self.owned = self.node.shard.slots.gate().state_of_all(None) == SlotState::Served;
+        if let Some(multi) = &mut self.session.multi {
+            multi.needs_all_slots = true;
+        }
+        Target::Shard(shard)
+    }
+
+    /// The reply for one of a cluster's rules. A single Redis names the true cause while it is being upgraded.
+    fn refusal(&self, rule: &'static str) -> Reply<'static> {
+        Reply::error(if self.node.shard.any_slots.awaits_upgrade() { TOO_NEW } else { rule })
+    }
+
+    fn forwards(&self) -> bool {
+        self.node.config.settings.redirect() == Redirect::Forward
+    }
+
+    fn grouping(&self, args: Args<'_>) -> RequestGrouping {
+        if self.session.multi.is_some() {
+            RequestGrouping::Transaction
+        } else if self.commands == 0 && is_last(args, self.input_end) {
+            RequestGrouping::Alone
+        } else {
+            RequestGrouping::Pipeline
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Places a client's watch at its shard's leader, renews it there, and removes it.
+
+use std::sync::Arc;
+
+use tokio::time::{Instant, timeout_at};
+
+use super::{Home, Shadow, Watch, WatchEpoch, WatchedKey, deletion_of_expired};
+use crate::forward::link::Answer;
+use crate::local_shard::LocalShard;
+use crate::router::{LEADER_POLL, TaskReplySink, lead};
+use crate::segment::Outcome;
+
+impl LocalShard {
+    /// Adds keys to a client's WATCH, which the shard's leader keeps. `watch` names the shard and session. `None`: the
+    /// shard has no leader, and the whole watch is gone.
+    pub async fn watch(
+        self: &Arc<LocalShard>,
+        mut watch: Watch,
+        keys: Vec<WatchedKey>,
+    ) -> Option<Watch> {
+        let (is_first, link_breaks) = (watch.keys.is_empty(), self.links.breaks());
+        if is_first && self.clustered && self.settings.is_single_redis() && watch.shard == self.id {
+            // A watch that was lost before stays broken.
+            let shadow = Shadow { flag: Arc::default(), epoch: WatchEpoch::default() };
+            watch.shadow = (!watch.flag.is_set()).then_some(shadow);
+        }
+        if let Some(shadow) = &watch.shadow {
+            keys.iter().for_each(|(db, key)| self.watches.add(*db, key, &shadow.flag));
+        }
+        let placed = self.place(&watch, &keys, Instant::now() + self.forward_timeout()).await;
+        watch.keys.extend(keys);
+        let Some((home, Answer { term, .. })) = placed else {
+            self.forget_watch(&watch);
+            return None;
+        };
+        let has_moved = !is_first && (home, term) != (watch.home, watch.term);
+        if has_moved {
+            // A former leader watches the first keys and misses later changes. So EXEC aborts, or renews the watch.
+            self.forget_at_leader(&watch);
+            self.watches.remove(&watch);
+            if watch.shadow.is_some() {
+                watch.flag = Arc::default();
+            }
+        }
+        (watch.home, watch.term) = (home, term);
+        match &mut watch.shadow {
+            Some(shadow) if is_first => shadow.epoch = WatchEpoch { term, link_breaks },
+            Some(shadow) if has_moved => shadow.epoch = WatchEpoch::default(),
+            _ => {}
+        }
+        Some(watch)
+    }
+
+    /// The epoch of watches that are placed now.
+    pub fn watch_epoch(&self) -> WatchEpoch {
+        WatchEpoch { term: self.group.term(), link_breaks: self.links.breaks() }
+    }
+
+    /// Places a watch with a shadow at the present leader. Returns whether its keys are unchanged since they were
+    /// first watched; `None`: the shard has no leader.
+    pub async fn renew_watch(self: &Arc<LocalShard>, watch: &mut Watch) -> Option<bool> {
+        let deadline = Instant::now() + self.forward_timeout();
+        let link_breaks = self.links.breaks();
+        self.forget_at_leader(watch);
+        let fresh = Watch::new(watch.session, watch.shard);
+        let (home, Answer { term, as_of }) = self.place(&fresh, &watch.keys, deadline).await?;
+        (watch.flag, watch.home, watch.term) = (fresh.flag, home, term);
+        // The leader notices the entries after this one, and the shadow those up to it.
+        timeout_at(deadline, self.group.wait_applied(as_of)).await.ok()?.ok()?;
+        let shadow = watch.shadow.as_mut().expect("only a watch with a shadow is renewed");
+        shadow.epoch = WatchEpoch { term, link_breaks };
+        Some(as_of > 0 && !shadow.flag.is_set())
+    }
+
+    /// Ends a watch.
+    pub fn forget_watch(&self, watch: &Watch) {
+        self.forget_at_leader(watch);
+        if let Some(shadow) = &watch.shadow {
+            self.watches.remove_flag(&shadow.flag, &watch.keys);
+        }
+    }
+
+    fn forget_at_leader(&self, watch: &Watch) {
+        match watch.home {
+            Home::Here => self.watches.remove(watch),
+            Home::At(leader) => self.links.unwatch(leader, watch.shard, watch.session),
+        }
+    }
+
+    /// Watches more keys at the leader, and returns where. `None`: none took them before the deadline.
+    async fn place(
+        self: &Arc<LocalShard>,
+        watch: &Watch,
+        keys: &[WatchedKey],
+        deadline: Instant,
+    ) -> Option<(Home, Answer)> {
+        loop {
+            let placed = self.try_place(watch, keys, deadline).await;
+            if placed.is_some() || Instant::now() >= deadline {
+                return placed;
+            }
+            self.leader_changed(LEADER_POLL).await;
+        }
+    }
+
+    async fn try_place(
+        self: &Arc<LocalShard>,
+        watch: &Watch,
+        keys: &[WatchedKey],
+        deadline: Instant,
+    ) -> Option<(Home, Answer)> {
+        if watch.shard != self.id || !self.group.leads() {
+            let leader = self.leader_of(watch.shard).filter(|&leader| leader != self.node_id)?;
+            let asked = self.links.watch(leader, watch, keys, deadline);
+            return Some((Home::At(leader), asked.await?));
+        }
+        let term = self.group.term();
+        self.batcher.quorum().confirm(&self.group).await.ok()?;
+        let places = keys.iter().map(|(db, key)| (*db, &key[..]));
+        if let Some(deletion) = deletion_of_expired(&self.keyspace, places)
+            && lead(self, &TaskReplySink, deletion).await.outcome != Outcome::Done
+        {
+            return None;
+        }
+        if !self.group.leads() || self.group.term() != term {
+            return None;
+        }
+        keys.iter().for_each(|(db, key)| self.watches.add(*db, key, &watch.flag));
+        Some((Home::Here, Answer { term, as_of: self.reached_index() }))
+    }
+}
