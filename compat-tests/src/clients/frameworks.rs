@@ -149,7 +149,7 @@ pub const FRAMEWORKS: [Framework; 12] = [
         pin: ("python-redis5/requirements.txt", "channels=="),
         needs: "its defaults, [with redis-py 5](#django-channels); a restart ends its consumers",
         needs_single_redis: "its defaults, [with redis-py 5](#django-channels)",
-        needs_forwarding: "cannot run at every node: a script of it does not declare its keys",
+        needs_forwarding: "fails at the nodes of other shards than its own: one of its scripts does not declare its keys",
         can_share_a_slot: false,
         needs_supervisor: true,
         loses_messages: Loss::WithConnection,

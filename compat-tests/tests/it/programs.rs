@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use compat_tests::clients::frameworks::{FRAMEWORKS, Framework, Loss};
+use compat_tests::clients::programs::{self, Deployment};
 use compat_tests::clients::source;
 use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
@@ -163,6 +164,20 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
     println!("{:.1?}: nothing is lost", started.elapsed());
     drop(runs);
     cluster.wait_until_replicas_agree();
+}
+
+#[test]
+fn frameworks_without_workers_run_on_a_single_redis() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    let follower = cluster.nodes[(cluster.leader(0) + 1) % 3].port;
+    let [on_ioredis, _] = &programs::FRAMEWORKS;
+    let command = on_ioredis.command(Deployment::Standalone, follower, 0, "check", "single");
+    let mut program = Process::start("checks", &mut command.expect("Node.js"), dir.path());
+    wait::until("the checks", LIMIT, || program.exit_status());
+    for framework in FRAMEWORKS.iter().filter(|framework| !framework.has_programs()) {
+        assert!(program.log().contains(&format!("{}: ok", framework.name)), "{}", framework.name);
+    }
 }
 
 #[test]
