@@ -28,6 +28,7 @@ const OTHER_ERRORS: [(&[&str], &[&str]); 7] = [
             "ERR Increment is not",
             "ERR LBOUND",
             "ERR UBOUND",
+            "ERR value cannot be Infinity",
         ],
     ),
     (&["msetex"], &["ERR invalid numkeys value", "ERR wrong number of key-value pairs"]),
@@ -37,6 +38,7 @@ const OTHER_ERRORS: [(&[&str], &[&str]); 7] = [
     (
         &["xnack"],
         &[
+            "ERR Invalid RETRYCOUNT",
             "ERR mode must be",
             "ERR number of IDs",
             "ERR numids must be",
