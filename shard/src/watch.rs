@@ -63,7 +63,7 @@ pub struct Watch {
     /// Database and key.
     pub keys: Vec<(u8, Vec<u8>)>,
     /// With `single-redis`.
-    pub shadow: Option<Shadow>,
+    pub shadow: Option<Box<Shadow>>,
 }
 
 /// Watches the same keys in this node's own replica, so that a watch can be renewed after its leader has lost it.

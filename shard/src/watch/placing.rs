@@ -22,7 +22,7 @@ impl LocalShard {
         if is_first && self.clustered && self.settings.is_single_redis() && watch.shard == self.id {
             // A watch that was lost before stays broken.
             let shadow = Shadow { flag: Arc::default(), epoch: WatchEpoch::default() };
-            watch.shadow = (!watch.flag.is_set()).then_some(shadow);
+            watch.shadow = (!watch.flag.is_set()).then(|| Box::new(shadow));
         }
         if let Some(shadow) = &watch.shadow {
             keys.iter().for_each(|(db, key)| self.watches.add(*db, key, &shadow.flag));
