@@ -45,7 +45,11 @@ impl Dispatch {
     /// request has to wait.
     pub fn run_hooks(&mut self, row: Row, shard: u32, args: Args<'_>) -> Option<Action> {
         if self.is_paused(row, args) {
-            return Some(if self.segment.is_empty() { Action::Pause } else { Action::Flush });
+            if !self.segment.is_empty() {
+                return Some(Action::Flush);
+            }
+            // A script that this replica does not know yet counts as one that writes.
+            return Some(self.catch_up_once().unwrap_or(Action::Pause));
         }
         if self.session.multi.is_some() && !runs_inside_multi(row) {
             return None;

@@ -424,6 +424,13 @@ impl Dispatch {
         shard == self.node.shard.id && self.owned && (self.reads == Reads::Here || may_lag())
     }
 
+    /// [`Action::CatchUp`] if this replica lacks writes that were answered here, once per request.
+    pub fn catch_up_once(&mut self) -> Option<Action> {
+        let waits = !self.has_caught_up && self.node.shard.lags_own_clients();
+        self.has_caught_up |= waits;
+        waits.then_some(Action::CatchUp)
+    }
+
     fn run_server(
         &mut self,
         command: &'static ServerCommand,
@@ -444,9 +451,8 @@ impl Dispatch {
         }
         // INFO, SUBSCRIBE and their like use this replica, and follow every write that was answered here.
         let uses_replica = ordered && !command.spec.flags.has(Flags::MAY_REPLICATE);
-        if uses_replica && !self.has_caught_up && self.node.shard.lags_own_clients() {
-            self.has_caught_up = true;
-            return Action::CatchUp;
+        if uses_replica && let Some(action) = self.catch_up_once() {
+            return action;
         }
         if ordered {
             // The command may return what was measured.

@@ -159,6 +159,21 @@ fn a_follower_shows_the_commands_of_its_clients_and_passes_their_settings_on() {
     expect(&mut cluster.client(leader), &at_leader);
 }
 
+#[test]
+fn a_follower_that_pauses_writes_runs_a_script_that_was_just_loaded_and_only_reads() {
+    let cluster = Cluster::start(1, 3, SINGLE);
+    let mut client = cluster.client((cluster.leader(0) + 1) % 3);
+    expect(&mut client, &[("CLIENT PAUSE 600000 WRITE", "+OK")]);
+    for number in 0..20 {
+        let script = format!("#!lua flags=no-writes\nreturn {number}");
+        let hash = client.call(&["SCRIPT", "LOAD", &script]).to_string();
+        expect(
+            &mut client,
+            &[(&format!("EVALSHA {} 0", hash.trim_matches('"')), &format!(":{number}"))],
+        );
+    }
+}
+
 /// Waits until the topology has recorded a use of several slots; returns the refusal.
 fn refusal(cluster: &Cluster) -> String {
     wait::until("the refusal of a second shard", LIMIT, || {
