@@ -2,9 +2,9 @@
 //! not captured.
 
 use bytes::Bytes;
-use prost::Message as _;
+use prost::Message;
 
-use super::proto::{meta, migrate, raft};
+use super::proto::{forward, meta, migrate, raft};
 
 /// A method of one of Ringfort's services, or any other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -73,10 +73,7 @@ impl Method {
         sole_match([
             (is_append(&shape, message), Method::Append),
             (is_snapshot(&shape, message), Method::Snapshot),
-            (
-                shape.fits("1v 2v 3v 4v 5s 6s 7s 8s 9v 10s 11v 12v 13v 14v 15s 16v 17v", "1v"),
-                Method::Execute,
-            ),
+            (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),
             (shape.fits("1s 2s 3v", "1s"), Method::Publish),
             (shape.fits("1v 2s", "2s") && !is_snapshot(&shape, message), Method::Steps),
         ])
@@ -87,7 +84,7 @@ impl Method {
         let shape = Shape::of(message)?;
         sole_match([
             (is_append_reply(&shape, message), Method::Append),
-            (shape.fits("1v 2v 3s 4s 5v 6v 7s 8v", "2v"), Method::Execute),
+            (shape.has("2v") && is_exactly::<forward::ExecuteResponse>(message), Method::Execute),
             (shape.fits("1v 2v 9s", "1v"), Method::FollowLeader),
             (is_topology(&shape, message), Method::Watch),
             (is_step_answer(&shape, message), Method::Steps),
@@ -140,8 +137,12 @@ fn is_append_reply(shape: &Shape, message: &Bytes) -> bool {
 }
 
 fn is_topology(shape: &Shape, message: &Bytes) -> bool {
-    shape.fits("1s 2v 3s 4s 5s 6v 7v 8v 9s 10s", "1s 2v 3s 4s")
-        && meta::Topology::decode(message.clone()).is_ok()
+    shape.has("1s 2v 3s 4s") && is_exactly::<meta::Topology>(message)
+}
+
+/// Whether it decodes as an `M` with no byte left over. Unlike a list of fields, this holds when `M` gets a new one.
+fn is_exactly<M: Message + Default>(message: &Bytes) -> bool {
+    M::decode(message.clone()).is_ok_and(|decoded| decoded.encoded_len() == message.len())
 }
 
 fn is_step_answer(shape: &Shape, message: &Bytes) -> bool {
@@ -179,22 +180,27 @@ impl Shape {
         fields.is_sorted_by_key(|(number, _)| *number).then_some(Shape(fields))
     }
 
-    /// Whether all fields are among `known`, and all of `needed` are present. `3s` is field 3 with a string or
-    /// message, `3v` with a number.
+    /// Whether all fields are among `known`, and all of `needed` are present.
     fn fits(&self, known: &str, needed: &str) -> bool {
-        let field = |text: &str| {
-            let (number, kind) = text.split_at(text.len() - 1);
-            (number.parse().unwrap_or(0), kind.chars().next().unwrap_or(' '))
-        };
-        let known: Vec<(u64, char)> = known.split(' ').map(field).collect();
-        self.0.iter().all(|have| known.contains(have))
-            && needed.split(' ').map(field).all(|need| self.0.contains(&need))
+        self.0.iter().all(|have| fields(known).any(|field| field == *have)) && self.has(needed)
     }
+
+    /// Whether all of these fields are present.
+    fn has(&self, needed: &str) -> bool {
+        fields(needed).all(|need| self.0.contains(&need))
+    }
+}
+
+/// Parses a list of fields. `3s` is field 3 with a string or message, `3v` with a number.
+fn fields(list: &str) -> impl Iterator<Item = (u64, char)> {
+    list.split(' ').map(|text| {
+        let (number, kind) = text.split_at(text.len() - 1);
+        (number.parse().unwrap_or(0), kind.chars().next().unwrap_or(' '))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::proto::forward;
     use super::*;
 
     fn append() -> raft::AppendRequest {
@@ -248,12 +254,13 @@ mod tests {
             let append = raft::AppendRequest { entries: vec![first], ..append() };
             assert_eq!(request(append.encode_to_vec()), Some(Method::Append));
         }
-        for scripts_unrestricted in [false, true] {
+        for is_current in [false, true] {
             let execute = forward::ExecuteRequest {
                 id: 4,
                 resp: 2,
                 timeout_ms: 9,
-                scripts_unrestricted,
+                scripts_unrestricted: is_current,
+                receipt: is_current.then_some(forward::Receipt { boot: 7, number: 1, term: 3 }),
                 ..Default::default()
             };
             assert_eq!(request(execute.encode_to_vec()), Some(Method::Execute));
