@@ -19,6 +19,7 @@
 
 mod closing;
 mod drafting;
+mod keeping;
 mod linger;
 mod proposer;
 mod queue;
@@ -234,14 +235,18 @@ impl Batcher {
         }
     }
 
+    /// Why the outcome of a batch that is given up now is unknown.
+    fn unknown_cause(&self) -> UnknownCause {
+        if self.quorum.is_lost() { UnknownCause::Quorum } else { UnknownCause::Leadership }
+    }
+
     /// Returns the segments of a batch that was not applied here.
     fn fail(&self, mut in_flight: InFlight, result: Result<(), ProposeError>) {
         let (outcome, failure) = match result {
             Err(ProposeError::NotLeader { .. }) => (Outcome::NotLeader, Failure::NotExecuted),
             Err(ProposeError::TooLarge) => (Outcome::Done, Failure::NotExecuted),
             _ => {
-                let is_lost = self.quorum.is_lost();
-                let cause = if is_lost { UnknownCause::Quorum } else { UnknownCause::Leadership };
+                let cause = self.unknown_cause();
                 (Outcome::Unknown(cause), Failure::Unknown(cause))
             }
         };

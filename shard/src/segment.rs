@@ -317,6 +317,14 @@ impl Segment {
         }
     }
 
+    /// The same segments, in place.
+    pub fn client_segments_mut(self: &mut Box<Segment>) -> &mut [Box<Segment>] {
+        match self.drafted.is_empty() {
+            true => std::slice::from_mut(self),
+            false => &mut self.drafted,
+        }
+    }
+
     /// Adds a read.
     pub fn read(&mut self, db: u8, args: Args<'_>, silent: bool) {
         self.reads.command(db, args);

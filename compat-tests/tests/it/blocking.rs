@@ -368,16 +368,16 @@ fn a_node_of_a_cluster_that_stops_sends_no_error_to_clients_that_it_cannot_redir
 }
 
 #[test]
-fn a_client_blocked_through_another_node_is_disconnected_when_the_leader_is_killed() {
+fn a_client_blocked_through_another_node_goes_on_waiting_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(1, 3, &["fsync=no"]);
     let leader = cluster.leader(0);
     let mut waiting = cluster.client((leader + 1) % 3);
     send_line(&mut waiting, "BLPOP k 0");
     wait_for_all_blocked(&cluster, 1);
     cluster.kill_node(leader);
-    // The leader may have served it just before. Celery's workers exit at an error.
-    let ended = waiting.reply().expect_err("the node closes the connection without a reply");
-    assert!(compat_tests::client::is_closed(&ended), "{ended}");
+    let new_leader = cluster.leader(0);
+    assert_eq!(cluster.client(new_leader).call(&["RPUSH", "k", "job"]).to_string(), ":1");
+    assert_eq!(reply(&mut waiting).to_string(), r#"["k", "job"]"#);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use keyspace::command::Flags;
 use keyspace::slot::slot_of;
-use keyspace::{Args, Command, Spec, inner_command};
+use keyspace::{Args, Command, Run, Spec, inner_command};
 use resp::Reply;
 use shard::across;
 use shard::any_slots::SLOTS_SPREAD;
@@ -134,6 +134,12 @@ impl Dispatch {
         self.owned = !(row.spec().flags.has(Flags::WRITE) && local.slots.is_moving());
         let command = match row {
             Row::Data(command) if self.forwards() && across::covers_all_shards(command) => command,
+            // A script may access any key, also at the node of a shard that has no slots yet.
+            Row::Data(Command { run: Run::Draft(_), .. }) => {
+                let owner = local.any_slots.shard().filter(|owner| *owner != local.id);
+                let own = Target::Shard(local.id);
+                return Ok(owner.map_or(own, |owner| self.all_slots_of(owner)));
+            }
             _ => return Ok(Target::Shard(local.id)),
         };
         if self.session.multi.is_some() {

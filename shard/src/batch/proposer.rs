@@ -120,12 +120,13 @@ impl Batcher {
     /// Proposes an entry, and waits until it is applied here, is certain never to be, or is given up.
     async fn propose(
         self: &Arc<Batcher>,
+        batch: u64,
         payload: Bytes,
         group: &Group,
     ) -> Result<(), ProposeError> {
         let fence = EntryReader::new(&payload).ok().and_then(|entry| entry.fence());
         let restores = self.restores.load(Ordering::SeqCst);
-        let mut should_give_up = self.give_up_check(group);
+        let mut should_give_up = self.give_up_check(batch, group);
         let leader = group.clone();
         let mut proposing = Box::pin(async move { leader.propose(payload).await });
         let Some(proposed) = wait(&mut proposing, &mut should_give_up).await else {
@@ -156,14 +157,17 @@ impl Batcher {
 
     /// Returns a check whether to give up a proposal. While this node leads, a proposal waits as
     /// long as a quorum answers. After that, it waits as long as a command may be without a leader.
-    fn give_up_check(&self, group: &Group) -> impl FnMut() -> bool {
+    /// A batch with blocking commands may be kept longer (`keeping`).
+    fn give_up_check(&self, batch: u64, group: &Group) -> impl FnMut() -> bool {
         let mut without_leadership = Duration::ZERO;
         move || {
-            if group.leads() {
-                return self.quorum.is_lost();
-            }
-            without_leadership += PROPOSAL_CHECK_INTERVAL;
-            without_leadership >= Duration::from_millis(self.quorum.limit())
+            let is_due = if group.leads() {
+                self.quorum.is_lost()
+            } else {
+                without_leadership += PROPOSAL_CHECK_INTERVAL;
+                without_leadership >= Duration::from_millis(self.quorum.limit())
+            };
+            is_due && !self.keep_blocking(batch)
         }
     }
 }
@@ -241,7 +245,7 @@ impl Proposer {
             let Some(payload) = payload else {
                 return Returned { number, segments, result: Ok(()) };
             };
-            let result = batcher.propose(payload, &group).await;
+            let result = batcher.propose(number, payload, &group).await;
             batcher.publish(&published, &result);
             Returned { number, segments, result }
         })

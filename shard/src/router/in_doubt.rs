@@ -29,7 +29,8 @@ pub(super) fn expect<'a>(
     is_traceable.then(|| local.batcher.receipts().expect(segment, local.group.term()))
 }
 
-/// Replaces a segment's unknown outcome by the true one, unless the log does not tell it before the deadline.
+/// Replaces a segment's unknown outcome by the true one, unless the log does not tell it before the deadline. The
+/// blocking command of a single Redis has no deadline, since what it has popped may have to be put back.
 pub(super) async fn settle(
     local: &LocalShard,
     sink: &impl ReplySink,
@@ -39,8 +40,9 @@ pub(super) async fn settle(
 ) {
     let term = expectation.receipt.term;
     let ticket = segment.blocking.as_ref().map(|blocking| blocking.ticket.clone());
+    let has_deadline = ticket.is_none() || !local.settings.is_single_redis();
     // A blocked command has waited at a working leader until now.
-    let deadline =
+    let mut deadline =
         if ticket.is_some() { Instant::now() + local.forward_timeout() } else { deadline };
     // The last entry that may execute the request, once its leader has revoked it.
     let mut last_possible = None;
@@ -61,6 +63,9 @@ pub(super) async fn settle(
                 return;
             }
             None => {}
+        }
+        if !has_deadline {
+            deadline = Instant::now() + local.forward_timeout();
         }
         let ending = ticket.as_ref().and_then(|ticket| ticket.ending());
         if Instant::now() >= deadline

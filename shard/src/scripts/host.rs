@@ -10,6 +10,7 @@ use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
 use resp::Reply;
 
+use crate::across::covers_all_shards;
 use crate::any_slots::AnySlots;
 use crate::base::measure::report;
 use crate::base::settings::Settings;
@@ -100,6 +101,10 @@ impl ScriptHost for ShardScriptHost {
             self.server.monitor(call.db, call.args);
         }
         let (_, any_slots) = self.cluster.as_ref()?;
+        if covers_all_shards(call.command) {
+            // With a second shard, KEYS and its like would silently cover only a part.
+            any_slots.admit("eval");
+        }
         let batch = self.batch.load(Ordering::Relaxed);
         let mut served = match any_slots.check(&call.command.spec, call.args) {
             Ok(None) => true,

@@ -189,6 +189,7 @@ fn every_way_to_use_several_slots_is_recorded() {
         ("MULTI", &["MULTI", "GET a", "GET b", "EXEC"]),
         ("WATCH", &["WATCH a", "MULTI", "GET b", "EXEC"]),
         ("EVAL", &["EVAL return_redis.call('get','b') 1 a"]),
+        ("EVAL", &["EVAL return_redis.call('keys','*') 0"]),
         ("SORT", &["SORT a BY *"]),
     ] {
         let cluster = Cluster::start(1, 1, SINGLE);
@@ -218,7 +219,8 @@ fn a_second_shard_is_refused_until_it_is_forced_and_then_every_key_stays_in_its_
     let (is_done, output) = cluster.admin(&["scale", "--shards", "2"]);
     assert!(!is_done && output.contains("SWAPDB") && output.contains("--force"), "{output}");
     // The second shard has no slots yet, so its node forwards everything.
-    expect(&mut cluster.client(1), &[("MSETNX a 1 b 2", ":1")]);
+    let story = [("MSETNX a 1 b 2", ":1"), ("EVAL return_redis.call('dbsize') 0", ":2")];
+    expect(&mut cluster.client(1), &story);
 
     let (is_done, output) = cluster.admin(&["scale", "--shards", "2", "--force", "--wait"]);
     assert!(is_done, "{output}");

@@ -177,6 +177,45 @@ fn a_job_that_is_popped_after_its_worker_timed_out_returns_to_the_queue() {
 }
 
 #[test]
+fn a_job_that_is_popped_after_a_long_time_without_a_quorum_returns_to_the_queue() {
+    let name = "a_job_that_is_popped_after_a_long_time_without_a_quorum_returns_to_the_queue";
+    run(name, |mut cluster| {
+        const OUTAGE_MS: u64 = 45_000;
+        let mut popped = 0;
+        for (is_at_leader, after_us) in [(true, 0), (false, 400), (false, 800), (false, 1250)] {
+            let leader = cluster.leader(0);
+            let host = if is_at_leader { leader } else { cluster.followers(leader)[0] };
+            assert_eq!(cluster.call(leader, "RPUSH jobs x y").0, "2");
+            let worker = cluster.send(host, "BRPOP jobs 2", PATIENT_MS);
+            let writer = cluster.send(host, "INCR n", PATIENT_MS);
+            if is_at_leader {
+                cluster.run_for(10);
+            } else {
+                cluster.run_until_sent(after_us);
+            }
+            let mut hosts = cluster.followers(leader).to_vec();
+            hosts.push(leader);
+            hosts
+                .into_iter()
+                .filter(|other| *other != host)
+                .for_each(|other| cluster.freeze(other, OUTAGE_MS));
+            cluster.run_for(OUTAGE_MS - 5_000);
+            assert!(writer.borrow().is_some(), "other commands wait for 30 s only");
+            cluster.run_for(10_000);
+            let reply = cluster.reply(&worker);
+            let left = ["RPOP jobs"; 3].map(|line| cluster.call(host, line).0);
+            if reply == "Null" {
+                assert_eq!(left, ["y", "x", "Null"]);
+            } else {
+                assert!(reply.contains('y') && left == ["x", "Null", "Null"], "{reply}, {left:?}");
+                popped += 1;
+            }
+        }
+        assert!(popped < 3, "the outage began too late");
+    });
+}
+
+#[test]
 fn a_watch_outlives_its_leader_and_aborts_only_for_a_change() {
     run("a_watch_outlives_its_leader_and_aborts_only_for_a_change", |mut cluster| {
         const QUIET: &[(u64, &str)] =
