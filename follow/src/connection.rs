@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::{Address, FollowError, SourceUrl};
+use crate::{Address, FollowError, SourceUrl, info};
 
 /// How long a connection may take. Other continents are 0.3 s away.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -182,6 +182,20 @@ impl Connection {
 
     pub(crate) fn broken(&self, why: impl ToString) -> FollowError {
         FollowError::Protocol { address: self.address.clone(), why: why.to_string() }
+    }
+
+    /// Fails if other nodes take writes for the same data, which CLIENT PAUSE here does not stop.
+    pub(crate) async fn check_sole_master(&mut self) -> Result<(), FollowError> {
+        let text = match self.call(&["INFO"]).await? {
+            Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
+            Value::Error(reply) => return Err(self.refused("INFO", reply)),
+            _ => return Err(self.broken("INFO is no text")),
+        };
+        let has_peers = info::number(&text, "raft_voters").is_some_and(|voters| voters > 1);
+        match has_peers && info::field(&text, "redis_mode") == Some("standalone") {
+            true => Err(FollowError::SeveralMasters { address: self.address.clone() }),
+            false => Ok(()),
+        }
     }
 
     /// The error for a command that the server refused.

@@ -49,6 +49,15 @@ pub enum FollowError {
         /// Its master, as the replica knows it.
         master: String,
     },
+    /// The source is a node of Ringfort's single Redis.
+    #[error(
+        "{address} is one of several nodes that take writes, and cannot pause them all: stop your application, \
+         and import without --switch until nothing is missing"
+    )]
+    SeveralMasters {
+        /// The server.
+        address: String,
+    },
     /// The address leads to a Sentinel.
     #[error(
         "{address} is a Sentinel: use redis-sentinel://{address}/NAME with the name of the master"

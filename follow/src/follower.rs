@@ -167,6 +167,7 @@ impl Follower {
     pub async fn pause_writes(&mut self, for_ms: u64) -> Result<u64, FollowError> {
         let until = Instant::now() + Duration::from_millis(for_ms);
         let mut source = self.connect_to_master().await?;
+        source.check_sole_master().await?;
         let duration = for_ms.to_string();
         let pause: &[&str] = match self.endpoint.version >= (6, 2) {
             true => &["CLIENT", "PAUSE", &duration, "WRITE"],

@@ -174,6 +174,16 @@ fn a_follower_that_pauses_writes_runs_a_script_that_was_just_loaded_and_only_rea
     }
 }
 
+#[test]
+fn an_import_does_not_claim_to_have_paused_a_single_redis() {
+    let (source, target) = (Cluster::start(1, 3, SINGLE), Cluster::start(1, 1, SINGLE));
+    let url = format!("redis://127.0.0.1:{}", source.nodes[source.leader(0)].port);
+    let spool = tempfile::tempdir().expect("there is room");
+    let spool = spool.path().to_str().expect("it is UTF-8");
+    let (is_done, output) = target.admin(&["import", &url, "--switch", "--spool", spool]);
+    assert!(!is_done && output.contains("cannot pause them all"), "{output}");
+}
+
 /// Waits until the topology has recorded a use of several slots; returns the refusal.
 fn refusal(cluster: &Cluster) -> String {
     wait::until("the refusal of a second shard", LIMIT, || {
