@@ -7,7 +7,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 
 use super::{Group, lease};
-use crate::Peers;
+use crate::{NodeId, Peers};
 
 impl Group {
     /// How long ago this node sent, as the leader, the last message that a quorum has answered. `None`:
@@ -20,6 +20,12 @@ impl Group {
         }
         let metrics = self.inner.metrics.borrow_watched();
         metrics.last_quorum_acked.as_ref().map(|sent| sent.elapsed())
+    }
+
+    /// The same for one member.
+    pub fn member_answered_ago(&self, node: NodeId) -> Option<Duration> {
+        let metrics = self.inner.metrics.borrow_watched();
+        Some(metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?.elapsed())
     }
 
     /// Whether this node is the group's only voter.

@@ -10,6 +10,7 @@ pub mod link;
 pub mod proto;
 mod report;
 pub mod service;
+mod silence;
 
 use keyspace::entry::RequestId;
 use raft::{Identity, NodeId};

@@ -17,7 +17,7 @@ use futures::{Stream, StreamExt};
 use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Block, DATABASES_MAX, Run};
-use raft::{Level, uptime};
+use raft::{Level, NodeId, uptime};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -27,6 +27,7 @@ use super::proto::{
     self, ExecuteRequest, ExecuteResponse, FollowLeaderRequest, Leader, PublishRequest,
     PublishResponse,
 };
+use super::silence::{Silence, return_waits};
 use super::{REQUESTS_MAX, RESPONSE_BYTES_MAX, decode_ops, protocol, receipt};
 use crate::base::hangups::{self, Hangups};
 use crate::base::measure::command_log;
@@ -65,9 +66,9 @@ impl Forward for ForwardService {
         request: Request<Streaming<ExecuteRequest>>,
     ) -> Result<Response<Self::ExecuteStream>, Status> {
         let local = self.local()?;
-        local.identity.admit(&request)?;
+        let caller = local.identity.admit(&request)?;
         let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
-        tokio::spawn(serve(local, request.into_inner(), responses));
+        tokio::spawn(serve(local, caller.node, request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
     }
 
@@ -148,6 +149,7 @@ fn stopping() -> Status {
 /// Serves one stream until it ends. Then the watches of its sessions end.
 async fn serve(
     local: Arc<LocalShard>,
+    caller: NodeId,
     mut requests: Streaming<ExecuteRequest>,
     responses: mpsc::Sender<Result<ExecuteResponse, Status>>,
 ) {
@@ -166,6 +168,7 @@ async fn serve(
     // node's clients.
     let mut waiting = FuturesUnordered::new();
     let mut notes = FuturesUnordered::new();
+    let mut silence = Silence::of(caller);
     loop {
         let unanswered = in_flight.len() + waiting.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
@@ -190,6 +193,9 @@ async fn serve(
                 if responses.send(Ok(response)).await.is_err() {
                     return;
                 }
+            }
+            () = silence.begun(&local), if !waiting.is_empty() && local.settings.is_single_redis() => {
+                return_waits(&local, sessions.tickets.values());
             }
             request = requests.message(), if in_flight.len() < REQUESTS_MAX => {
                 // A broken stream ends like a finished one: the sender decides what its requests'

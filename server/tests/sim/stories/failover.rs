@@ -216,6 +216,22 @@ fn a_job_that_is_popped_after_a_long_time_without_a_quorum_returns_to_the_queue(
 }
 
 #[test]
+fn a_follower_that_is_frozen_is_not_handed_jobs() {
+    run("a_follower_that_is_frozen_is_not_handed_jobs", |mut cluster| {
+        let leader = cluster.leader(0);
+        let [frozen, _] = cluster.followers(leader);
+        let worker = cluster.send(frozen, "BRPOP jobs 0", PATIENT_MS);
+        cluster.run_for(200);
+        cluster.freeze(frozen, 3_000);
+        cluster.run_for(1_000);
+        assert_eq!(cluster.call(leader, "RPUSH jobs x").0, "1");
+        cluster.run_for(500);
+        assert_eq!(cluster.call(leader, "LLEN jobs").0, "1");
+        assert!(cluster.reply(&worker).contains('x'), "it waits again when its node thaws");
+    });
+}
+
+#[test]
 fn a_watch_outlives_its_leader_and_aborts_only_for_a_change() {
     run("a_watch_outlives_its_leader_and_aborts_only_for_a_change", |mut cluster| {
         const QUIET: &[(u64, &str)] =
