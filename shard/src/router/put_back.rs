@@ -4,20 +4,34 @@
 //! then, and its job would be lost.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use keyspace::entry::Record;
 use resp::ReplyDecoder;
+use tokio::time::{Instant, sleep};
 
-use super::{TaskReplySink, execute};
+use super::{LEADER_POLL, TaskReplySink, execute};
 use crate::forward::MESSAGE_BYTES_MAX;
 use crate::local_shard::LocalShard;
 use crate::segment::{Outcome, Segment};
 
+/// How long elements wait for a leader with a quorum. Far longer than a client's command, since nobody else has them.
+const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
+
 /// Undoes a finished blocking segment of `shard`, if it has popped anything. Returns whether it had: then its reply
 /// must not be sent.
 pub async fn put_back(local: &Arc<LocalShard>, shard: u32, popped: &Segment) -> bool {
-    let Some(undoing) = undoing(popped) else { return false };
-    let undone = execute(local, &TaskReplySink, shard, undoing).await;
+    let deadline = Instant::now() + RETRY_MAX;
+    let undone = loop {
+        let Some(undoing) = undoing(popped) else { return false };
+        let undone = execute(local, &TaskReplySink, shard, undoing).await;
+        // For a moment after a quorum has returned, commands are still refused.
+        let may_retry = Instant::now() < deadline && !local.blocked.is_stopping();
+        if undone.outcome != Outcome::Unavailable || !may_retry {
+            break undone;
+        }
+        sleep(LEADER_POLL).await;
+    };
     if undone.outcome != Outcome::Done || undone.out.starts_with(b"-") {
         let reply = String::from_utf8_lossy(&undone.out);
         tracing::warn!(

@@ -175,6 +175,27 @@ fn a_follower_that_pauses_writes_runs_a_script_that_was_just_loaded_and_only_rea
 }
 
 #[test]
+fn a_job_that_is_popped_when_killed_followers_return_is_put_back() {
+    let mut cluster = Cluster::start(1, 3, &["single-redis=yes", "forward-timeout-ms=3000"]);
+    let leader = cluster.leader(0);
+    let (mut worker, mut writer) = (cluster.client(leader), cluster.client(leader));
+    expect(&mut writer, &[("RPUSH jobs x", ":1")]);
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    followers.iter().for_each(|index| cluster.kill_node(*index));
+    worker.send(b"BRPOP jobs 0.1\r\n").expect("it is connected");
+    writer.try_call(&["INCR", "n"]).expect_err("the leader gives up, and closes the connection");
+    followers.iter().for_each(|index| cluster.start_node(*index));
+    cluster.wait_until_ready();
+    // If another node leads now, the connection may close instead.
+    let reply = worker.reply().map(|reply| reply.to_string()).unwrap_or_default();
+    assert!(!reply.contains('x'), "{reply}");
+    wait::until_true("the job's return", LIMIT, || {
+        let length = cluster.client(leader).try_call(&["LLEN", "jobs"]);
+        length.is_ok_and(|length| length.to_string() == ":1")
+    });
+}
+
+#[test]
 fn an_import_does_not_claim_to_have_paused_a_single_redis() {
     let (source, target) = (Cluster::start(1, 3, SINGLE), Cluster::start(1, 1, SINGLE));
     let url = format!("redis://127.0.0.1:{}", source.nodes[source.leader(0)].port);
