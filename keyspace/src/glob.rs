@@ -8,34 +8,73 @@
 //! of the pattern, and only the empty pattern matches the empty text (callers handle a single `*`
 //! before, see [`is_everything`]).
 
+use std::convert::Infallible;
+
+use crate::budget::{Budget, BudgetExceeded};
+
+/// Steps for each byte of the text that count as linear work: those of any pattern of this length. Chosen by eye.
+const STEPS_FREE_PER_BYTE: usize = 32;
+
 /// Whether `pattern` matches the whole of `text`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    let Ok(is_match) = matches_counted(pattern, text, |_| Ok::<(), Infallible>(()));
+    is_match
+}
+
+/// The same for a command, which spends the steps of a long pattern.
+pub(crate) fn matches_within(
+    pattern: &[u8],
+    text: &[u8],
+    budget: &Budget,
+) -> Result<bool, BudgetExceeded> {
+    if pattern.len() <= STEPS_FREE_PER_BYTE {
+        return Ok(matches(pattern, text));
+    }
+    let mut free = text.len().saturating_mul(STEPS_FREE_PER_BYTE);
+    matches_counted(pattern, text, |steps| {
+        let excess = steps.saturating_sub(free);
+        free = free.saturating_sub(steps);
+        if excess > 0 { budget.spend_work(excess as u64) } else { Ok(()) }
+    })
+}
+
+/// Calls `count` with the number of the pattern's bytes that it has read, again and again, and stops if that fails.
+fn matches_counted<E>(
+    pattern: &[u8],
+    text: &[u8],
+    mut count: impl FnMut(usize) -> Result<(), E>,
+) -> Result<bool, E> {
     if text.is_empty() {
-        return pattern.is_empty();
+        return Ok(pattern.is_empty());
     }
     let (mut p, mut t) = (0, 0);
     // Where to resume after a mismatch: after the last star, with it consuming one byte more.
     let mut retry: Option<(usize, usize)> = None;
     while t < text.len() {
         if pattern.get(p) == Some(&b'*') {
+            count(1)?;
             p += 1;
             if p == pattern.len() {
-                return true;
+                return Ok(true);
             }
             retry = Some((p, t));
             continue;
         }
-        if let Some(next) = step(pattern, p, text[t]) {
+        let (is_match, next) = step(pattern, p, text[t]);
+        count(next - p)?;
+        if is_match {
             p = next;
             t += 1;
             continue;
         }
-        let Some((after_star, taken)) = retry else { return false };
+        let Some((after_star, taken)) = retry else { return Ok(false) };
         retry = Some((after_star, taken + 1));
         p = after_star;
         t = taken + 1;
     }
-    pattern[p..].iter().all(|&byte| byte == b'*')
+    let stars = pattern[p..].iter().take_while(|&&byte| byte == b'*').count();
+    count(stars)?;
+    Ok(p + stars == pattern.len())
 }
 
 /// Whether the pattern is a single `*`, which matches every key, even the empty one.
@@ -43,19 +82,19 @@ pub fn is_everything(pattern: &[u8]) -> bool {
     pattern == b"*"
 }
 
-/// Matches one byte against the element at `p`. Returns the position after the element if it
-/// matches.
-fn step(pattern: &[u8], p: usize, byte: u8) -> Option<usize> {
-    match *pattern.get(p)? {
-        b'?' => Some(p + 1),
-        b'[' => class(pattern, p + 1, byte),
-        b'\\' if p + 1 < pattern.len() => (pattern[p + 1] == byte).then_some(p + 2),
-        literal => (literal == byte).then_some(p + 1),
+/// Matches one byte against the element at `p`. Returns whether it matches, and the position after the element.
+fn step(pattern: &[u8], p: usize, byte: u8) -> (bool, usize) {
+    match pattern.get(p) {
+        None => (false, p),
+        Some(b'?') => (true, p + 1),
+        Some(b'[') => class(pattern, p + 1, byte),
+        Some(b'\\') if p + 1 < pattern.len() => (pattern[p + 1] == byte, p + 2),
+        Some(literal) => (*literal == byte, p + 1),
     }
 }
 
 /// Matches one byte against the class whose content starts at `p`.
-fn class(pattern: &[u8], mut p: usize, byte: u8) -> Option<usize> {
+fn class(pattern: &[u8], mut p: usize, byte: u8) -> (bool, usize) {
     let negated = pattern.get(p) == Some(&b'^');
     if negated {
         p += 1;
@@ -81,7 +120,7 @@ fn class(pattern: &[u8], mut p: usize, byte: u8) -> Option<usize> {
             }
         }
     }
-    (found != negated).then_some(p)
+    (found != negated, p)
 }
 
 /// As in Redis on x86-64, ranges compare bytes as signed and may be reversed.
@@ -103,7 +142,8 @@ mod tests {
             (Some(b'*'), None) => model(&pattern[1..], text),
             (Some(b'*'), Some(_)) => model(&pattern[1..], text) || model(pattern, &text[1..]),
             (Some(_), Some(&byte)) => {
-                step(pattern, 0, byte).is_some_and(|next| model(&pattern[next..], &text[1..]))
+                let (is_match, next) = step(pattern, 0, byte);
+                is_match && model(&pattern[next..], &text[1..])
             }
             _ => false,
         }

@@ -17,6 +17,9 @@ const REPEATED_MAX: u64 = 1 << 20;
 /// The most bytes of a sample with repetition: the limit of a string.
 const REPEATED_BYTES_MAX: usize = 512 * 1024 * 1024;
 
+/// Steps to draw an element and to reply with it.
+const DRAW_STEPS: u64 = 16;
+
 /// If the sample has at least a quarter of the elements, deciding for each element in turn is
 /// cheaper than remembering the chosen ones.
 const DENSE_SHARE: usize = 4;
@@ -47,20 +50,41 @@ impl Count {
     }
 
     /// Whether elements may repeat.
-    pub(crate) fn repeats(self) -> bool {
+    fn repeats(self) -> bool {
         self.0 < 0
     }
 
-    /// Random indexes into a collection of `len` elements; ascending, unless they may repeat.
-    pub(crate) fn places(self, view: &View<'_>, len: usize) -> Result<Vec<usize>, Reply<'static>> {
-        if self.repeats() {
-            let count = self.0.unsigned_abs();
-            if count > REPEATED_MAX {
-                return Err(TOO_MANY);
-            }
-            return Ok((0..count).map(|_| random_index(view, len)).collect());
+    /// Random elements of a collection of `len` elements, in its order unless they may repeat. `at_all` returns those at
+    /// some indexes. `bytes` returns the length of one, and how much of that the reply has.
+    pub(crate) fn sample<T>(
+        self,
+        view: &View<'_>,
+        len: usize,
+        at_all: impl FnOnce(&[usize]) -> Vec<T>,
+        bytes: impl Fn(&T) -> (usize, usize),
+    ) -> Result<Vec<T>, Reply<'static>> {
+        if !self.repeats() {
+            let count = usize::try_from(self.0).unwrap_or(usize::MAX);
+            return Ok(at_all(&distinct_indexes(view, len, count)));
         }
-        Ok(distinct_indexes(view, len, usize::try_from(self.0).unwrap_or(usize::MAX)))
+        let count = self.0.unsigned_abs();
+        if count > REPEATED_MAX {
+            return Err(TOO_MANY);
+        }
+        view.budget().spend_work(count.saturating_sub(len as u64) * DRAW_STEPS)?;
+        let state = view.random_state();
+        let indexes: Vec<usize> = (0..count).map(|_| random_index(view, len)).collect();
+        let drawn = at_all(&indexes);
+        check_bytes(drawn.iter().map(|element| bytes(element).0))?;
+        let returned = indexes.iter().zip(drawn.iter().map(|element| bytes(element).1));
+        if let Err(exceeded) = view.budget().spend_repeats(returned) {
+            // A refused command has no effect, not even on the random numbers of the next one.
+            if let Some(state) = state {
+                view.set_random_state(state);
+            }
+            return Err(exceeded.into());
+        }
+        Ok(drawn)
     }
 }
 
@@ -98,7 +122,7 @@ pub(crate) fn distinct_indexes(view: &View<'_>, len: usize, count: usize) -> Vec
 }
 
 /// Fails if a sample with repetition, given by the lengths of its elements, would be too long.
-pub(crate) fn check_bytes(lengths: impl Iterator<Item = usize>) -> Result<(), Reply<'static>> {
+fn check_bytes(lengths: impl Iterator<Item = usize>) -> Result<(), Reply<'static>> {
     let mut rest = REPEATED_BYTES_MAX;
     for length in lengths {
         rest = rest.checked_sub(length).ok_or(TOO_MANY)?;

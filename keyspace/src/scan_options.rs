@@ -1,10 +1,12 @@
 //! The options and the reply format that SCAN, HSCAN, SSCAN and ZSCAN share.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use resp::Reply;
 
-use crate::argument::{SYNTAX, integer, is, option_value};
+use crate::argument::{Answer, SYNTAX, integer, is, option_value};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{Arg, ArgKind};
 use crate::glob;
 use crate::number::parse_cursor;
@@ -29,6 +31,8 @@ pub(crate) struct ScanOptions<'a> {
     pub(crate) names_only: bool,
     /// Only keys of this type are returned. An unknown type is not an error; it matches nothing.
     kind: Option<&'a [u8]>,
+    /// Matching was given up, so the step fails.
+    exceeded: Cell<Option<BudgetExceeded>>,
 }
 
 /// Parses a cursor. As in Redis, callers do that before the key lookup, and parse the options after
@@ -79,8 +83,13 @@ impl<'a> ScanOptions<'a> {
         kinds: bool,
         names_only: Option<&str>,
     ) -> Result<ScanOptions<'a>, Reply<'static>> {
-        let mut options =
-            ScanOptions { count: COUNT_DEFAULT, pattern: None, names_only: false, kind: None };
+        let mut options = ScanOptions {
+            count: COUNT_DEFAULT,
+            pattern: None,
+            names_only: false,
+            kind: None,
+            exceeded: Cell::new(None),
+        };
         while let [option, tail @ ..] = rest {
             rest = tail;
             if names_only.is_some_and(|keyword| is(option, keyword)) {
@@ -109,8 +118,19 @@ impl<'a> ScanOptions<'a> {
     }
 
     /// Whether to return a key, field or member, according to MATCH.
-    pub(crate) fn admits(&self, name: &[u8]) -> bool {
-        self.pattern.is_none_or(|pattern| glob::matches(pattern, name))
+    pub(crate) fn admits(&self, name: &[u8], budget: &Budget) -> bool {
+        let Some(pattern) = self.pattern else { return true };
+        if self.exceeded.get().is_some() {
+            return false;
+        }
+        let matched = glob::matches_within(pattern, name, budget);
+        self.exceeded.set(matched.err());
+        matched == Ok(true)
+    }
+
+    /// The [`reply`] of a step, unless its pattern has exceeded the budget.
+    pub(crate) fn answer<'v>(&self, next: u64, found: Vec<Reply<'v>>) -> Answer<'v> {
+        self.exceeded.get().map_or_else(|| Ok(reply(next, found)), |exceeded| Err(exceeded.into()))
     }
 
     /// Whether to return keys of this type.

@@ -19,6 +19,11 @@ const INPUTS_MIN: u64 = 20;
 const OPTIONS: [&str; 6] =
     ["--sanitizer", "none", "--no-trace-compares", "--codegen-units", "4", "--target-dir"];
 
+/// An input fails beyond these. The longest string has 512 MB and may have as much spare capacity, and `apply` holds it in
+/// three replicas and a checkpoint. It also applies an entry four times, each for up to four seconds, which
+/// instrumentation makes about three times as long.
+const LIMITS: [&str; 3] = ["-malloc_limit_mb=1100", "-rss_limit_mb=3072", "-timeout=50"];
+
 /// Runs one target or all, for `seconds` each, two at a time.
 pub(crate) fn run(wanted: Option<&str>, seconds: u32, minimize_corpus: bool) -> TaskResult {
     let targets: Vec<Target> = TARGETS
@@ -92,7 +97,10 @@ impl Target {
             }
             _ => {
                 let panic = said.lines().skip_while(|line| !line.contains("panicked at")).take(5);
-                let input = said.lines().filter(|line| line.contains("Test unit written to"));
+                // The first names the limit that an input exceeded.
+                let marks = ["ERROR: libFuzzer", "Test unit written to"];
+                let input =
+                    said.lines().filter(|line| marks.iter().any(|mark| line.contains(mark)));
                 let told: Vec<&str> = panic.chain(input).collect();
                 Err(if told.is_empty() { said.into_owned() } else { told.join("\n") })
             }
@@ -116,7 +124,7 @@ impl Target {
 
     fn command(&self, corpora: &[&Path]) -> Command {
         let mut run = fuzz("run");
-        run.args(OPTIONS).arg(&self.build).arg(self.name).args(corpora).arg("--");
+        run.args(OPTIONS).arg(&self.build).arg(self.name).args(corpora).arg("--").args(LIMITS);
         run
     }
 

@@ -1,5 +1,7 @@
 //! Bitwise operations on whole strings: BITOP.
 
+use std::collections::HashMap;
+
 use resp::Reply;
 
 use crate::access::Txn;
@@ -9,6 +11,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::{Class, Destination, Events};
+use crate::listpack::PASSES_FREE;
 use crate::value::{StringValue, Ttl};
 
 pub(super) const BITOP: Command = Command {
@@ -20,7 +23,7 @@ pub(super) const BITOP: Command = Command {
         summary: "Stores the result of a bitwise operation on one or more strings at a key.",
         arity: -4,
         keys: Keys::Range { first: 2, last: -1, step: 1 },
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             Arg::new(
                 "operation",
@@ -115,6 +118,9 @@ fn bitop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     for key in keys {
         sources.push(txn.string(key)?.unwrap_or(StringValue::Bytes(b"")));
     }
+    if keys.len() > PASSES_FREE {
+        sources = without_idle_repeats(keys, &sources);
+    }
     let result = combined(operation, &sources);
     let length = result.len();
     if result.is_empty() {
@@ -123,6 +129,19 @@ fn bitop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         txn.set_raw(destination, result, Ttl::Clear);
     }
     Ok(Reply::Integer(length as i64))
+}
+
+/// Leaves out pairs of repeats that change no result. Of the sources after the first, operations depend only on which
+/// come an odd number of times (XOR), and which more than once (ONE).
+fn without_idle_repeats<'v>(keys: &[&[u8]], sources: &[StringValue<'v>]) -> Vec<StringValue<'v>> {
+    let mut counts: HashMap<&[u8], usize> = HashMap::new();
+    keys[1..].iter().for_each(|key| *counts.entry(key).or_default() += 1);
+    let mut kept = vec![sources[0]];
+    for (key, source) in keys.iter().zip(sources).skip(1) {
+        let count = counts.remove(key).unwrap_or(0);
+        kept.extend(std::iter::repeat_n(*source, count.min(2 + count % 2)));
+    }
+    kept
 }
 
 /// The result is as long as the longest source. There must be at least one.
@@ -154,13 +173,17 @@ fn fold(sources: &[StringValue<'_>], combine: impl Fn(u8, u8) -> u8) -> Vec<u8> 
     let mut result = Vec::with_capacity(longest);
     result.extend_from_slice(sources[0].as_bytes(&mut itoa::Buffer::new()));
     result.resize(longest, 0);
+    // Zeros either change nothing or clear the result. It is cleared only once, so that many short strings are cheap.
+    let (zeros_clear, mut cleared_from) = (combine(u8::MAX, 0) == 0, longest);
     for source in &sources[1..] {
         let mut digits = itoa::Buffer::new();
         let source = source.as_bytes(&mut digits);
-        let (common, past) = result.split_at_mut(source.len());
-        // Simple loops, so that the compiler can vectorize them.
-        common.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
-        past.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
+        // A simple loop, so that the compiler can vectorize it.
+        result.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        if zeros_clear && source.len() < cleared_from {
+            result[source.len()..cleared_from].fill(0);
+            cleared_from = source.len();
+        }
     }
     result
 }

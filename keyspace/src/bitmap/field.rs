@@ -51,7 +51,7 @@ pub(super) const BITFIELD: Command = Command {
         summary: "Reads and changes integers of any width within the string at a key.",
         arity: -2,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             Arg::key("key"),
             Arg::new(

@@ -42,7 +42,7 @@ pub(super) const SETBIT: Command = Command {
         summary: "Sets or clears a bit of the string at a key, padded with zero bytes up to there.",
         arity: 4,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             Arg::key("key"),
             Arg::new("bit-offset", ArgKind::Integer),

@@ -41,7 +41,7 @@ pub(super) const RESTORE: Command = Command {
         summary: "Sets a key to a serialized value from DUMP, of Ringfort or Redis.",
         arity: -4,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::DANGEROUS).and(Flags::EXPANDS),
         args: &[
             Arg::key("key"),
             Arg::new("milliseconds", ArgKind::Integer),
@@ -82,7 +82,7 @@ fn restore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return Err(Reply::error("ERR Invalid TTL value, must be >= 0"));
     }
     let limits = txn.limits();
-    let loaded = rdb::load(payload, &limits).map_err(|refused| {
+    let loaded = rdb::load(payload, &limits, txn.budget())?.map_err(|refused| {
         Reply::error(match refused {
             PayloadError::Footer => "ERR DUMP payload version or checksum are wrong",
             PayloadError::Value(_) => "ERR Bad data format",

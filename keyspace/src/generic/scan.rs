@@ -42,13 +42,16 @@ pub(super) fn matching_keys<'v>(
     pattern: &[u8],
 ) -> Reply<'v> {
     let everything = glob::is_everything(pattern);
-    let mut found = Vec::new();
+    let (mut found, mut matched) = (Vec::new(), Ok(true));
     view.scan_within(within, 0, usize::MAX, &mut |key, _| {
-        if everything || glob::matches(pattern, key) {
+        if !everything && matched.is_ok() {
+            matched = glob::matches_within(pattern, key, view.budget());
+        }
+        if matched == Ok(true) {
             found.push(Reply::Bulk(Cow::Owned(key.to_vec())));
         }
     });
-    Reply::Array(found)
+    matched.map_or_else(Reply::from, |_| Reply::Array(found))
 }
 
 pub(super) const RANDOMKEY: Command = Command {
@@ -110,9 +113,9 @@ pub(super) fn scan_step<'v>(
     let options = ScanOptions::of_keys(&args[1..])?;
     let mut found = Vec::new();
     let next = view.scan_within(within, cursor, options.count, &mut |key, value| {
-        if options.admits(key) && options.admits_kind(value.kind().name()) {
+        if options.admits(key, view.budget()) && options.admits_kind(value.kind().name()) {
             found.push(Reply::Bulk(Cow::Owned(key.to_vec())));
         }
     });
-    Ok(scan_options::reply(next, found))
+    options.answer(next, found)
 }

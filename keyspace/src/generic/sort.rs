@@ -9,14 +9,18 @@
 //! Strings are compared by their bytes, as Redis does in the C locale. Elements that compare equal
 //! keep their order in the collection.
 
+mod cost;
+
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use resp::Reply;
 
+use self::cost::{KeyPatterns, LongWeights};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::BudgetExceeded;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -59,7 +63,8 @@ pub(super) const SORT: Command = Command {
             .and(Flags::DENYOOM)
             .and(Flags::MOVABLE_KEYS)
             .and(Flags::DANGEROUS)
-            .and(Flags::PATTERN_KEYS),
+            .and(Flags::PATTERN_KEYS)
+            .and(Flags::EXPANDS),
         args: &[
             Arg::key("key"),
             BY,
@@ -86,11 +91,21 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     };
     let mut builder = ListBuilder::new(NodeLimit::of(&txn.limits()));
     let mut count = 0;
-    sorted(txn, args[1], &options)?.each_value(txn, &options, |value| {
-        let value = value.unwrap_or(StringValue::Bytes(b""));
-        builder.push(value.as_bytes(&mut itoa::Buffer::new()));
+    let mut push = |value: Reply<'_>| {
+        let mut digits = itoa::Buffer::new();
+        builder.push(match &value {
+            Reply::Bulk(bytes) => bytes,
+            Reply::BulkInteger(number) => digits.format(*number).as_bytes(),
+            _ => b"",
+        });
         count += 1;
-    });
+    };
+    let sorted = sorted(txn, args[1], &options)?;
+    // Values are collected only to be spent before they are copied: that may take more memory than the list.
+    match options.get.is_empty() || txn.budget().is_lifted() {
+        true => sorted.each_value(txn, &options, push)?,
+        false => sorted.values(txn, &options)?.into_iter().for_each(&mut push),
+    }
     match builder.finish() {
         Some(list) => txn.put(destination, list, Ttl::Clear),
         None => {
@@ -188,11 +203,7 @@ fn sort_ro<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 }
 
 fn answer<'v>(view: &'v View<'_>, key: &[u8], options: &Options<'_>) -> Answer<'v> {
-    let mut replies = Vec::new();
-    sorted(view, key, options)?.each_value(view, options, |value| {
-        replies.push(value.map_or(Reply::Null, |value| value.reply()));
-    });
-    Ok(Reply::Array(replies))
+    Ok(Reply::Array(sorted(view, key, options)?.values(view, options)?))
 }
 
 /// The options after the key.
@@ -294,18 +305,23 @@ impl<'a> Pattern<'a> {
     }
 
     /// The value for an element, if there is such a string or field.
-    fn value<'v>(self, view: &'v View<'_>, element: StringValue<'v>) -> Option<StringValue<'v>> {
+    fn value<'v>(
+        self,
+        view: &'v View<'_>,
+        element: StringValue<'v>,
+    ) -> Result<Option<StringValue<'v>>, BudgetExceeded> {
         let (before, after, field) = match self {
-            Pattern::Element => return Some(element),
-            Pattern::Constant => return None,
+            Pattern::Element => return Ok(Some(element)),
+            Pattern::Constant => return Ok(None),
             Pattern::Key { before, after, field } => (before, after, field),
         };
         let mut digits = itoa::Buffer::new();
         let key = [before, element.as_bytes(&mut digits), after].concat();
-        match field {
-            Some(field) => view.data::<Hash>(&key).ok()??.get(field, view.now_ms()),
-            None => view.string(&key).ok()?,
-        }
+        cost::spend_name(view.budget(), key.len() + field.map_or(0, <[u8]>::len))?;
+        let Some(field) = field else { return Ok(view.string(&key).ok().flatten()) };
+        let Ok(Some(hash)) = view.data::<Hash>(&key) else { return Ok(None) };
+        cost::spend_field(view.budget(), hash.scan_size().steps())?;
+        Ok(hash.get(field, view.now_ms()))
     }
 }
 
@@ -329,41 +345,57 @@ pub(crate) fn reads_other_slots(call: &Call<'_>) -> bool {
         })
 }
 
-/// The keys that such patterns name.
+/// The keys that such patterns name; none if they are too many, in which case the command fails on a draft.
 pub(crate) fn pattern_keys(view: &View<'_>, args: Args<'_>) -> Vec<Vec<u8>> {
     let Ok(options) = Options::read(args, true) else { return Vec::new() };
     let Ok(Some(source)) = Source::find(view, args[1]) else { return Vec::new() };
-    let patterns: Vec<Pattern<'_>> = options.by.into_iter().chain(options.get).collect();
-    let names = |element: StringValue<'_>| {
-        let element = element.to_bytes().into_owned();
-        let key = move |pattern: &Pattern<'_>| match pattern {
-            Pattern::Key { before, after, .. } => Some([before, &element[..], after].concat()),
-            Pattern::Element | Pattern::Constant => None,
-        };
-        patterns.iter().filter_map(key).collect::<Vec<_>>()
-    };
-    source.all().flat_map(names).collect()
+    let patterns = KeyPatterns::of(&options);
+    if patterns.check_listing(view, &source).is_err() {
+        return Vec::new();
+    }
+    let (mut keys, mut digits) = (Vec::new(), itoa::Buffer::new());
+    for element in source.all() {
+        let element = element.as_bytes(&mut digits);
+        keys.extend(patterns.0.iter().map(|(before, after)| [before, element, after].concat()));
+    }
+    keys
 }
 
 /// The elements that the options select, in order.
 struct Sorted<'v>(Vec<StringValue<'v>>);
 
 impl<'v> Sorted<'v> {
+    /// All values, which are borrowed, once they are spent.
+    fn values(
+        &self,
+        view: &'v View<'_>,
+        options: &Options<'_>,
+    ) -> Result<Vec<Reply<'v>>, BudgetExceeded> {
+        cost::spend_results(view.budget(), self.0.len(), options.get.len())?;
+        let mut values = Vec::with_capacity(self.0.len() * options.get.len().max(1));
+        self.each_value(view, options, |value| values.push(value))?;
+        if !options.get.is_empty() {
+            cost::spend_repeated_values(view.budget(), &values)?;
+        }
+        Ok(values)
+    }
+
     /// Passes on what the options ask for of each element: itself, or the values for GET.
     fn each_value(
         &self,
         view: &'v View<'_>,
         options: &Options<'_>,
-        mut emit: impl FnMut(Option<StringValue<'v>>),
-    ) {
+        mut emit: impl FnMut(Reply<'v>),
+    ) -> Result<(), BudgetExceeded> {
         for element in &self.0 {
             if options.get.is_empty() {
-                emit(Some(*element));
+                emit(element.reply());
             }
             for pattern in &options.get {
-                emit(pattern.value(view, *element));
+                emit(pattern.value(view, *element)?.map_or(Reply::Null, |value| value.reply()));
             }
         }
+        Ok(())
     }
 }
 
@@ -373,15 +405,18 @@ fn sorted<'v>(
     options: &Options<'_>,
 ) -> Result<Sorted<'v>, Reply<'static>> {
     let Some(source) = Source::find(view, key)? else { return Ok(Sorted(Vec::new())) };
+    if view.keyspace.is_draft() {
+        KeyPatterns::of(options).check_listing(view, &source)?;
+    }
     let range = options.range(source.len());
     // The order of a set is arbitrary. What is stored, or returned to a script, must not depend on
     // it.
     let for_store = matches!(source, Source::Set(_))
         && (options.destination.is_some() || view.keyspace.is_draft());
     match options.unsorted {
-        true if for_store => Ok(Sorted(by_text(source, None, view, options, range))),
+        true if for_store => Ok(Sorted(by_text(source, None, view, options, range)?)),
         true => Ok(Sorted(source.unsorted(options.descending, range))),
-        false if options.alpha => Ok(Sorted(by_text(source, options.by, view, options, range))),
+        false if options.alpha => Ok(Sorted(by_text(source, options.by, view, options, range)?)),
         false => by_number(source, view, options, range).map(Sorted),
     }
 }
@@ -393,14 +428,15 @@ fn by_text<'v>(
     view: &'v View<'_>,
     options: &Options<'_>,
     range: Range<usize>,
-) -> Vec<StringValue<'v>> {
+) -> Result<Vec<StringValue<'v>>, BudgetExceeded> {
     let mut weighted: Vec<(Option<Cow<'v, [u8]>>, StringValue<'v>)> = Vec::new();
-    weighted.extend(source.all().map(|element| {
-        let weight = by.map_or(Some(element), |by| by.value(view, element));
-        (weight.map(|weight| weight.to_bytes()), element)
-    }));
+    let mut long = LongWeights::default();
+    for element in source.all() {
+        let weight = weight(view, by, element, &mut long)?;
+        weighted.push((weight.map(|weight| weight.to_bytes()), element));
+    }
     // Elements without a value come first.
-    sort_and_limit(weighted, range, options.descending, |left, right| left.0.cmp(&right.0))
+    Ok(sort_and_limit(weighted, range, options.descending, |left, right| left.0.cmp(&right.0)))
 }
 
 /// Sorted as numbers: by the values for BY, or by the elements themselves. A missing value is 0.
@@ -411,9 +447,9 @@ fn by_number<'v>(
     range: Range<usize>,
 ) -> Result<Vec<StringValue<'v>>, Reply<'static>> {
     let mut weighted: Vec<(f64, StringValue<'v>)> = Vec::with_capacity(source.len());
+    let mut long = LongWeights::default();
     for element in source.all() {
-        let weight = options.by.map_or(Some(element), |by| by.value(view, element));
-        let weight = match weight {
+        let weight = match weight(view, options.by, element, &mut long)? {
             None => Some(0.0),
             Some(StringValue::Int(number)) => Some(number as f64),
             Some(StringValue::Bytes(text)) => parse_weight(text),
@@ -429,6 +465,19 @@ fn by_number<'v>(
         order.then_with(|| texts(left.1, right.1))
     };
     Ok(sort_and_limit(weighted, range, options.descending, order))
+}
+
+/// What an element is sorted by: its value for BY, or itself.
+fn weight<'v>(
+    view: &'v View<'_>,
+    by: Option<Pattern<'_>>,
+    element: StringValue<'v>,
+    long: &mut LongWeights,
+) -> Result<Option<StringValue<'v>>, BudgetExceeded> {
+    let Some(by) = by else { return Ok(Some(element)) };
+    let weight = by.value(view, element)?;
+    long.spend(view.budget(), weight)?;
+    Ok(weight)
 }
 
 const NOT_A_NUMBER: Reply<'static> =

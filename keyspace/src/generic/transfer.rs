@@ -27,7 +27,7 @@ pub(super) const COPY: Command = Command {
         summary: "Copies the value and the TTL of a key to another key.",
         arity: -3,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::OTHER_DB),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::OTHER_DB).and(Flags::EXPANDS),
         args: &[
             Arg::key("source"),
             Arg::key("destination"),

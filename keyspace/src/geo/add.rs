@@ -68,5 +68,5 @@ fn geoadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         triples.iter().map(|[longitude, latitude, _]| Ok(point(longitude, latitude)?.score()));
     let scores: Vec<f64> = scores.collect::<Result<_, Reply<'static>>>()?;
     let members = triples.iter().map(|[_, _, member]| *member);
-    add_all(txn, args[1], &options, scores.into_iter().zip(members))
+    add_all(txn, args[1], &options, scores.iter().copied().zip(members))
 }

@@ -8,7 +8,7 @@ use super::shape::distance;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
-use crate::zset::Zset;
+use crate::zset::{Zset, spend_searches};
 
 pub(super) const GEODIST: Command = Command {
     spec: Spec {
@@ -87,6 +87,7 @@ fn positions<'v>(
     missing: Reply<'static>,
 ) -> Answer<'v> {
     let zset = view.data::<Zset>(args[1])?;
+    spend_searches(view, args[1], args.len() - 2)?;
     let replies = args[2..]
         .iter()
         .map(|member| position(zset, member).map_or_else(|| missing.clone(), &reply));

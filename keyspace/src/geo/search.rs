@@ -65,7 +65,7 @@ const STORE: Arg = Arg::new(
 )
 .optional();
 
-const STORES: Flags = Flags::WRITE.and(Flags::DENYOOM);
+const STORES: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS);
 
 pub(super) const GEOSEARCH: Command = Command {
     spec: Spec {

@@ -3,8 +3,8 @@
 
 use resp::Reply;
 
-use super::Hash;
 use super::field_arguments::{FIELDS, fields, fields_or, time_ms};
+use super::{Hash, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -115,6 +115,7 @@ fn each_field(
     fields: Args<'_>,
     change: impl Fn(&mut Hash, &[u8]) -> i64,
 ) -> Answer<'static> {
+    cost::spend_expiries(txn, key, fields.len())?;
     let replies = txn.edit::<Hash, _>(key, |hash| {
         let replies: Vec<i64> = fields.iter().map(|field| change(hash, field)).collect();
         if !replies.iter().any(|reply| [DONE, DELETED].contains(reply)) {

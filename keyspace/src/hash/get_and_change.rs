@@ -2,8 +2,8 @@
 
 use resp::Reply;
 
-use super::Hash;
 use super::field_arguments::{FIELDS, fields, time_ms};
+use super::{Hash, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
@@ -79,7 +79,13 @@ fn hgetex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     txn.data::<Hash>(args[1])?;
     let now_ms = txn.now_ms();
     let (change, rest) = Change::read(args, now_ms)?;
-    each_value(txn, args[1], fields(rest)?, |hash, field, expires| match change {
+    let fields = fields(rest)?;
+    cost::spend_expiries(txn, args[1], fields.len())?;
+    // A field that is deleted has no value the second time.
+    if change != Change::Delete {
+        cost::spend_repeated_values(txn, args[1], fields)?;
+    }
+    each_value(txn, args[1], fields, |hash, field, expires| match change {
         Change::Nothing => false,
         Change::Persist => {
             if expires {
@@ -130,7 +136,9 @@ pub(super) const HGETDEL: Command = Command {
 fn hgetdel(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     txn.data::<Hash>(args[1])?;
     let now_ms = txn.now_ms();
-    each_value(txn, args[1], fields(&args[2..])?, |hash, field, _| hash.remove(field, now_ms))
+    let fields = fields(&args[2..])?;
+    cost::spend_searches(txn, args[1], 2 * fields.len())?;
+    each_value(txn, args[1], fields, |hash, field, _| hash.remove(field, now_ms))
 }
 
 /// Replies with the value of each field, and calls `change` for those that exist, with whether they expire. It returns

@@ -1,5 +1,6 @@
 //! The hash family: fields with values.
 
+mod cost;
 mod data;
 mod expire;
 mod field_arguments;

@@ -52,10 +52,15 @@ fn hrandfield<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         return Err(random_sample::TOO_MANY);
     }
     let Some(hash) = live(view, args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    let drawn = hash.at_all(&count.places(view, hash.len(now_ms))?, now_ms);
-    if count.repeats() {
-        random_sample::check_bytes(drawn.iter().map(|(field, value)| field.len() + value.len()))?;
-    }
+    let drawn = count.sample(
+        view,
+        hash.len(now_ms),
+        |indexes| hash.at_all(indexes, now_ms),
+        |(field, value)| {
+            let bytes = field.len() + value.len();
+            (bytes, if with_values { bytes } else { field.len() })
+        },
+    )?;
     Ok(if with_values {
         Reply::FlatPairs(
             drawn.iter().map(|(field, value)| (field.reply(), value.reply())).collect(),

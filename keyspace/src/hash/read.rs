@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::{Hash, HashRef};
+use super::{Hash, HashRef, cost};
 use crate::access::View;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -10,6 +10,7 @@ use crate::command::{
 };
 use crate::members::ScanStep;
 use crate::scan_options::{self, ScanOptions};
+use crate::string::values_reply;
 use crate::value::StringValue;
 
 const FAST: Flags = Flags::READONLY.and(Flags::FAST);
@@ -53,7 +54,9 @@ pub(super) const HMGET: Command = Command {
 
 fn hmget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let hash = view.data::<Hash>(args[1])?;
-    Ok(Reply::Array(args[2..].iter().map(|field| value(view, hash, field)).collect()))
+    let fields = &args[2..];
+    cost::spend_searches(view, args[1], fields.len())?;
+    values_reply(view, fields, fields.iter().map(|field| value(view, hash, field)).collect())
 }
 
 fn value<'v>(view: &View<'_>, hash: Option<HashRef<'v>>, field: &[u8]) -> Reply<'v> {
@@ -243,12 +246,12 @@ fn hscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let mut found = Vec::new();
     let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
     let next = hash.scan(step, &mut |field, value| {
-        if options.admits(field.as_bytes(&mut itoa::Buffer::new())) {
+        if options.admits(field.as_bytes(&mut itoa::Buffer::new()), view.budget()) {
             found.push(field.reply());
             if !options.names_only {
                 found.push(value.reply());
             }
         }
     });
-    Ok(scan_options::reply(next, found))
+    options.answer(next, found)
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use resp::Reply;
 
-use super::Hash;
+use super::{Hash, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -79,6 +79,7 @@ fn set_all(txn: &mut Txn<'_>, args: Args<'_>, command: &str) -> Result<i64, Repl
         return Err(Reply::Error(Cow::Owned(text)));
     };
     let (now_ms, limits) = (txn.now_ms(), txn.limits());
+    cost::spend_additions(txn, args[1], pairs, false)?;
     let created = txn.edit_or_create::<Hash, _>(args[1], |hash| {
         hash.convert_for(pairs, &limits);
         let mut created = 0;
@@ -151,6 +152,7 @@ pub(super) const HDEL: Command = Command {
 
 fn hdel(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let now_ms = txn.now_ms();
+    cost::spend_searches(txn, args[1], args.len() - 2)?;
     let removed = txn.edit::<Hash, _>(args[1], |hash| {
         let mut removed = 0;
         for field in &args[2..] {

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use resp::Reply;
 
-use super::Hash;
 use super::field_arguments::time_ms;
+use super::{Hash, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
@@ -72,6 +72,13 @@ fn hsetex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (now_ms, limits) = (txn.now_ms(), txn.limits());
     let Options { wanted, ttl, pairs } = Options::read(args, now_ms)?;
     let ttl = ttl.unwrap_or(Ttl::Clear);
+    if wanted.is_some() {
+        cost::spend_searches(txn, args[1], pairs.len())?;
+    }
+    match has_passed(ttl, now_ms) {
+        true => cost::spend_searches(txn, args[1], pairs.len())?,
+        false => cost::spend_additions(txn, args[1], pairs, matches!(ttl, Ttl::At(_)))?,
+    }
     let is_set = txn.edit_or_create::<Hash, _>(args[1], |hash| {
         let is_wanted = |[field, _]: &[&[u8]; 2]| match wanted {
             Some(exists) => hash.view().get(field, now_ms).is_some() == exists,

@@ -2,8 +2,8 @@
 
 use resp::Reply;
 
-use super::Hash;
 use super::field_arguments::{FIELDS, fields};
+use super::{Hash, cost};
 use crate::access::View;
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, Args, Command, Flags, Group, Keys, Run, Spec, level};
@@ -67,7 +67,9 @@ fn look<'v>(view: &'v View<'_>, args: Args<'_>, answer: impl Fn(u64) -> u64) -> 
             Some(Some(time_ms)) => answer(time_ms) as i64,
         })
     };
-    Ok(Reply::Array(fields(&args[2..])?.iter().map(reply).collect()))
+    let fields = fields(&args[2..])?;
+    cost::spend_searches(view, args[1], fields.len())?;
+    Ok(Reply::Array(fields.iter().map(reply).collect()))
 }
 
 fn left_ms(view: &View<'_>, time_ms: u64) -> u64 {

@@ -3,7 +3,7 @@
 use resp::Reply;
 
 use super::dense;
-use super::hash::register_update;
+use super::hash::{RegisterUpdate, register_update};
 use super::sketch::{
     Corrupt, REGISTERS, Sketch, build, bytes_of, dense_mut, mark_estimate_stale, new_header, raise,
 };
@@ -55,8 +55,8 @@ fn pfadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
             bytes.to_vec()
         }
     };
-    for element in elements {
-        raise(&mut grown, register_update(element), sparse_bytes_max)?;
+    for (_, update) in updates(elements) {
+        raise(&mut grown, update, sparse_bytes_max)?;
     }
     mark_estimate_stale(&mut grown);
     grown.shrink_to_fit();
@@ -66,12 +66,29 @@ fn pfadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 
 /// How many elements at the start change no register.
 fn count_unchanged(sketch: Sketch<'_>, elements: &[&[u8]]) -> Result<usize, Corrupt> {
-    for (count, element) in elements.iter().enumerate() {
-        if sketch.is_raised_by(register_update(element))? {
+    for (count, update) in updates(elements) {
+        if sketch.is_raised_by(update)? {
             return Ok(count);
         }
     }
     Ok(elements.len())
+}
+
+/// Up to this many elements, clearing a table of registers takes longer than the searches that it saves. Chosen by eye.
+const FEW_ELEMENTS_MAX: usize = 64;
+
+/// The updates of the elements, with their indexes. Of many elements it leaves out those that cannot raise their register
+/// after an earlier one, since each takes a search in a sparse HyperLogLog.
+fn updates(elements: &[&[u8]]) -> impl Iterator<Item = (usize, RegisterUpdate)> {
+    let mut ranks = vec![0; if elements.len() > FEW_ELEMENTS_MAX { REGISTERS } else { 0 }];
+    let updates = elements.iter().map(|element| register_update(element)).enumerate();
+    updates.filter(move |(_, update)| {
+        ranks.get_mut(update.register).is_none_or(|rank| {
+            let is_higher = update.rank > *rank;
+            *rank = update.rank.max(*rank);
+            is_higher
+        })
+    })
 }
 
 /// Adds to a dense HyperLogLog, whose length never changes.

@@ -1,5 +1,7 @@
 //! PFCOUNT, and its estimate for other commands.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
 use super::estimate::Histogram;
@@ -41,8 +43,11 @@ fn pfcount<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         return Ok(Reply::Integer(sketch.histogram()?.estimate()));
     }
     let mut registers = [0; REGISTERS];
+    let mut merged = BTreeSet::new();
     for key in &args[1..] {
-        if let Some(value) = view.string(key)? {
+        if let Some(value) = view.string(key)?
+            && merged.insert(key)
+        {
             let sketch = Sketch::of(bytes_of(value)?).expect("checked just now");
             sketch.merge_into(&mut registers)?;
         }

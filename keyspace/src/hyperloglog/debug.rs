@@ -23,7 +23,7 @@ pub(super) const PFDEBUG: Command = Command {
         summary: "Returns how a HyperLogLog is stored, or converts it to the dense encoding.",
         arity: 3,
         keys: Keys::AFTER_SUBCOMMAND,
-        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::ADMIN),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::ADMIN).and(Flags::EXPANDS),
         args: &[Arg::new("subcommand", ArgKind::String), Arg::key("key")],
         access: AccessRule::All(KeyAccess::Caches),
         ..Spec::BASE

@@ -1,5 +1,7 @@
 //! PFMERGE.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
 use super::sketch::{
@@ -23,7 +25,7 @@ pub(super) const PFMERGE: Command = Command {
         summary: "Merges HyperLogLogs into another one, which is created if it does not exist.",
         arity: -2,
         keys: Keys::EVERY,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[Arg::key("destkey"), Arg::key("sourcekey").optional().multiple()],
         access: AccessRule::Each(&[KeyAccess::Merges, KeyAccess::Reads]),
         events: Events::change(Class::String, |_| "pfadd"),
@@ -39,8 +41,12 @@ fn pfmerge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let mut header = new_header();
     // A dense source makes the destination dense, and a dense destination stays dense.
     let mut sparse_bytes_max = Some(txn.limits().size(Limit::HllSparse).max(EMPTY_BYTES));
+    let mut seen = BTreeSet::new();
     for (at, key) in args[1..].iter().enumerate() {
         let Some(value) = txn.string(key)? else { continue };
+        if !seen.insert(key) {
+            continue;
+        }
         let bytes = bytes_of(value)?;
         let sketch = Sketch::of(bytes).expect("checked just now");
         if let Sketch::Dense(_) = sketch {

@@ -12,6 +12,7 @@
 //!
 //! Leaves out: what the elements mean, and when a collection is too large for a listpack.
 
+mod cost;
 mod encoding;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use std::ops::Deref;
 use crate::size_class::size_class;
 use crate::value::StringValue;
 use crate::wire::{Fault, put_string};
+pub(crate) use cost::{PASSES_FREE, ScanLimits, ScanSize, spend_for_arguments};
 pub(crate) use encoding::Element;
 use encoding::{Encoded, TERMINATOR, decode, element_bytes, has_valid_backlen, last_element_bytes};
 

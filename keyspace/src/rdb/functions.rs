@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::reader::Reader;
 use super::{PayloadError, with_footer, without_footer, writer};
+use crate::budget::Budget;
 
 /// The opcode before each library.
 pub(super) const LIBRARY: u8 = 245;
@@ -20,16 +21,18 @@ pub(crate) fn dump_libraries<'l>(texts: impl Iterator<Item = &'l [u8]>) -> Vec<u
 
 /// The source code of a payload's libraries.
 pub(crate) fn load_libraries(payload: &[u8]) -> Result<Vec<Cow<'_, [u8]>>, PayloadError> {
-    let mut reader = Reader::new(without_footer(payload).ok_or(PayloadError::Footer)?.0);
+    let (body, _) = without_footer(payload).ok_or(PayloadError::Footer)?;
+    // This runs only on a draft, whose effects have the texts.
+    let budget = Budget::new();
+    let mut reader = Reader::within(body, &budget);
     let mut texts = Vec::new();
     while !reader.is_done() {
         if reader.byte().map_err(PayloadError::Value)? != LIBRARY {
             return Err(PayloadError::Value("given type is not a function"));
         }
-        let text = reader.string();
-        texts.push(
-            text.map_err(|_| PayloadError::Value("failed loading the given functions payload"))?,
-        );
+        let text = reader.string().map(Cow::into_owned);
+        let failed = |_| PayloadError::Value("failed loading the given functions payload");
+        texts.push(Cow::Owned(text.map_err(failed)?));
     }
     Ok(texts)
 }

@@ -145,7 +145,7 @@ pub(super) fn read_with_expiries(
             fields.push((reader.string()?.into_owned(), reader.string()?.into_owned(), time));
         }
     } else {
-        let listpack = Listpack::from_bytes(&reader.string()?)?;
+        let listpack = Listpack::from_bytes(&reader.elements()?)?;
         let mut elements = listpack.iter();
         while let Some((name, value)) = pair_of(|| Ok(elements.next()))? {
             let Some(StringValue::Int(time @ 0..)) = elements.next() else {
@@ -186,7 +186,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
         }
         return fields.finish();
     }
-    let bytes = reader.string()?;
+    let bytes = reader.elements()?;
     match kind {
         kind::HASH_LISTPACK => {
             let listpack = Listpack::from_bytes(&bytes)?;
@@ -216,12 +216,14 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
 pub(super) struct HashBuilder<'l> {
     limits: &'l Limits,
     small: Listpack,
+    /// Its fields. A long listpack would count them again for each one.
+    small_len: usize,
     large: Option<Members<Pair>>,
 }
 
 impl<'l> HashBuilder<'l> {
     pub(super) fn new(limits: &'l Limits) -> HashBuilder<'l> {
-        HashBuilder { limits, small: Listpack::new(), large: None }
+        HashBuilder { limits, small: Listpack::new(), small_len: 0, large: None }
     }
 
     fn push_values(&mut self, field: StringValue<'_>, value: StringValue<'_>) -> Result<(), Fault> {
@@ -232,13 +234,14 @@ impl<'l> HashBuilder<'l> {
     pub(super) fn push(&mut self, field: &[u8], value: &[u8]) -> Result<(), Fault> {
         let value_max = self.limits.size(Limit::HashValue);
         let is_small = self.large.is_none()
-            && self.small.len() / 2 < self.limits.size(Limit::HashEntries)
+            && self.small_len < self.limits.size(Limit::HashEntries)
             && field.len() <= value_max
             && value.len() <= value_max
             && self.small.fits(encoded_bytes(field) + encoded_bytes(value));
         if is_small {
             self.small.push_back(field);
             self.small.push_back(value);
+            self.small_len += 1;
             return Ok(());
         }
         let members = match &mut self.large {

@@ -38,7 +38,7 @@ impl Templates {
         limits: &Limits,
     ) -> Result<Hash, Fault> {
         if kind == kind::HASH_TEMPLATE_LISTPACK_REF {
-            let (id, values) = values_of(&reader.string()?)?;
+            let (id, values) = values_of(&reader.elements()?)?;
             return hash(self.names(id)?, &values, limits);
         }
         let names = self.names(reader.length()?)?;
@@ -60,7 +60,7 @@ impl Templates {
 pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result<Hash, Fault> {
     let names = own_names(reader)?;
     if kind == kind::HASH_TEMPLATE_LISTPACK {
-        let (_, values) = values_of(&reader.string()?)?;
+        let (_, values) = values_of(&reader.elements()?)?;
         return hash(&names, &values, limits);
     }
     hash(&names, &strings(names.len(), reader)?, limits)
@@ -75,7 +75,7 @@ pub(super) fn skip_fields(kind: u8, reader: &mut Reader<'_>) -> Result<(), Fault
 fn own_names(reader: &mut Reader<'_>) -> Result<Vec<Vec<u8>>, Fault> {
     match reader.length()? {
         NAMES_LISTPACK => {
-            let listpack = Listpack::from_bytes(&reader.string()?)?;
+            let listpack = Listpack::from_bytes(&reader.elements()?)?;
             Ok(listpack.iter().map(|name| name.to_bytes().into_owned()).collect())
         }
         NAMES_STRINGS => names(reader),

@@ -12,5 +12,5 @@ pub(super) fn put(document: &Document, out: &mut Vec<u8>) {
 
 /// Reads a document.
 pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<Document, Fault> {
-    json::load(&parts.string()?).ok_or("a JSON document is damaged")
+    json::load(&parts.elements()?).ok_or("a JSON document is damaged")
 }

@@ -16,7 +16,7 @@ const CORRUPT: Fault = "a compressed string is corrupt";
 /// Decompresses to exactly `len` bytes. Allocates nothing if the input is too short for that
 /// length.
 pub(super) fn decompress(mut input: &[u8], len: usize) -> Result<Vec<u8>, Fault> {
-    if len / COPY_BYTES_MAX > input.len() / COPY_INPUT_BYTES + 1 {
+    if !may_reach(input, len) {
         return Err(CORRUPT);
     }
     let mut out = Vec::with_capacity(len);
@@ -34,6 +34,11 @@ pub(super) fn decompress(mut input: &[u8], len: usize) -> Result<Vec<u8>, Fault>
         }
     }
     if out.len() == len { Ok(out) } else { Err(CORRUPT) }
+}
+
+/// Whether the input is long enough to decompress to `len` bytes.
+pub(super) fn may_reach(input: &[u8], len: usize) -> bool {
+    len / COPY_BYTES_MAX <= input.len() / COPY_INPUT_BYTES + 1
 }
 
 /// Appends a copy of earlier output. Returns the rest of the input.

@@ -36,6 +36,7 @@ mod zset;
 use std::borrow::Cow;
 
 use crate::access::Found;
+use crate::budget::{Budget, BudgetExceeded};
 use crate::limits::Limits;
 use crate::object::{Data, Object};
 use crate::packed::Value;
@@ -244,15 +245,29 @@ pub(crate) fn is_new(payload: &[u8]) -> bool {
 }
 
 /// The value of a payload, in the encodings that the limits ask for.
-pub(crate) fn load<'p>(payload: &'p [u8], limits: &Limits) -> Result<Loaded<'p>, PayloadError> {
-    let (body, dialect) = without_footer(payload).ok_or(PayloadError::Footer)?;
-    let mut reader = Reader::new(body);
-    let kind = reader.byte().map_err(PayloadError::Value)?;
-    let loaded = value(kind, dialect, &mut reader, limits).map_err(PayloadError::Value)?;
-    match reader.is_done() {
-        true => Ok(loaded),
-        false => Err(PayloadError::Value("there are bytes after the value")),
+pub(crate) fn load<'p>(
+    payload: &'p [u8],
+    limits: &Limits,
+    budget: &Budget,
+) -> Result<Result<Loaded<'p>, PayloadError>, BudgetExceeded> {
+    let Some((body, dialect)) = without_footer(payload) else {
+        return Ok(Err(PayloadError::Footer));
+    };
+    let mut reader = Reader::within(body, budget);
+    let loaded = reader.byte().and_then(|kind| value(kind, dialect, &mut reader, limits));
+    if let Some(exceeded) = reader.exceeded() {
+        return Err(exceeded);
     }
+    Ok(match loaded {
+        Err(fault) => Err(PayloadError::Value(fault)),
+        Ok(_) if !reader.is_done() => Err(PayloadError::Value("there are bytes after the value")),
+        // The same bytes, but not borrowed from the reader, which has borrowed the budget.
+        Ok(Loaded::String(Cow::Borrowed(text))) => {
+            Ok(Loaded::String(Cow::Borrowed(&body[body.len() - text.len()..])))
+        }
+        Ok(Loaded::String(Cow::Owned(text))) => Ok(Loaded::String(Cow::Owned(text))),
+        Ok(Loaded::Object(object)) => Ok(Loaded::Object(object)),
+    })
 }
 
 fn value<'p>(

@@ -80,6 +80,12 @@ impl<'p> Parts<'_, 'p> {
         self.0.string()
     }
 
+    /// See [`Reader::elements`].
+    pub(super) fn elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
+        self.expect(part::STRING)?;
+        self.0.elements()
+    }
+
     fn expect(&mut self, kind: u64) -> Result<(), Fault> {
         if self.0.length()? == kind { Ok(()) } else { Err("a part of another kind is missing") }
     }

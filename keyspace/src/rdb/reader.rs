@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use super::lzf;
+use crate::budget::{Budget, BudgetExceeded};
 use crate::string::STRING_BYTES_MAX;
 use crate::wire::Fault;
 
@@ -25,16 +26,65 @@ pub(super) const STRING_LZF: u8 = 0xC3;
 
 const CUT_SHORT: Fault = "cut short";
 
+/// Decompression up to this factor, that of ordinary text, counts as linear. LZF reaches 88.
+const EXPANSION_FREE: usize = 4;
+
+/// Bytes that are decompressed and stored in the time of a step.
+const BYTES_PER_STEP: usize = 2;
+
+/// What a byte may take once the elements of its string are apart: some have two bytes there, and 64 in memory.
+const ELEMENTS_FACTOR: usize = 32;
+
 /// Reads from the start of some bytes.
 #[derive(Clone)]
 pub(super) struct Reader<'p> {
     rest: &'p [u8],
     lacks_bytes: bool,
+    /// `None` in a file, which an operator has chosen.
+    budget: Option<&'p Budget>,
+    exceeded: Option<BudgetExceeded>,
 }
 
 impl<'p> Reader<'p> {
     pub(super) fn new(bytes: &'p [u8]) -> Reader<'p> {
-        Reader { rest: bytes, lacks_bytes: false }
+        Reader { rest: bytes, lacks_bytes: false, budget: None, exceeded: None }
+    }
+
+    /// A reader of a command's payload.
+    pub(super) fn within(bytes: &'p [u8], budget: &'p Budget) -> Reader<'p> {
+        Reader { budget: Some(budget), ..Reader::new(bytes) }
+    }
+
+    /// The cause of the last error, if that was the budget.
+    pub(super) fn exceeded(&self) -> Option<BudgetExceeded> {
+        self.exceeded
+    }
+
+    /// Runs what spends from the budget; without one, from a lifted budget.
+    pub(super) fn spend<R>(
+        &mut self,
+        spend: impl FnOnce(&Budget) -> Result<R, BudgetExceeded>,
+    ) -> Result<R, Fault> {
+        let spent = match self.budget {
+            Some(budget) => spend(budget),
+            None => {
+                let lifted = Budget::new();
+                lifted.lift();
+                spend(&lifted)
+            }
+        };
+        spent.map_err(|exceeded| {
+            self.exceeded = Some(exceeded);
+            "the value is too expensive"
+        })
+    }
+
+    /// Spends bytes that the payload does not have, and the work to make them.
+    pub(super) fn spend_bytes(&mut self, bytes: usize) -> Result<(), Fault> {
+        self.spend(|budget| {
+            budget.spend_bytes(bytes)?;
+            budget.spend_work((bytes / BYTES_PER_STEP) as u64)
+        })
     }
 
     /// Whether everything was read.
@@ -96,13 +146,23 @@ impl<'p> Reader<'p> {
 
     /// A string, borrowed unless it was stored as a number or compressed.
     pub(super) fn string(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
+        self.string_times(1)
+    }
+
+    /// A string whose elements are each given a place of their own, which takes far more memory.
+    pub(super) fn elements(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
+        self.string_times(ELEMENTS_FACTOR)
+    }
+
+    /// A string that takes `factor` bytes for each of its own.
+    fn string_times(&mut self, factor: usize) -> Result<Cow<'p, [u8]>, Fault> {
         let number =
             |number: i64| Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec());
         Ok(match self.byte()? {
             STRING_I8 => number(i8::from_le_bytes(self.array()?).into()),
             STRING_I16 => number(i16::from_le_bytes(self.array()?).into()),
             STRING_I32 => number(i32::from_le_bytes(self.array()?).into()),
-            STRING_LZF => Cow::Owned(self.compressed()?),
+            STRING_LZF => Cow::Owned(self.compressed(factor)?),
             first => {
                 let length = self.length_after(first)?;
                 Cow::Borrowed(self.bytes(length)?)
@@ -115,12 +175,17 @@ impl<'p> Reader<'p> {
         fault
     }
 
-    fn compressed(&mut self) -> Result<Vec<u8>, Fault> {
+    fn compressed(&mut self, factor: usize) -> Result<Vec<u8>, Fault> {
         let (compressed, length) = (self.length()?, self.length()?);
         if length > STRING_BYTES_MAX {
             return Err("a string is too long");
         }
-        lzf::decompress(self.bytes(compressed)?, length as usize)
+        let (input, length) = (self.bytes(compressed)?, length as usize);
+        // A length that the input cannot have is an error of the payload, not of the budget.
+        if lzf::may_reach(input, length) {
+            self.spend_bytes(length.saturating_sub(input.len() * EXPANSION_FREE) * factor)?;
+        }
+        lzf::decompress(input, length)
     }
 
     fn length_after(&mut self, first: u8) -> Result<u64, Fault> {

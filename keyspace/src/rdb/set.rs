@@ -38,7 +38,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
                 if at == 0 {
                     set.choose_encoding(member, count as usize, limits);
                 }
-                add(&mut set, member, limits)?;
+                add(&mut set, member, reader, limits)?;
             }
         }
         kind::SET_INTSET => {
@@ -47,12 +47,12 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
                 set = Set::Ints(ints);
             } else {
                 for number in ints.iter() {
-                    add(&mut set, StringValue::Int(number), limits)?;
+                    add(&mut set, StringValue::Int(number), reader, limits)?;
                 }
             }
         }
         _ => {
-            let listpack = Listpack::from_bytes(&reader.string()?)?;
+            let listpack = Listpack::from_bytes(&reader.elements()?)?;
             if listpack.len() <= limits.size(Limit::SetEntries) {
                 if !are_distinct(listpack.iter()) {
                     return Err(DUPLICATE);
@@ -61,7 +61,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
             } else {
                 set.choose_encoding(StringValue::Bytes(b""), listpack.len(), limits);
                 for member in listpack.iter() {
-                    add(&mut set, member, limits)?;
+                    add(&mut set, member, reader, limits)?;
                 }
             }
         }
@@ -71,6 +71,12 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
 
 const DUPLICATE: Fault = "a set has a member twice";
 
-fn add(set: &mut Set, member: StringValue<'_>, limits: &Limits) -> Result<(), Fault> {
-    if set.add(member, limits) { Ok(()) } else { Err(DUPLICATE) }
+fn add(
+    set: &mut Set,
+    member: StringValue<'_>,
+    reader: &mut Reader<'_>,
+    limits: &Limits,
+) -> Result<(), Fault> {
+    let is_new = reader.spend(|budget| set.add_within(member, limits, budget))?;
+    if is_new { Ok(()) } else { Err(DUPLICATE) }
 }

@@ -166,6 +166,9 @@ pub(super) fn read_any(kind: u8, reader: &mut Reader<'_>) -> Result<(Stream, boo
     Ok((stream, is_right))
 }
 
+/// The longest name of a producer that is ordinary work for a message. Chosen by eye.
+const ORDINARY_NAME_BYTES_MAX: usize = 128;
+
 /// Reads the messages that producers have added. Redis tells the time of each by its entry.
 fn read_messages(reader: &mut Reader<'_>) -> Result<Option<Box<Idempotency>>, Fault> {
     let settings = (reader.length()?, reader.length()?);
@@ -173,6 +176,8 @@ fn read_messages(reader: &mut Reader<'_>) -> Result<Option<Box<Idempotency>>, Fa
     for _ in 0..reader.count()? {
         let producer = reader.string()?;
         for _ in 0..reader.count()? {
+            // The name is read again for each message.
+            reader.spend_bytes(producer.len().saturating_sub(ORDINARY_NAME_BYTES_MAX))?;
             let message = Message::named(&producer, &reader.string()?);
             messages.push((id(reader)?, message));
         }

@@ -58,7 +58,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>, limits: &Limits) -> Result
         }
         return collect(members, limits);
     }
-    let bytes = reader.string()?;
+    let bytes = reader.elements()?;
     let mut members = Vec::new();
     if kind == kind::ZSET_LISTPACK {
         let listpack = Listpack::from_bytes(&bytes)?;

@@ -9,21 +9,23 @@ use std::collections::HashSet;
 use resp::Reply;
 
 use super::Set;
+use super::cost::{distinct, long_lookup_steps, surplus_lookup_steps};
 use super::data::integer;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
     AccessRule, Arg, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::{Class, Destination, Events};
 use crate::limits::Limits;
-use crate::listpack::Listpack;
+use crate::listpack::{Listpack, PASSES_FREE};
 use crate::object::Data;
-use crate::value::{StringValue, Ttl, WrongType};
+use crate::value::{StringValue, Ttl};
 
 const KEYS: &[Arg] = &[Arg::key("key").multiple()];
 const DESTINATION_AND_KEYS: &[Arg] = &[Arg::key("destination"), Arg::key("key").multiple()];
-const STORES: Flags = Flags::WRITE.and(Flags::DENYOOM);
+const STORES: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS);
 
 pub(super) const SINTER: Command = Command {
     spec: Spec {
@@ -44,7 +46,7 @@ pub(super) const SINTER: Command = Command {
 
 fn sinter<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let sets = sets(view, &args[1..])?;
-    Ok(answer(intersection(&all_present(&sets))))
+    Ok(answer(intersection(&all_present(&sets), view.budget())?))
 }
 
 pub(super) const SINTERSTORE: Command = Command {
@@ -75,9 +77,9 @@ fn sinterstore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         Some(Set::Small(_) | Set::Large(_)) => Set::Small(Listpack::new()),
     };
     let mut only_integers = true;
-    for member in intersection(&sets) {
+    for member in intersection(&sets, txn.budget())? {
         only_integers &= integer(member).is_some();
-        result.add(member, &limits);
+        result.add_within(member, &limits, txn.budget())?;
     }
     if only_integers {
         result.convert_to_intset(&limits);
@@ -103,7 +105,7 @@ pub(super) const SUNION: Command = Command {
 };
 
 fn sunion<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    let sets: Vec<&Set> = sets(view, &args[1..])?.into_iter().flatten().collect();
+    let sets = distinct(sets(view, &args[1..])?.into_iter().flatten().collect());
     if sets.iter().all(|set| matches!(set, Set::Ints(_))) {
         let mut integers: Vec<i64> =
             sets.iter().flat_map(|set| set.iter()).filter_map(integer).collect();
@@ -148,8 +150,8 @@ pub(super) const SUNIONSTORE: Command = Command {
 fn sunionstore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let limits = txn.limits();
     let mut result = Set::default();
-    for set in sets(txn, &args[2..])?.into_iter().flatten() {
-        add_all(&mut result, set, &limits);
+    for set in distinct(sets(txn, &args[2..])?.into_iter().flatten().collect()) {
+        add_all(&mut result, set, &limits, txn.budget())?;
     }
     Ok(store(txn, args[1], result))
 }
@@ -172,21 +174,22 @@ pub(super) const SDIFF: Command = Command {
 };
 
 fn sdiff<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    Ok(answer(difference(&sets(view, &args[1..])?)))
+    Ok(answer(difference(&sets(view, &args[1..])?, view.budget())?))
 }
 
 /// The members of the first set that are in none of the others.
 pub(super) fn difference<'v>(
     sets: &[Option<&'v Set>],
-) -> Box<dyn Iterator<Item = StringValue<'v>> + 'v> {
-    match Difference::plan(sets) {
+    budget: &Budget,
+) -> Result<Box<dyn Iterator<Item = StringValue<'v>> + 'v>, BudgetExceeded> {
+    Ok(match Difference::plan(sets) {
         Difference::Nothing => Box::new(std::iter::empty()),
-        Difference::BySearch(first, others) => Box::new(remaining(first, others)),
+        Difference::BySearch(first, others) => Box::new(remaining(first, others, budget)?),
         Difference::ByRemoval(first, others) => {
-            let excluded = excluded(first, &others);
+            let excluded = excluded(first, &others, budget)?;
             Box::new(first.iter().filter(move |member| !excluded.contains(&canonical(*member))))
         }
-    }
+    })
 }
 
 pub(super) const SDIFFSTORE: Command = Command {
@@ -214,15 +217,16 @@ fn sdiffstore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     match Difference::plan(&sets(txn, &args[2..])?) {
         Difference::Nothing => {}
         Difference::BySearch(first, others) => {
-            for member in remaining(first, others) {
-                result.add(member, &limits);
+            for member in remaining(first, others, txn.budget())? {
+                result.add_within(member, &limits, txn.budget())?;
             }
         }
         Difference::ByRemoval(first, others) => {
             // Redis does the same, so the result may have the encoding that the whole first set
             // needs.
-            add_all(&mut result, first, &limits);
+            add_all(&mut result, first, &limits, txn.budget())?;
             for member in others.iter().flat_map(|set| set.iter()) {
+                txn.budget().spend_work(result.change_size().excess_steps())?;
                 result.remove(member);
             }
         }
@@ -243,31 +247,52 @@ enum Difference<'v> {
 impl<'v> Difference<'v> {
     fn plan(sets: &[Option<&'v Set>]) -> Difference<'v> {
         let Some((Some(first), others)) = sets.split_first() else { return Difference::Nothing };
-        let mut others: Vec<&Set> = others.iter().copied().flatten().collect();
+        let others: Vec<&Set> = others.iter().copied().flatten().collect();
         if others.iter().any(|other| std::ptr::eq(*other, *first)) {
             return Difference::Nothing;
         }
         let search = first.len().saturating_mul(others.len() + 1);
         let removal = others.iter().fold(first.len(), |sum, other| sum + other.len());
+        // Repeated sets count for the choice, as in Redis: it decides the encoding of a stored result.
+        let mut others = distinct(others);
         // A search ends at the first set with the member; assume that it checks half of the sets.
         if search / 2 > removal {
             return Difference::ByRemoval(first, others);
         }
         // Larger sets are more likely to contain a member.
-        others.sort_by_key(|other| std::cmp::Reverse(other.len()));
+        others.sort_by_cached_key(|other| std::cmp::Reverse(other.len()));
         Difference::BySearch(first, others)
     }
 }
 
 /// Members of the first set that are in none of the others.
-fn remaining<'v>(first: &'v Set, others: Vec<&'v Set>) -> impl Iterator<Item = StringValue<'v>> {
-    first.iter().filter(move |member| !others.iter().any(|other| other.contains(*member)))
+fn remaining<'v>(
+    first: &'v Set,
+    others: Vec<&'v Set>,
+    budget: &Budget,
+) -> Result<impl Iterator<Item = StringValue<'v>> + use<'v>, BudgetExceeded> {
+    let members = others.iter().fold(first.len(), |sum, other| sum + other.len());
+    budget.spend_work(surplus_lookup_steps(first.len().saturating_mul(others.len()), members))?;
+    budget.spend_work(long_lookup_steps(first.iter(), others.len()))?;
+    spend_searches(first.len(), &others, budget)?;
+    Ok(first.iter().filter(move |member| !others.iter().any(|other| other.contains(*member))))
 }
 
 /// Members of the first set that are in one of the others.
-fn excluded<'v>(first: &Set, others: &[&'v Set]) -> HashSet<StringValue<'v>> {
+fn excluded<'v>(
+    first: &Set,
+    others: &[&'v Set],
+    budget: &Budget,
+) -> Result<HashSet<StringValue<'v>>, BudgetExceeded> {
+    spend_searches(others.iter().map(|other| other.len()).sum(), &[first], budget)?;
     let members = others.iter().flat_map(|other| other.iter());
-    members.filter(|member| first.contains(*member)).map(canonical).collect()
+    Ok(members.filter(|member| first.contains(*member)).map(canonical).collect())
+}
+
+/// Spends `count` searches in each of these sets, as far as they are long listpacks.
+fn spend_searches(count: usize, sets: &[&Set], budget: &Budget) -> Result<(), BudgetExceeded> {
+    let steps: u64 = sets.iter().map(|set| set.scan_size().excess_steps()).sum();
+    budget.spend_work(steps.saturating_mul(count as u64))
 }
 
 /// The sets at these keys; `None` for missing keys. Fails before anything is done if one has
@@ -275,8 +300,16 @@ fn excluded<'v>(first: &Set, others: &[&'v Set]) -> HashSet<StringValue<'v>> {
 pub(super) fn sets<'v>(
     view: &'v View<'_>,
     keys: &[&[u8]],
-) -> Result<Vec<Option<&'v Set>>, WrongType> {
-    keys.iter().map(|key| view.data::<Set>(key)).collect()
+) -> Result<Vec<Option<&'v Set>>, Reply<'static>> {
+    let find = |key: &&[u8]| {
+        let set = view.data::<Set>(key)?;
+        // Even the length of a long listpack takes a pass over it.
+        if let Some(set) = set.filter(|_| keys.len() > PASSES_FREE) {
+            view.budget().spend_work(set.scan_size().excess_steps())?;
+        }
+        Ok(set)
+    };
+    keys.iter().map(find).collect()
 }
 
 /// The sets, or an empty list if any is missing.
@@ -286,28 +319,36 @@ pub(super) fn all_present<'v>(sets: &[Option<&'v Set>]) -> Vec<&'v Set> {
 
 /// The sets, smallest first.
 fn by_size<'v>(sets: &[&'v Set]) -> Vec<&'v Set> {
-    let mut sets = sets.to_vec();
-    sets.sort_by_key(|set| set.len());
+    let mut sets = distinct(sets.to_vec());
+    sets.sort_by_cached_key(|set| set.len());
     sets
 }
 
 /// The intersection of these sets, in the order of the smallest.
 pub(super) fn intersection<'v>(
     sets: &[&'v Set],
-) -> impl Iterator<Item = StringValue<'v>> + use<'v> {
+    budget: &Budget,
+) -> Result<impl Iterator<Item = StringValue<'v>> + use<'v>, BudgetExceeded> {
     let mut others = by_size(sets).into_iter();
     let first = others.next();
     let others: Vec<&Set> =
         others.filter(|other| first.is_none_or(|first| !std::ptr::eq(first, *other))).collect();
+    spend_searches(first.map_or(0, Set::len), &others, budget)?;
     let is_in_all =
         move |member: &StringValue<'_>| others.iter().all(|other| other.contains(*member));
-    first.into_iter().flat_map(Set::iter).filter(is_in_all)
+    Ok(first.into_iter().flat_map(Set::iter).filter(is_in_all))
 }
 
-fn add_all(result: &mut Set, set: &Set, limits: &Limits) {
+fn add_all(
+    result: &mut Set,
+    set: &Set,
+    limits: &Limits,
+    budget: &Budget,
+) -> Result<(), BudgetExceeded> {
     for member in set.iter() {
-        result.add(member, limits);
+        result.add_within(member, limits, budget)?;
     }
+    Ok(())
 }
 
 /// Stores a result at `key`, or deletes the key if it is empty. Replies with the number of members.

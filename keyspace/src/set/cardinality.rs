@@ -4,6 +4,7 @@ use resp::Reply;
 
 use super::Set;
 use super::algebra::{all_present, difference, intersection, sets, union};
+use super::cost::distinct;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is, option_value};
 use crate::command::level::NEW;
@@ -38,7 +39,7 @@ pub(super) const SINTERCARD: Command = Command {
 fn sintercard<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let CardArgs { keys, limit, .. } = CardArgs::read(args, false)?;
     let sets = sets(view, keys)?;
-    Ok(Reply::Integer(intersection(&all_present(&sets)).take(limit).count() as i64))
+    Ok(Reply::Integer(intersection(&all_present(&sets), view.budget())?.take(limit).count() as i64))
 }
 
 pub(super) const SUNIONCARD: Command = Command {
@@ -59,8 +60,10 @@ fn sunioncard<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let sets: Vec<&Set> = sets(view, keys)?.into_iter().flatten().collect();
     let count = match sets[..] {
         [set] => set.len().min(limit),
-        _ if estimates => estimate_distinct(sets.iter().flat_map(|set| set.iter())).min(limit),
-        _ => union(&sets).take(limit).count(),
+        _ if estimates => {
+            estimate_distinct(distinct(sets).into_iter().flat_map(Set::iter)).min(limit)
+        }
+        _ => union(&distinct(sets)).take(limit).count(),
     };
     Ok(Reply::Integer(count as i64))
 }
@@ -79,7 +82,7 @@ pub(super) const SDIFFCARD: Command = Command {
 
 fn sdiffcard<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let CardArgs { keys, limit, .. } = CardArgs::read(args, false)?;
-    Ok(Reply::Integer(difference(&sets(view, keys)?).take(limit).count() as i64))
+    Ok(Reply::Integer(difference(&sets(view, keys)?, view.budget())?.take(limit).count() as i64))
 }
 
 /// The arguments of these commands.

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::Set;
+use super::{Set, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -33,6 +33,7 @@ pub(super) const SADD: Command = Command {
 
 fn sadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (members, limits) = (&args[2..], txn.limits());
+    cost::spend_additions(txn, args[1], members)?;
     let added = txn.edit_or_create::<Set, _>(args[1], |set| {
         set.choose_encoding(StringValue::Bytes(members[0]), members.len(), &limits);
         let mut added = 0;
@@ -67,6 +68,7 @@ pub(super) const SREM: Command = Command {
 };
 
 fn srem(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
+    cost::spend_removals(txn, args[1], args.len() - 2)?;
     let removed = txn.edit::<Set, _>(args[1], |set| {
         let mut removed = 0;
         for member in &args[2..] {

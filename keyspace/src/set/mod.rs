@@ -3,12 +3,14 @@
 mod algebra;
 mod cardinality;
 mod change;
+mod cost;
 mod data;
 mod intset;
 mod random;
 mod read;
 
 use crate::command::Command;
+pub(crate) use cost::{long_lookup_steps, lookup_steps};
 pub(crate) use data::Set;
 pub(crate) use intset::Intset;
 

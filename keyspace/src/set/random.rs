@@ -116,9 +116,7 @@ fn srandmember<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         }));
     };
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
-    let drawn = set.at_all(&count.places(view, set.len())?);
-    if count.repeats() {
-        random_sample::check_bytes(drawn.iter().map(StringValue::len))?;
-    }
+    let bytes = |member: &StringValue<'_>| (member.len(), member.len());
+    let drawn = count.sample(view, set.len(), |positions| set.at_all(positions), bytes)?;
     Ok(Reply::Array(drawn.iter().map(StringValue::reply).collect()))
 }

@@ -8,6 +8,7 @@ use crate::argument::{Answer, into_reply};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
+use crate::listpack::PASSES_FREE;
 use crate::members::ScanStep;
 use crate::scan_options::{self, ScanOptions};
 use crate::value::StringValue;
@@ -74,6 +75,9 @@ pub(super) const SMISMEMBER: Command = Command {
 
 fn smismember<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let set = view.data::<Set>(args[1])?;
+    if let Some(set) = set.filter(|_| args.len() - 2 > PASSES_FREE) {
+        set.scan_size().spend_searches(view.budget(), args.len() - 2)?;
+    }
     Ok(Reply::Array(args[2..].iter().map(|member| is_member(set, member)).collect()))
 }
 
@@ -129,9 +133,9 @@ fn sscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let mut found = Vec::new();
     let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
     let next = set.scan(step, &mut |member| {
-        if options.admits(member.as_bytes(&mut itoa::Buffer::new())) {
+        if options.admits(member.as_bytes(&mut itoa::Buffer::new()), view.budget()) {
             found.push(member.reply());
         }
     });
-    Ok(scan_options::reply(next, found))
+    options.answer(next, found)
 }

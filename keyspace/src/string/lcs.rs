@@ -51,6 +51,7 @@ fn lcs<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));
     }
+    view.budget().spend_work((first.len() * second.len()) as u64)?;
     let table = Table::fill(&first, &second, options.form != Form::Length);
     Ok(match options.form {
         Form::Length => Reply::Integer(i64::from(table.length)),

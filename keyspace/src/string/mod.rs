@@ -15,6 +15,7 @@ mod set;
 use resp::Reply;
 
 use crate::command::Command;
+pub(crate) use multi_key::values_reply;
 
 /// The family's rows; each is defined next to its handler.
 pub(crate) static COMMANDS: &[Command] = &[

@@ -36,16 +36,27 @@ pub(super) const MGET: Command = Command {
         tips: &["request_policy:multi_shard"],
         ..Spec::BASE
     },
-    run: Run::Read(mget),
+    run: Run::Read(|view, args| into_reply(mget(view, args))),
 };
 
 /// Returns null for a key of another type, as for a missing one.
-fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Reply<'v> {
+fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let value = |key: &&[u8]| match view.string(key) {
         Ok(Some(value)) => value.reply(),
         Ok(None) | Err(_) => Reply::Null,
     };
-    Reply::Array(args[1..].iter().map(value).collect())
+    values_reply(view, &args[1..], args[1..].iter().map(value).collect())
+}
+
+/// The reply with the value of each name. The values are only borrowed so far, so those that repeat are spent here.
+pub(crate) fn values_reply<'v>(
+    view: &View<'_>,
+    names: &[&[u8]],
+    values: Vec<Reply<'v>>,
+) -> Answer<'v> {
+    let bytes = |value: &Reply<'_>| if let Reply::Bulk(bytes) = value { bytes.len() } else { 0 };
+    view.budget().spend_repeats(names.iter().zip(values.iter().map(bytes)))?;
+    Ok(Reply::Array(values))
 }
 
 pub(super) const MSET: Command = Command {

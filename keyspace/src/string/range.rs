@@ -114,7 +114,7 @@ pub(super) const SETRANGE: Command = Command {
         summary: "Overwrites a part of the string at a key, padded with zero bytes up to there.",
         arity: 4,
         keys: Keys::FIRST,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             Arg::key("key"),
             Arg::new("offset", ArgKind::Integer),

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::Zset;
+use super::{Zset, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, double, into_reply, is};
 use crate::command::{
@@ -179,7 +179,7 @@ fn add(txn: &mut Txn<'_>, args: Args<'_>, mut options: Options) -> Answer<'stati
     let scores = pairs.iter().map(|[score, _]| double(score));
     let scores: Vec<f64> = scores.collect::<Result<_, Reply<'static>>>()?;
     let members = pairs.iter().map(|[_, member]| *member);
-    let pairs = scores.into_iter().zip(members);
+    let pairs = scores.iter().copied().zip(members);
     add_all(txn, args[1], &options, pairs)
 }
 
@@ -188,8 +188,9 @@ pub(crate) fn add_all<'m>(
     txn: &mut Txn<'_>,
     key: &[u8],
     options: &Options,
-    pairs: impl Iterator<Item = (f64, &'m [u8])>,
+    pairs: impl ExactSizeIterator<Item = (f64, &'m [u8])> + Clone,
 ) -> Answer<'static> {
+    cost::spend_updates(txn, key, pairs.clone().map(|(_, member)| member), options.only_old)?;
     let limits = txn.limits();
     let edit = |zset: &mut Edit<'_, Zset>| {
         let (mut added, mut changed) = (0, 0);

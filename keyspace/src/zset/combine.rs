@@ -13,15 +13,17 @@ use super::Zset;
 use super::range::store;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::level::{Level, with_option};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::{Class, Destination, Events};
+use crate::listpack::{PASSES_FREE, ScanSize};
 use crate::number::parse_double;
 use crate::object::Object;
 use crate::packed::Value;
-use crate::set::Set;
+use crate::set::{Set, long_lookup_steps, lookup_steps};
 use crate::value::{StringValue, WrongType};
 
 const NUMKEYS: Arg = Arg::new("numkeys", ArgKind::Integer);
@@ -41,7 +43,7 @@ const AGGREGATE: Arg = Arg::new(
 const WITHSCORES: Arg = Arg::keyword("withscores", "WITHSCORES").optional();
 
 const READ: Flags = Flags::READONLY.and(Flags::MOVABLE_KEYS);
-const STORE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::MOVABLE_KEYS);
+const STORE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::MOVABLE_KEYS).and(Flags::EXPANDS);
 
 const COMPLEXITY_UNION: &str = "O(N)+O(M*log(M)) for N members in all and M in the result";
 const COMPLEXITY_INTER: &str =
@@ -281,11 +283,27 @@ impl<'v> Query<'v> {
         }
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let (keys, options) = args[1..].split_at_checked(count).ok_or(SYNTAX)?;
-        let inputs = keys.iter().map(|key| Input::find(view, key)).collect::<Result<_, _>>()?;
+        let find = |key: &&[u8]| {
+            let input = Input::find(view, key)?;
+            // Even the length of a long listpack takes a pass over it.
+            if keys.len() > PASSES_FREE {
+                view.budget().spend_work(input.scan_size().excess_steps())?;
+            }
+            Ok(input)
+        };
+        let inputs = keys.iter().map(find).collect::<Result<_, Reply<'static>>>()?;
         let mut query = Query { inputs, aggregate: Aggregate::Sum, with_scores: false, limit: 0 };
         query.read_options(options, form)?;
         if form.operation != Operation::Diff {
-            query.inputs.sort_by_key(Input::len);
+            query.inputs.sort_by_key(|input| input.len);
+        }
+        match form.operation {
+            Operation::Union => query.spend_union(view.budget())?,
+            Operation::Inter => query.spend_intersection(view.budget())?,
+            Operation::Diff => {
+                query.skip_repeated_others();
+                query.spend_difference(view.budget())?;
+            }
         }
         Ok(query)
     }
@@ -371,8 +389,7 @@ impl<'v> Query<'v> {
 
     fn difference(&self) -> Vec<(StringValue<'v>, f64)> {
         let (first, others) = self.inputs.split_first().expect("at least one key");
-        let searches = first.len().saturating_mul(others.len());
-        if searches <= others.iter().map(Input::len).sum() {
+        if self.searches_others() {
             let is_alone = |member| others.iter().all(|other| other.score(member).is_none());
             return first.pairs().filter(|(member, _)| is_alone(*member)).collect();
         }
@@ -380,6 +397,65 @@ impl<'v> Query<'v> {
         let members = others.iter().flat_map(Input::pairs).map(|(member, _)| canonical(member));
         let excluded: HashSet<StringValue<'_>> = members.collect();
         first.pairs().filter(|(member, _)| !excluded.contains(&canonical(*member))).collect()
+    }
+
+    /// Whether a difference looks up each member of the first input in the others.
+    fn searches_others(&self) -> bool {
+        let (first, others) = self.inputs.split_first().expect("at least one key");
+        first.len.saturating_mul(others.len()) <= others.iter().map(|other| other.len).sum()
+    }
+}
+
+/// Costs. A union or an intersection cannot skip an input that repeats: it has its own weight, and sums are rounded
+/// after each addition.
+impl Query<'_> {
+    fn spend_union(&self, budget: &Budget) -> Result<(), BudgetExceeded> {
+        let mut known = HashMap::new();
+        self.repeated().try_for_each(|input| {
+            budget.spend_work(*known.entry(input.address()).or_insert_with(|| input.lookup_steps()))
+        })
+    }
+
+    fn spend_intersection(&self, budget: &Budget) -> Result<(), BudgetExceeded> {
+        self.spend_long_listpacks(budget)?;
+        let smallest = &self.inputs[0];
+        let mut lookups = None;
+        self.repeated().try_for_each(|input| {
+            budget.spend_work(*lookups.get_or_insert_with(|| smallest.lookup_steps()))?;
+            budget.spend_work(input.scan_size().steps().saturating_mul(smallest.len as u64))
+        })
+    }
+
+    fn spend_difference(&self, budget: &Budget) -> Result<(), BudgetExceeded> {
+        if !self.searches_others() {
+            return Ok(());
+        }
+        self.spend_long_listpacks(budget)?;
+        let members = self.inputs[0].pairs().map(|(member, _)| member);
+        budget.spend_work(long_lookup_steps(members, self.inputs.len() - 1))
+    }
+
+    /// Spends the searches for the members of the first input in the others, as far as those are long listpacks.
+    fn spend_long_listpacks(&self, budget: &Budget) -> Result<(), BudgetExceeded> {
+        let (first, others) = self.inputs.split_first().expect("at least one key");
+        let steps: u64 = others.iter().map(|other| other.scan_size().excess_steps()).sum();
+        budget.spend_work(steps.saturating_mul(first.len as u64))
+    }
+
+    /// The inputs that have come before, unless there are only a few inputs.
+    fn repeated(&self) -> impl Iterator<Item = &Input<'_>> {
+        let inputs = if self.inputs.len() > PASSES_FREE { &self.inputs[..] } else { &[] };
+        let mut seen = HashSet::new();
+        inputs.iter().filter(move |input| !seen.insert(input.address()))
+    }
+
+    /// A difference is the same without them.
+    fn skip_repeated_others(&mut self) {
+        if self.inputs.len() > PASSES_FREE {
+            let (mut seen, mut is_first) = (HashSet::new(), true);
+            self.inputs
+                .retain(|input| std::mem::take(&mut is_first) || seen.insert(input.address()));
+        }
     }
 }
 
@@ -408,6 +484,7 @@ fn read_aggregate(argument: &[u8]) -> Result<Aggregate, Reply<'static>> {
 /// The members at a key, and their weight.
 struct Input<'v> {
     members: Members<'v>,
+    len: usize,
     weight: f64,
 }
 
@@ -425,15 +502,34 @@ impl<'v> Input<'v> {
             Some(Value::Object(Object::Set(set))) => Members::Set(set),
             Some(_) => return Err(WrongType),
         };
-        Ok(Input { members, weight: 1.0 })
-    }
-
-    fn len(&self) -> usize {
-        match self.members {
+        let len = match members {
             Members::None => 0,
             Members::Zset(zset) => zset.len(),
             Members::Set(set) => set.len(),
+        };
+        Ok(Input { members, len, weight: 1.0 })
+    }
+
+    /// Equal for inputs with the same key, and for missing ones.
+    fn address(&self) -> *const () {
+        match self.members {
+            Members::None => std::ptr::null(),
+            Members::Zset(zset) => std::ptr::from_ref(zset).cast(),
+            Members::Set(set) => std::ptr::from_ref(set).cast(),
         }
+    }
+
+    fn scan_size(&self) -> ScanSize {
+        match self.members {
+            Members::None => ScanSize::default(),
+            Members::Zset(zset) => zset.scan_size(),
+            Members::Set(set) => set.scan_size(),
+        }
+    }
+
+    /// The steps to find each of its members in a hash table.
+    fn lookup_steps(&self) -> u64 {
+        self.pairs().map(|(member, _)| lookup_steps(member)).sum()
     }
 
     fn pairs(&self) -> Box<dyn Iterator<Item = (StringValue<'v>, f64)> + 'v> {

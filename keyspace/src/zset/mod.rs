@@ -3,6 +3,7 @@
 mod add;
 mod bounds;
 mod combine;
+mod cost;
 mod data;
 mod large;
 mod pop;
@@ -16,6 +17,7 @@ mod small;
 
 pub(crate) use add::{Options as AddOptions, add_all};
 pub(crate) use bounds::ScoreRange;
+pub(crate) use cost::spend_searches;
 pub(crate) use data::Zset;
 pub(crate) use range::store;
 

@@ -7,6 +7,7 @@ use crate::access::View;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::random_sample::{self, Count};
+use crate::value::StringValue;
 
 pub(super) const ZRANDMEMBER: Command = Command {
     spec: Spec {
@@ -60,11 +61,8 @@ fn zrandmember<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         }
     };
     let Some(zset) = view.data::<Zset>(args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    let ranks = count.places(view, zset.len())?;
-    let pairs = zset.at_all(&ranks);
-    if count.repeats() {
-        random_sample::check_bytes(pairs.iter().map(|(member, _)| member.len()))?;
-    }
+    let bytes = |(member, _): &(StringValue<'_>, f64)| (member.len(), member.len());
+    let pairs = count.sample(view, zset.len(), |ranks| zset.at_all(ranks), bytes)?;
     Ok(if with_scores {
         Reply::FlatPairs(
             pairs.iter().map(|(member, score)| (member.reply(), Reply::Double(*score))).collect(),

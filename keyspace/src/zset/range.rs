@@ -183,7 +183,7 @@ pub(super) const ZRANGESTORE: Command = Command {
         summary: "Stores the members within a range of ranks, scores or names at another key.",
         arity: -5,
         keys: Keys::FIRST_TWO,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             Arg::key("dst"),
             Arg::key("src"),

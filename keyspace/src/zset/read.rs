@@ -2,8 +2,8 @@
 
 use resp::Reply;
 
-use super::Zset;
 use super::bounds::{Bounds, LexRange, ScoreRange};
+use super::{Zset, cost};
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::{
@@ -55,6 +55,7 @@ pub(super) const ZMSCORE: Command = Command {
 
 fn zmscore<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let zset = view.data::<Zset>(args[1])?;
+    cost::spend_searches(view, args[1], args.len() - 2)?;
     Ok(Reply::Array(args[2..].iter().map(|member| score_reply(zset, member)).collect()))
 }
 

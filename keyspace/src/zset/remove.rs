@@ -2,8 +2,8 @@
 
 use resp::Reply;
 
-use super::Zset;
 use super::bounds::{Bounds, LexRange, ScoreRange};
+use super::{Zset, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, integer, into_reply};
 use crate::command::{
@@ -32,6 +32,7 @@ pub(super) const ZREM: Command = Command {
 };
 
 fn zrem(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
+    cost::spend_searches(txn, args[1], args.len() - 2)?;
     let removed = txn.edit::<Zset, _>(args[1], |zset| {
         let removed = args[2..].iter().filter(|member| zset.remove(member).is_some()).count();
         if removed == 0 {

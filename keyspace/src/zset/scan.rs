@@ -44,7 +44,7 @@ fn zscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let digits = &mut itoa::Buffer::new();
     let step = ScanStep { cursor, count: options.count, now_ms: view.now_ms() };
     let next = zset.scan(step, &mut |member: StringValue<'v>, score| {
-        if options.admits(member.as_bytes(digits)) {
+        if options.admits(member.as_bytes(digits), view.budget()) {
             found.push(member.reply());
             if !options.names_only {
                 // ZSCAN returns scores as text even in RESP3.
@@ -53,5 +53,5 @@ fn zscan<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             }
         }
     });
-    Ok(scan_options::reply(next, found))
+    options.answer(next, found)
 }

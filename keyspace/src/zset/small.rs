@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use resp::DoubleText;
 
-use crate::listpack::{self, Element, Listpack, Position, encoded_bytes};
+use crate::listpack::{self, Element, Listpack, Position, ScanSize, encoded_bytes};
 use crate::number::parse_double;
 use crate::value::StringValue;
 use crate::wire::Fault;
@@ -60,6 +60,11 @@ impl Small {
 
     pub(super) fn len(&self) -> usize {
         self.0.len() / 2
+    }
+
+    /// What a search for a member passes.
+    pub(super) fn scan_size(&self) -> ScanSize {
+        ScanSize::of(&self.0, 2)
     }
 
     /// Whether another member fits into the listpack format.

@@ -60,7 +60,9 @@ fn records(file: &[u8]) -> Vec<(u64, String, Option<u64>)> {
                 end = end.max(at + 1).min(file.len());
                 match record {
                     Record::Key { database, key, expires_at_ms, payload } => {
-                        assert!(crate::rdb::load(&payload, &Limits::default()).is_ok());
+                        let budget = crate::budget::Budget::new();
+                        let loaded = crate::rdb::load(&payload, &Limits::default(), &budget);
+                        assert!(matches!(loaded, Ok(Ok(_))));
                         let key = String::from_utf8(key.into_owned()).unwrap();
                         found.push((database, key, expires_at_ms));
                     }
