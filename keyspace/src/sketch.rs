@@ -1,10 +1,13 @@
 //! What the probabilistic types share: the limit of their size, the fields that their commands' rows have in common,
-//! the reply of their INFO commands, and the parts in which SCANDUMP returns a filter.
+//! the reply of their INFO commands, the parts in which SCANDUMP returns a filter, and what their items cost.
 
 use resp::Reply;
 
-use crate::command::{Keys, Spec, level};
+use crate::access::Txn;
+use crate::budget::{Budget, BudgetExceeded};
+use crate::command::{Flags, Keys, Spec, level};
 use crate::events::Events;
+use crate::object::Data;
 use crate::string::STRING_BYTES_MAX;
 
 /// The most bytes of a filter or sketch: those of the longest string. A client chooses the size of an empty one, and
@@ -20,6 +23,21 @@ pub(crate) const ROW: Spec = Spec {
     needs_level: level::NEW,
     ..Spec::BASE
 };
+
+/// The flags of a write that may create a filter or sketch, or add a layer to it.
+pub(crate) const EXPANDING: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS);
+
+/// Steps for an item that are not charged, since it takes about as long to receive it.
+pub(crate) const ITEM_STEPS_FREE: u64 = 64;
+
+/// A filter may grow by this many times its size without a charge. The usual expansions are 2 and 4.
+const GROWTH_FREE: u64 = 4;
+
+/// A write of at most so many steps is charged its worst case: every command has them.
+const STEPS_IN_PLACE_MAX: u64 = 1 << 16;
+
+/// The largest sketch that is copied to find out what a write costs: half of the budget.
+const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// The most bytes of a part, as in Redis.
 const PART_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -62,6 +80,74 @@ pub(crate) fn rest_of_layer<'l>(
         offset -= layer.len() as u64;
     }
     None
+}
+
+/// The steps to hash an item for each of so many rows and find its counter, without those that are free.
+pub(crate) fn row_steps(depth: u64, item: &[u8]) -> u64 {
+    // With 16 rows, an estimate is wrong once in 65,000 times.
+    const ROWS_FREE: u64 = 16;
+    depth.saturating_sub(ROWS_FREE).saturating_mul(2 + item.len() as u64 / 8)
+}
+
+/// What is charged for a filter that grows from one size to another.
+pub(crate) fn charged_growth(bytes_before: u64, bytes: u64) -> usize {
+    bytes.saturating_sub((1 + GROWTH_FREE) * bytes_before) as usize
+}
+
+/// Prepares a write that takes at most `steps_max`, but usually far fewer. Spends them all, or else returns a copy of
+/// the sketch, on which [`edit`] spends only what it needs and can give up at any time.
+pub(crate) fn spend_or_copy<T: Data + Clone>(
+    budget: &Budget,
+    sketch: &T,
+    steps_max: u64,
+) -> Result<Option<T>, BudgetExceeded> {
+    let bytes = sketch.content_bytes() as u64;
+    if budget.is_lifted() || steps_max <= STEPS_IN_PLACE_MAX.max(bytes) || bytes > COPIED_BYTES_MAX
+    {
+        return budget.spend_work(steps_max).map(|()| None);
+    }
+    budget.spend_bytes(bytes as usize)?;
+    Ok(Some(sketch.clone()))
+}
+
+/// Changes the sketch at a key, or the `copy` of [`spend_or_copy`], which then replaces it. `change` also returns
+/// whether anything is different. `None`: the key does not exist.
+pub(crate) fn edit<T: Data, R>(
+    txn: &mut Txn<'_>,
+    key: &[u8],
+    copy: Option<T>,
+    change: impl FnOnce(&mut T, &Budget) -> Result<(R, bool), BudgetExceeded>,
+) -> Result<Option<R>, Reply<'static>> {
+    let Some(mut copy) = copy else {
+        let paid = Budget::new();
+        paid.lift();
+        return edit_counting(txn, key, |sketch| change(sketch, &paid).expect("it has no limit"));
+    };
+    let outcome = change(&mut copy, txn.budget())?;
+    edit_counting(txn, key, |sketch| {
+        *sketch = copy;
+        outcome
+    })
+}
+
+/// Changes the sketch at a key, and counts its growth.
+fn edit_counting<T: Data, R>(
+    txn: &mut Txn<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut T) -> (R, bool),
+) -> Result<Option<R>, Reply<'static>> {
+    let mut growth = 0;
+    let result = txn.edit::<T, _>(key, |sketch| {
+        let before = sketch.content_bytes();
+        let (result, is_changed) = change(sketch);
+        if !is_changed {
+            sketch.unchanged();
+        }
+        growth = sketch.content_bytes() as i64 - before as i64;
+        result
+    })?;
+    txn.grow(|| growth);
+    Ok(result)
 }
 
 #[cfg(test)]

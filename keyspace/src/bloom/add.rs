@@ -3,15 +3,14 @@
 use resp::Reply;
 
 use super::Bloom;
-use super::filter::{CANNOT_CREATE, Options};
+use super::filter::{CANNOT_CREATE, Options, probe_steps};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, wrong_count};
-use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
+use crate::budget::{Budget, BudgetExceeded};
+use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
-use crate::sketch::ROW;
+use crate::sketch::{self, EXPANDING, ROW, charged_growth, spend_or_copy};
 use crate::value::Ttl;
-
-const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 
 pub(super) const BF_ADD: Command = Command {
     spec: Spec {
@@ -20,7 +19,7 @@ pub(super) const BF_ADD: Command = Command {
         complexity: "O(K) for K hash functions",
         summary: "Adds an item to a Bloom filter, which is created if it does not exist.",
         arity: 3,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
         ..ROW
     },
@@ -37,7 +36,7 @@ pub(super) const BF_MADD: Command = Command {
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Adds items to a Bloom filter, which is created if it does not exist.",
         arity: -3,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String).multiple()],
         ..ROW
     },
@@ -53,7 +52,7 @@ pub(super) const BF_INSERT: Command = Command {
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Adds items to a Bloom filter, with options for creating it.",
         arity: -4,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("capacity", ArgKind::Integer).after("CAPACITY").optional(),
@@ -83,34 +82,47 @@ fn add(
     options: &Options,
     items: &[&[u8]],
 ) -> Result<Vec<Reply<'static>>, Reply<'static>> {
-    if txn.data::<Bloom>(key)?.is_none() {
+    let Some(filter) = txn.data::<Bloom>(key)? else {
         let mut filter = Bloom::new(options).ok_or(CANNOT_CREATE)?;
-        let replies = add_all(&mut filter, items);
+        spend_on_growth(txn.budget(), &filter, items.len())?;
+        let replies = add_all(&mut filter, items, txn.budget())?;
         txn.put(key, filter, Ttl::Clear);
         return Ok(replies);
-    }
-    let replies = txn.edit::<Bloom, _>(key, |filter| {
-        let replies = add_all(filter, items);
-        if !replies.contains(&Reply::Boolean(true)) {
-            filter.unchanged();
-        }
-        replies
+    };
+    let steps_max = spend_on_growth(txn.budget(), filter, items.len())?;
+    let copy = spend_or_copy(txn.budget(), filter, steps_max)?;
+    let replies = sketch::edit(txn, key, copy, |filter, budget| {
+        let replies = add_all(filter, items, budget)?;
+        let is_changed = replies.contains(&Reply::Boolean(true));
+        Ok((replies, is_changed))
     })?;
     Ok(replies.expect("the key exists"))
 }
 
-fn add_all(filter: &mut Bloom, items: &[&[u8]]) -> Vec<Reply<'static>> {
+/// Spends the layers that so many new items need. Returns the most steps that adding them takes.
+fn spend_on_growth(budget: &Budget, filter: &Bloom, items: usize) -> Result<u64, BudgetExceeded> {
+    let (bytes, item_steps) = filter.forecast(items as u64);
+    budget.spend_bytes(charged_growth(filter.bytes(), bytes))?;
+    Ok(item_steps.saturating_mul(items as u64))
+}
+
+fn add_all(
+    filter: &mut Bloom,
+    items: &[&[u8]],
+    budget: &Budget,
+) -> Result<Vec<Reply<'static>>, BudgetExceeded> {
     let mut replies = Vec::new();
     for item in items {
-        match filter.add(item) {
-            Ok(is_new) => replies.push(Reply::Boolean(is_new)),
-            Err(error) => {
-                replies.push(error);
-                break;
-            }
+        let mut probes = 0;
+        let added = filter.add(item, &mut probes);
+        budget.spend_work(probe_steps(probes))?;
+        let has_failed = added.is_err();
+        replies.push(added.map_or_else(|error| error, Reply::Boolean));
+        if has_failed {
+            break;
         }
     }
-    replies
+    Ok(replies)
 }
 
 /// The arguments of BF.INSERT after the key.

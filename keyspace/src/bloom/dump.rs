@@ -10,7 +10,7 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::{ROW, SKETCH_BYTES_MAX, number, part, rest_of_layer};
+use crate::sketch::{EXPANDING, ROW, SKETCH_BYTES_MAX, number, part, rest_of_layer};
 use crate::value::Ttl;
 use crate::wire::WireReader;
 
@@ -55,7 +55,7 @@ pub(super) const BF_LOADCHUNK: Command = Command {
         complexity: "O(N) for N bytes of the part",
         summary: "Restores a part of a Bloom filter that BF.SCANDUMP returned.",
         arity: 4,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("iterator", ArgKind::Integer),

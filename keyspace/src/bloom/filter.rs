@@ -6,7 +6,7 @@ use resp::Reply;
 use super::layer::{ItemHash, Layer, Size};
 use crate::object::{Data, Object};
 use crate::packed::Value;
-use crate::sketch::SKETCH_BYTES_MAX;
+use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX};
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, put_string, put_varint};
 
@@ -81,41 +81,60 @@ impl Bloom {
         self.bytes
     }
 
-    pub(super) fn contains(&self, item: &[u8]) -> bool {
+    /// Whether an item was probably added. Counts the bits that it reads in `probes`.
+    pub(super) fn contains(&self, item: &[u8], probes: &mut u64) -> bool {
         let hash = ItemHash::of(item);
-        self.layers.iter().any(|layer| layer.contains(hash))
+        self.layers.iter().any(|layer| layer.contains(hash, probes))
     }
 
-    /// Adds an item. Returns whether it certainly was not added before.
-    pub(super) fn add(&mut self, item: &[u8]) -> Result<bool, Reply<'static>> {
+    /// Adds an item. Returns whether it certainly was not added before. Counts the bits that it reads and sets.
+    pub(super) fn add(&mut self, item: &[u8], probes: &mut u64) -> Result<bool, Reply<'static>> {
         let hash = ItemHash::of(item);
-        if self.layers.iter().any(|layer| layer.contains(hash)) {
+        if self.layers.iter().any(|layer| layer.contains(hash, probes)) {
             return Ok(false);
         }
         if self.last().is_full() {
-            self.grow()?;
+            let (size, bytes) = self.layer_after(self.last().size(), self.bytes)?;
+            self.layers.push(Layer::new(size).expect("its size was checked"));
+            self.bytes = bytes;
         }
+        *probes += u64::from(self.last().size().hashes());
         self.layers.last_mut().expect("there is always a layer").insert(hash);
         Ok(true)
+    }
+
+    /// Its bytes after so many new items, and the most steps that one of them takes.
+    pub(super) fn forecast(&self, items: u64) -> (u64, u64) {
+        let (mut size, mut bytes) = (*self.last().size(), self.bytes);
+        let mut probes: u64 =
+            self.layers.iter().map(|layer| u64::from(layer.size().hashes())).sum();
+        let mut left = items.saturating_sub(size.capacity.saturating_sub(self.last().len()));
+        while left > 0
+            && let Ok(next) = self.layer_after(&size, bytes)
+        {
+            (size, bytes) = next;
+            probes += u64::from(size.hashes());
+            left = left.saturating_sub(size.capacity.max(1));
+        }
+        (bytes, probe_steps(probes + u64::from(size.hashes())))
     }
 
     fn last(&self) -> &Layer {
         self.layers.last().expect("there is always a layer")
     }
 
-    fn grow(&mut self) -> Result<(), Reply<'static>> {
-        let last = self.last().size();
+    /// The size of the layer after `last`, and the bytes of the filter with it.
+    fn layer_after(&self, last: &Size, bytes: u64) -> Result<(Size, u64), Reply<'static>> {
         let capacity = last.capacity.saturating_mul(self.expansion.ok_or(FULL)?.into());
-        let layer = Layer::new(Size::new(capacity, last.error_rate * TIGHTENING));
-        let layer = layer.ok_or(CANNOT_CREATE)?;
-        let bytes = self.bytes + layer.bits().len() as u64;
-        if bytes > SKETCH_BYTES_MAX {
-            return Err(CANNOT_CREATE);
-        }
-        self.bytes = bytes;
-        self.layers.push(layer);
-        Ok(())
+        let size = Size::new(capacity, last.error_rate * TIGHTENING);
+        let bytes = bytes + size.bytes().ok_or(CANNOT_CREATE)?;
+        if bytes > SKETCH_BYTES_MAX { Err(CANNOT_CREATE) } else { Ok((size, bytes)) }
     }
+}
+
+/// What is charged for an item that reads or sets so many bits. Each takes a division, and may miss the cache.
+pub(super) fn probe_steps(probes: u64) -> u64 {
+    (2 * probes).saturating_sub(ITEM_STEPS_FREE)
 }
 
 impl Default for Bloom {
@@ -160,6 +179,10 @@ impl Data for Bloom {
         false
     }
 
+    fn content_bytes(&self) -> usize {
+        self.bytes as usize
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.expansion.unwrap_or(0).into());
         put_varint(out, self.layers.len() as u64);
@@ -198,11 +221,13 @@ mod tests {
     #[test]
     fn a_filter_that_grew_has_all_items_and_few_others() {
         let mut filter = Bloom::default();
-        let added =
-            (0..3_000).filter(|item: &u32| filter.add(&item.to_le_bytes()).unwrap()).count();
+        let added = (0..3_000)
+            .filter(|item: &u32| filter.add(&item.to_le_bytes(), &mut 0).unwrap())
+            .count();
         assert!((2_950..=3_000).contains(&added), "{added}");
-        assert!((0..3_000_u32).all(|item| filter.contains(&item.to_le_bytes())));
-        let others = (10_000..110_000_u32).filter(|item| filter.contains(&item.to_le_bytes()));
+        assert!((0..3_000_u32).all(|item| filter.contains(&item.to_le_bytes(), &mut 0)));
+        let others =
+            (10_000..110_000_u32).filter(|item| filter.contains(&item.to_le_bytes(), &mut 0));
         // The default error rate is 1 %.
         assert!(others.count() <= 1_000);
     }

@@ -67,6 +67,15 @@ impl Size {
         (LN_2 * self.bits_per_item).ceil() as u32
     }
 
+    /// The bytes of a new layer; `None` if it would be too large.
+    pub(super) fn bytes(&self) -> Option<u64> {
+        let bits = self.capacity as f64 * self.bits_per_item;
+        if !self.is_valid() || bits > (8 * SKETCH_BYTES_MAX) as f64 {
+            return None;
+        }
+        Some((bits as u64).div_ceil(8 * WORD_BYTES).max(1) * WORD_BYTES)
+    }
+
     fn is_valid(&self) -> bool {
         self.error_rate > 0.0
             && self.error_rate < 1.0
@@ -78,12 +87,7 @@ impl Size {
 impl Layer {
     /// An empty layer; `None` if it would be too large.
     pub(super) fn new(size: Size) -> Option<Layer> {
-        let bits = size.capacity as f64 * size.bits_per_item;
-        if !size.is_valid() || bits > (8 * SKETCH_BYTES_MAX) as f64 {
-            return None;
-        }
-        let words = (bits as u64).div_ceil(8 * WORD_BYTES).max(1);
-        Some(Layer { size, len: 0, bits: vec![0; (words * WORD_BYTES) as usize] })
+        Some(Layer { size, len: 0, bits: vec![0; size.bytes()? as usize] })
     }
 
     /// A layer from a dump; `None` if it is damaged.
@@ -111,8 +115,11 @@ impl Layer {
         self.len >= self.size.capacity
     }
 
-    pub(super) fn contains(&self, hash: ItemHash) -> bool {
-        self.positions(hash).all(|(byte, bit)| self.bits[byte] & bit != 0)
+    pub(super) fn contains(&self, hash: ItemHash, probes: &mut u64) -> bool {
+        self.positions(hash).all(|(byte, bit)| {
+            *probes += 1;
+            self.bits[byte] & bit != 0
+        })
     }
 
     pub(super) fn insert(&mut self, hash: ItemHash) {

@@ -3,6 +3,7 @@
 use resp::Reply;
 
 use super::Bloom;
+use super::filter::probe_steps;
 use crate::access::View;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
@@ -25,7 +26,7 @@ pub(super) const BF_EXISTS: Command = Command {
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
         ..ROW
     },
-    run: Run::Read(|view, args| exists(filter_of(view, args), args[2])),
+    run: Run::Read(|view, args| into_reply(exists(view, filter_of(view, args), args[2]))),
 };
 
 pub(super) const BF_MEXISTS: Command = Command {
@@ -41,7 +42,8 @@ pub(super) const BF_MEXISTS: Command = Command {
     },
     run: Run::Read(|view, args| {
         let filter = filter_of(view, args);
-        Reply::Array(args[2..].iter().map(|item| exists(filter, item)).collect())
+        let replies = args[2..].iter().map(|item| exists(view, filter, item));
+        into_reply(replies.collect::<Result<_, _>>().map(Reply::Array))
     }),
 };
 
@@ -50,8 +52,11 @@ fn filter_of<'v>(view: &'v View<'_>, args: Args<'_>) -> Option<&'v Bloom> {
     view.data::<Bloom>(args[1]).ok().flatten()
 }
 
-fn exists(filter: Option<&Bloom>, item: &[u8]) -> Reply<'static> {
-    Reply::Boolean(filter.is_some_and(|filter| filter.contains(item)))
+fn exists(view: &View<'_>, filter: Option<&Bloom>, item: &[u8]) -> Answer<'static> {
+    let mut probes = 0;
+    let exists = filter.is_some_and(|filter| filter.contains(item, &mut probes));
+    view.budget().spend_work(probe_steps(probes))?;
+    Ok(Reply::Boolean(exists))
 }
 
 pub(super) const BF_CARD: Command = Command {

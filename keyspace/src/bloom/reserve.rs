@@ -6,9 +6,9 @@ use super::Bloom;
 use super::filter::{CANNOT_CREATE, EXPANSION_DEFAULT, Options};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
-use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
+use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
-use crate::sketch::ROW;
+use crate::sketch::{EXPANDING, ROW};
 use crate::value::Ttl;
 
 /// Redis ignores unknown options, but not more arguments than it has options.
@@ -21,7 +21,7 @@ pub(super) const BF_RESERVE: Command = Command {
         complexity: "O(1)",
         summary: "Creates an empty Bloom filter for a number of items and a rate of false positives.",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("error_rate", ArgKind::Double),

@@ -5,12 +5,11 @@ use resp::Reply;
 use super::CountMin;
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
-use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
+use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{ln, parse_double, parse_i64};
-use crate::sketch::{ROW, SKETCH_BYTES_MAX};
+use crate::sketch::{EXPANDING, ROW, SKETCH_BYTES_MAX};
 use crate::value::Ttl;
 
-const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const WIDTH: Reply<'static> = Reply::error("CMS: invalid width");
 const DEPTH: Reply<'static> = Reply::error("CMS: invalid depth");
 const ERROR: Reply<'static> = Reply::error("CMS: invalid overestimation value");
@@ -23,7 +22,7 @@ pub(super) const CMS_INITBYDIM: Command = Command {
         complexity: "O(N) for N counters",
         summary: "Creates a count-min sketch with a number of counters per row and a number of rows.",
         arity: 4,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("width", ArgKind::Integer),
@@ -48,7 +47,7 @@ pub(super) const CMS_INITBYPROB: Command = Command {
         complexity: "O(N) for N counters",
         summary: "Creates a count-min sketch for a maximal error and the probability to exceed it.",
         arity: 4,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("error", ArgKind::Double),

@@ -1,5 +1,7 @@
 //! CMS.MERGE.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
 use super::{CountMin, NO_KEY};
@@ -36,10 +38,14 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let destination = txn.data::<CountMin>(args[1])?.ok_or(NO_KEY)?;
     let (width, depth) = (destination.width(), destination.depth());
     let mut weighted = Vec::with_capacity(sources.len());
+    let mut named = BTreeSet::new();
     for (key, weight) in sources {
         let sketch = txn.data::<CountMin>(key)?.ok_or(NO_KEY)?;
         if (sketch.width(), sketch.depth()) != (width, depth) {
             return Err(Reply::error("CMS: width/depth is not equal"));
+        }
+        if !named.insert(key) {
+            txn.budget().spend_work(width * depth)?;
         }
         weighted.push((sketch, weight));
     }

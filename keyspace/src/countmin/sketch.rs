@@ -120,6 +120,10 @@ impl Data for CountMin {
         false
     }
 
+    fn content_bytes(&self) -> usize {
+        4 * self.counters.len()
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.width);
         put_varint(out, self.depth);

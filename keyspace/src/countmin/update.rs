@@ -7,7 +7,7 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::{ROW, info, number};
+use crate::sketch::{ROW, info, number, row_steps};
 
 pub(super) const CMS_INCRBY: Command = Command {
     spec: Spec {
@@ -38,14 +38,13 @@ fn incrby(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if !rest.is_empty() {
         return Err(wrong_count("cms.incrby"));
     }
-    if txn.data::<CountMin>(args[1])?.is_none() {
-        return Err(NO_KEY);
-    }
+    let depth = txn.data::<CountMin>(args[1])?.ok_or(NO_KEY)?.depth();
     let mut increments = Vec::with_capacity(pairs.len());
     for [item, increment] in pairs {
         let increment = parse_i64(increment).ok_or(Reply::error("CMS: Cannot parse number"))?;
         let increment =
             u64::try_from(increment).map_err(|_| Reply::error("CMS: Number cannot be negative"))?;
+        txn.budget().spend_work(row_steps(depth, item))?;
         increments.push((item, increment));
     }
     let estimates = txn.edit::<CountMin, _>(args[1], |sketch| {
@@ -74,6 +73,9 @@ pub(super) const CMS_QUERY: Command = Command {
 
 fn query<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let sketch = view.data::<CountMin>(args[1])?.ok_or(NO_KEY)?;
+    for item in &args[2..] {
+        view.budget().spend_work(row_steps(sketch.depth(), item))?;
+    }
     let estimates = args[2..].iter().map(|item| Reply::Integer(sketch.estimate(item).into()));
     Ok(Reply::Array(estimates.collect()))
 }

@@ -6,12 +6,10 @@ use super::filter::Full;
 use super::{Cuckoo, NOT_FOUND, Parts, TOO_LARGE, change};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, wrong_count};
-use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
+use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::ROW;
+use crate::sketch::{self, EXPANDING, ROW};
 use crate::value::Ttl;
-
-const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 
 const COMPLEXITY: &str = "O(N*(K+I)) for N items, K layers, and up to I moved items";
 
@@ -22,7 +20,7 @@ pub(super) const CF_ADD: Command = Command {
         complexity: "O(K+I) for K layers, and up to I moved items",
         summary: "Adds an item to a cuckoo filter, which is created if it does not exist.",
         arity: 3,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
         ..ROW
     },
@@ -53,7 +51,7 @@ pub(super) const CF_INSERT: Command = Command {
         complexity: COMPLEXITY,
         summary: "Adds items to a cuckoo filter, with options for creating it.",
         arity: -4,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("capacity", ArgKind::Integer).after("CAPACITY").optional(),
@@ -123,28 +121,49 @@ fn add(
     items: &[&[u8]],
     only_new: bool,
 ) -> Result<Vec<Result<bool, Full>>, Reply<'static>> {
-    let add_all = |filter: &mut Cuckoo| {
-        let add = |item: &&[u8]| match only_new && filter.contains(item) {
-            true => Ok(false),
-            false => filter.add(item).map(|()| true),
-        };
-        items.iter().map(add).collect::<Vec<_>>()
-    };
     let Some(filter) = txn.data::<Cuckoo>(key)? else {
         let mut filter = Cuckoo::new(parts, 1).ok_or(TOO_LARGE)?;
-        let added = add_all(&mut filter);
+        let added = filter.add_all(items, only_new, txn.budget())?;
         txn.put(key, filter, Ttl::Clear);
         return Ok(added);
     };
     if filter.has_all_layers() {
         return Err(Reply::error("Maximum expansions reached"));
     }
-    let added = txn.edit::<Cuckoo, _>(key, |filter| {
-        let added = add_all(filter);
-        if !added.contains(&Ok(true)) {
-            filter.unchanged();
-        }
-        added
+    if !txn.budget().is_lifted() && !filter.is_cheap_to_add(items.len()) {
+        return add_or_undo(txn, key, items, only_new);
+    }
+    let added = sketch::edit::<Cuckoo, _>(txn, key, None, |filter, budget| {
+        let added = filter.add_all(items, only_new, budget)?;
+        let is_changed = added.contains(&Ok(true));
+        Ok((added, is_changed))
     })?;
     Ok(added.expect("the key exists"))
+}
+
+/// Adds items whose cost is known only afterwards: any may move others or need a layer, but few do. A copy of the
+/// filter would take too long, so it is taken out of its key, where the budget is out of reach, and put back.
+fn add_or_undo(
+    txn: &mut Txn<'_>,
+    key: &[u8],
+    items: &[&[u8]],
+    only_new: bool,
+) -> Result<Vec<Result<bool, Full>>, Reply<'static>> {
+    let taken = txn.edit::<Cuckoo, _>(key, |stored| {
+        stored.unchanged();
+        std::mem::take(&mut **stored)
+    })?;
+    let mut filter = taken.expect("the key exists");
+    let bytes_before = filter.bytes();
+    let added = filter.add_all(items, only_new, txn.budget());
+    let growth = filter.bytes() - bytes_before;
+    txn.edit::<Cuckoo, _>(key, |stored| {
+        **stored = filter;
+        if !added.as_ref().is_ok_and(|added| added.contains(&Ok(true))) {
+            stored.unchanged();
+        }
+    })?;
+    let added = added?;
+    txn.grow(|| growth as i64);
+    Ok(added)
 }

@@ -9,7 +9,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::ROW;
+use crate::sketch::{EXPANDING, ROW};
 use crate::value::Ttl;
 
 pub(super) const CF_RESERVE: Command = Command {
@@ -19,7 +19,7 @@ pub(super) const CF_RESERVE: Command = Command {
         complexity: "O(1)",
         summary: "Creates an empty cuckoo filter for a number of items.",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("capacity", ArgKind::Integer),

@@ -1,9 +1,10 @@
 //! A cuckoo filter that grows: once an item finds no slot in the last layer, it gets another one.
 
-use super::layer::{Layer, Place};
+use super::layer::{Layer, Overwritten, Place};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::object::{Data, Object};
 use crate::packed::Value;
-use crate::sketch::SKETCH_BYTES_MAX;
+use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, charged_growth};
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, put_string, put_varint};
 
@@ -15,6 +16,15 @@ const LAYERS_MAX: usize = 1_024;
 
 /// A filter is compacted once it has more deleted items than this part of the others.
 const DELETED_SHARE_MAX: f64 = 0.1;
+
+/// Steps for an item up to which it is not worth noting how to undo it: its worst case is a few microseconds.
+const CHEAP_STEPS_MAX: u64 = 1_024;
+
+/// What is charged for remembering a slot that was overwritten, with the spare room of the list.
+const OVERWRITTEN_BYTES: usize = 32;
+
+/// The slots that an item may overwrite without that charge. Few items need more.
+const OVERWRITTEN_FREE: usize = 4;
 
 /// A filter.
 #[derive(Clone, Debug)]
@@ -47,7 +57,21 @@ pub(crate) struct Parts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Full;
 
+/// How to undo the items that a command has added so far.
+struct Undo {
+    parts: Parts,
+    layers: usize,
+    bytes: u64,
+    /// In order, with the indexes of their layers.
+    slots: Vec<(usize, Overwritten)>,
+}
+
 impl Parts {
+    /// The steps to look for a fingerprint or a free slot in one bucket.
+    fn bucket_steps(&self) -> u64 {
+        2 + u64::from(self.bucket_size) / 4
+    }
+
     fn is_valid(&self) -> bool {
         self.buckets.is_power_of_two()
             && self.bucket_size > 0
@@ -123,19 +147,87 @@ impl Cuckoo {
         self.layers.iter().map(|layer| layer.count(place)).sum()
     }
 
-    pub(super) fn add(&mut self, item: &[u8]) -> Result<(), Full> {
-        let (place, moves_max) = (Place::of(item), self.parts.iterations_max);
-        let is_stored = self.layers.iter_mut().rev().any(|layer| layer.insert(place))
-            || self.last_mut().insert_by_moving(place, moves_max);
-        if !is_stored {
-            if self.parts.expansion == 0 {
-                return Err(Full);
+    /// What is charged for looking for an item in all layers.
+    pub(super) fn lookup_steps(&self) -> u64 {
+        (2 * self.layers.len() as u64 * self.parts.bucket_steps()).saturating_sub(ITEM_STEPS_FREE)
+    }
+
+    /// Whether adding so many items needs no charge, whatever they are.
+    pub(super) fn is_cheap_to_add(&self, items: usize) -> bool {
+        let moving = u64::from(self.parts.iterations_max) * self.parts.bucket_steps();
+        let grown = self.bytes + self.next_layer_bytes().unwrap_or(0);
+        items == 1
+            && self.lookup_steps() + moving <= CHEAP_STEPS_MAX
+            && charged_growth(self.bytes, grown) == 0
+    }
+
+    /// Adds items, or with `only_new` those that it does not contain. Returns for each whether it was added. If they
+    /// exceed the budget, none is.
+    pub(super) fn add_all(
+        &mut self,
+        items: &[&[u8]],
+        only_new: bool,
+        budget: &Budget,
+    ) -> Result<Vec<Result<bool, Full>>, BudgetExceeded> {
+        let (parts, layers, bytes) = (self.parts, self.layers.len(), self.bytes);
+        let mut undo = Undo { parts, layers, bytes, slots: Vec::new() };
+        let add = |item: &&[u8]| {
+            budget.spend_work(self.lookup_steps())?;
+            if only_new && self.contains(item) {
+                return Ok(Ok(false));
             }
-            self.grow()?;
-            assert!(self.last_mut().insert(place), "a new layer has free slots");
+            Ok(self.add(Place::of(item), budget, &mut undo)?.map(|()| true))
+        };
+        let added: Result<Vec<_>, _> = items.iter().map(add).collect();
+        if added.is_err() {
+            for (layer, overwritten) in undo.slots.into_iter().rev() {
+                self.layers[layer].restore(overwritten);
+            }
+            self.layers.truncate(undo.layers);
+            (self.parts, self.bytes) = (undo.parts, undo.bytes);
+        }
+        added
+    }
+
+    fn add(
+        &mut self,
+        place: Place,
+        budget: &Budget,
+        undo: &mut Undo,
+    ) -> Result<Result<(), Full>, BudgetExceeded> {
+        let mut layers = self.layers.iter_mut().enumerate().rev();
+        if let Some(slot) = layers.find_map(|(index, layer)| Some((index, layer.insert(place)?))) {
+            if !budget.is_lifted() {
+                undo.slots.push(slot);
+            }
+        } else if !self.add_by_moving(place, budget, undo)? {
+            let Some(bytes) = self.next_layer_bytes() else { return Ok(Err(Full)) };
+            let charged = |bytes| charged_growth(undo.bytes, bytes);
+            budget.spend_bytes(charged(self.bytes + bytes) - charged(self.bytes))?;
+            self.grow().expect("its size was checked");
+            self.last_mut().insert(place).expect("a new layer has free slots");
         }
         self.parts.len = self.parts.len.saturating_add(1);
-        Ok(())
+        Ok(Ok(()))
+    }
+
+    /// Returns whether that freed a slot in the last layer.
+    fn add_by_moving(
+        &mut self,
+        place: Place,
+        budget: &Budget,
+        undo: &mut Undo,
+    ) -> Result<bool, BudgetExceeded> {
+        let (last, moves_max) = (self.layers.len() - 1, self.parts.iterations_max);
+        let overwritten = self.last_mut().insert_by_moving(place, moves_max);
+        let moves = overwritten.as_ref().map_or(moves_max.into(), Vec::len);
+        if let Some(slots) = overwritten.as_ref().filter(|_| !budget.is_lifted()) {
+            undo.slots.extend(slots.iter().map(|slot| (last, *slot)));
+            budget.spend_bytes(slots.len().saturating_sub(OVERWRITTEN_FREE) * OVERWRITTEN_BYTES)?;
+        }
+        let steps = moves as u64 * self.parts.bucket_steps();
+        budget.spend_work(steps.saturating_sub(ITEM_STEPS_FREE))?;
+        Ok(overwritten.is_some())
     }
 
     /// Deletes an item once. Returns whether it was probably added.
@@ -156,9 +248,10 @@ impl Cuckoo {
     /// Moves fingerprints from the last layers to free slots of earlier ones, and frees layers that are empty after
     /// that. `all`: does not stop at the first one that is not.
     pub(super) fn compact(&mut self, all: bool) {
+        let mut first_with_room = Vec::new();
         for index in (1..self.layers.len()).rev() {
             let (earlier, rest) = self.layers.split_at_mut(index);
-            let is_empty = rest[0].move_to(earlier);
+            let is_empty = rest[0].move_to(earlier, &mut first_with_room);
             if is_empty && rest.len() == 1 {
                 self.bytes -= rest[0].slots().len() as u64;
                 self.layers.pop();
@@ -174,11 +267,14 @@ impl Cuckoo {
         self.layers.last_mut().expect("there is always a layer")
     }
 
+    /// `None` if it cannot grow.
+    fn next_layer_bytes(&self) -> Option<u64> {
+        let bytes = self.parts.layer_bytes(self.layers.len() as u32)?;
+        (self.bytes + bytes <= SKETCH_BYTES_MAX && self.layers.len() < LAYERS_MAX).then_some(bytes)
+    }
+
     fn grow(&mut self) -> Result<(), Full> {
-        let bytes = self.parts.layer_bytes(self.layers.len() as u32).ok_or(Full)?;
-        if self.bytes + bytes > SKETCH_BYTES_MAX || self.layers.len() == LAYERS_MAX {
-            return Err(Full);
-        }
+        let bytes = self.next_layer_bytes().ok_or(Full)?;
         self.bytes += bytes;
         self.layers.push(Layer::new(vec![0; bytes as usize], self.parts.bucket_size));
         Ok(())
@@ -233,6 +329,10 @@ impl Data for Cuckoo {
 
     fn is_empty(&self) -> bool {
         false
+    }
+
+    fn content_bytes(&self) -> usize {
+        self.bytes as usize
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -39,6 +39,15 @@ pub(super) struct Layer {
     /// Bucket after bucket. Their number is a power of two.
     slots: Vec<u8>,
     bucket_size: usize,
+    /// The number of buckets less one: the bits of a hash that choose its bucket.
+    mask: u64,
+}
+
+/// A slot and what it had before, for [`Layer::restore`].
+#[derive(Clone, Copy)]
+pub(super) struct Overwritten {
+    at: usize,
+    content: u8,
 }
 
 impl Layer {
@@ -46,7 +55,7 @@ impl Layer {
     pub(super) fn new(slots: Vec<u8>, bucket_size: u8) -> Layer {
         let bucket_size = usize::from(bucket_size);
         assert!((slots.len() / bucket_size).is_power_of_two(), "fingerprints would be lost");
-        Layer { slots, bucket_size }
+        Layer { mask: (slots.len() / bucket_size) as u64 - 1, slots, bucket_size }
     }
 
     pub(super) fn slots(&self) -> &[u8] {
@@ -57,13 +66,9 @@ impl Layer {
         &mut self.slots
     }
 
-    fn buckets(&self) -> u64 {
-        (self.slots.len() / self.bucket_size) as u64
-    }
-
     /// The index of the first slot in a bucket.
     fn start(&self, hash: u64) -> usize {
-        (hash % self.buckets()) as usize * self.bucket_size
+        (hash & self.mask) as usize * self.bucket_size
     }
 
     /// The first slot with this content in one of the two buckets.
@@ -90,9 +95,17 @@ impl Layer {
     }
 
     /// Stores a fingerprint if one of its buckets has a free slot.
-    pub(super) fn insert(&mut self, place: Place) -> bool {
-        let free = self.find(place, FREE);
-        free.map(|at| self.slots[at] = place.fingerprint).is_some()
+    pub(super) fn insert(&mut self, place: Place) -> Option<Overwritten> {
+        let at = self.find(place, FREE)?;
+        Some(self.overwrite(at, place.fingerprint))
+    }
+
+    fn overwrite(&mut self, at: usize, content: u8) -> Overwritten {
+        Overwritten { at, content: std::mem::replace(&mut self.slots[at], content) }
+    }
+
+    pub(super) fn restore(&mut self, slot: Overwritten) {
+        self.slots[slot.at] = slot.content;
     }
 
     pub(super) fn remove(&mut self, place: Place) -> bool {
@@ -100,35 +113,60 @@ impl Layer {
         found.map(|at| self.slots[at] = FREE).is_some()
     }
 
-    /// Stores a fingerprint by moving others to their other buckets, at most as many as given. If that does not free a
-    /// slot, nothing changes.
-    pub(super) fn insert_by_moving(&mut self, place: Place, moves_max: u16) -> bool {
-        let (mut fingerprint, mut hash) = (place.fingerprint, place.hashes[0] % self.buckets());
+    /// Stores a fingerprint by moving others to their other buckets, at most as many as given. Returns the slots that
+    /// it changed, in order. If that does not free a slot, nothing changes.
+    pub(super) fn insert_by_moving(
+        &mut self,
+        place: Place,
+        moves_max: u16,
+    ) -> Option<Vec<Overwritten>> {
+        let (mut fingerprint, mut hash) = (place.fingerprint, place.hashes[0]);
         let mut moved = Vec::new();
         for step in 0..usize::from(moves_max) {
-            let at = self.start(hash) + step % self.bucket_size;
-            std::mem::swap(&mut self.slots[at], &mut fingerprint);
-            moved.push(at);
-            hash = other_bucket(fingerprint, hash) % self.buckets();
-            let start = self.start(hash);
-            let bucket = &mut self.slots[start..start + self.bucket_size];
-            if let Some(free) = bucket.iter_mut().find(|slot| **slot == FREE) {
-                *free = fingerprint;
-                return true;
+            let slot = self.overwrite(self.start(hash) + step % self.bucket_size, fingerprint);
+            moved.push(slot);
+            fingerprint = slot.content;
+            hash = other_bucket(fingerprint, hash);
+            if let Some(free) = self.free_slot(hash) {
+                moved.push(self.overwrite(free, fingerprint));
+                return Some(moved);
             }
         }
-        for at in moved.into_iter().rev() {
-            std::mem::swap(&mut self.slots[at], &mut fingerprint);
-        }
-        false
+        moved.into_iter().rev().for_each(|slot| self.restore(slot));
+        None
     }
 
-    /// Moves fingerprints to earlier layers. Returns whether none is left.
-    pub(super) fn move_to(&mut self, earlier: &mut [Layer]) -> bool {
+    fn free_slot(&self, hash: u64) -> Option<usize> {
+        let start = self.start(hash);
+        let bucket = &self.slots[start..start + self.bucket_size];
+        bucket.iter().position(|slot| *slot == FREE).map(|at| start + at)
+    }
+
+    /// Moves each fingerprint to the first of the earlier layers that has room for it. Returns whether none is left.
+    ///
+    /// `first_with_room` has for each bucket how many layers are known to be full there, so that no fingerprint tries
+    /// them again. It is empty for the last layer, and stays true for those before, which have no more buckets.
+    pub(super) fn move_to(
+        &mut self,
+        earlier: &mut [Layer],
+        first_with_room: &mut Vec<u16>,
+    ) -> bool {
+        if first_with_room.is_empty() {
+            *first_with_room = vec![0; self.mask as usize + 1];
+        }
         let mut is_empty = true;
         for (at, slot) in self.slots.iter_mut().enumerate().filter(|(_, slot)| **slot != FREE) {
             let place = Place::new(*slot, (at / self.bucket_size) as u64);
-            if earlier.iter_mut().any(|layer| layer.insert(place)) {
+            let [one, other] = place.hashes.map(|hash| {
+                let first = &mut first_with_room[(hash & self.mask) as usize];
+                let is_full = |layer: &Layer| layer.free_slot(hash).is_none();
+                while earlier.get(usize::from(*first)).is_some_and(is_full) {
+                    *first += 1;
+                }
+                usize::from(*first)
+            });
+            if let Some(layer) = earlier.get_mut(one.min(other)) {
+                layer.insert(place).expect("one of its buckets has room");
                 *slot = FREE;
             } else {
                 is_empty = false;
@@ -149,8 +187,30 @@ mod tests {
         fn a_failed_insertion_changes_nothing(slots in prop::collection::vec(1..=255_u8, 32), item: Vec<u8>) {
             let mut layer = Layer::new(slots.clone(), 4);
             let place = Place::of(&item);
-            prop_assert!(!layer.insert(place) && !layer.insert_by_moving(place, 500));
+            prop_assert!(layer.insert(place).is_none() && layer.insert_by_moving(place, 500).is_none());
             prop_assert_eq!(layer.slots(), &slots[..]);
+        }
+
+        #[test]
+        fn fingerprints_move_as_if_each_tried_all_layers(
+            slots in prop::collection::vec(0..4_u8, 128),
+            doublings in 0..2_usize,
+        ) {
+            let layer = |index: usize| Layer::new(slots[16 * index..][..4 << (doublings * index)].to_vec(), 2);
+            let mut layers: Vec<Layer> = (0..5).map(layer).collect();
+            let (mut expected, mut first_with_room) = (layers.clone(), Vec::new());
+            for index in (1..5).rev() {
+                let (earlier, rest) = layers.split_at_mut(index);
+                rest[0].move_to(earlier, &mut first_with_room);
+                let (earlier, rest) = expected.split_at_mut(index);
+                for (at, slot) in rest[0].slots.iter_mut().enumerate().filter(|(_, slot)| **slot != FREE) {
+                    let place = Place::new(*slot, at as u64 / 2);
+                    if earlier.iter_mut().any(|layer| layer.insert(place).is_some()) {
+                        *slot = FREE;
+                    }
+                }
+            }
+            prop_assert!(layers.iter().map(Layer::slots).eq(expected.iter().map(Layer::slots)));
         }
     }
 }

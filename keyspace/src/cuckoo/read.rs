@@ -42,7 +42,11 @@ pub(super) const CF_MEXISTS: Command = Command {
     },
     run: Run::Read(|view, args| {
         let filter = filter_of(view, args);
-        Reply::Array(args[2..].iter().map(|item| exists(filter, item)).collect())
+        let steps = filter.map_or(0, Cuckoo::lookup_steps) * args[2..].len() as u64;
+        match view.budget().spend_work(steps) {
+            Ok(()) => Reply::Array(args[2..].iter().map(|item| exists(filter, item)).collect()),
+            Err(exceeded) => exceeded.into(),
+        }
     }),
 };
 

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::matches::{change_each, path_of_existing, reply_each};
+use super::matches::{Effect, change_each, path_of_existing, reply_each};
 use super::node::Node;
 use super::path;
 use super::place::{Place, check_depth};
@@ -23,7 +23,7 @@ pub(super) const ARRAPPEND: Command = Command {
         complexity: "O(N) for N values to append, or in the document if the path searches it",
         summary: "Appends values to the arrays at a path.",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[KEY, PATH, VALUE.multiple()],
         access: AccessRule::All(KeyAccess::Inserts),
         events: Events::change(Class::Module, |_| "json.arrappend"),
@@ -35,7 +35,7 @@ pub(super) const ARRAPPEND: Command = Command {
 fn arrappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let values = read_values(&args[3..])?;
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
-    let lengths = change_each(txn, args[1], &path, bytes(&values), |place| {
+    let lengths = change_each(txn, args[1], &path, Effect::Resizes(bytes(&values)), |place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
         let end = items.len();
         insert(place, end, &values)
@@ -51,7 +51,7 @@ pub(super) const ARRINSERT: Command = Command {
         complexity: "O(N) for N items behind the index, or values in the document if the path searches it",
         summary: "Inserts values into the arrays at a path, before the item at an index.",
         arity: -5,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[KEY, PATH, INDEX, VALUE.multiple()],
         access: AccessRule::All(KeyAccess::Inserts),
         events: Events::change(Class::Module, |_| "json.arrinsert"),
@@ -64,7 +64,7 @@ fn arrinsert(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let index = index(args[3])?;
     let values = read_values(&args[4..])?;
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
-    let lengths = change_each(txn, args[1], &path, bytes(&values), |place| {
+    let lengths = change_each(txn, args[1], &path, Effect::Resizes(bytes(&values)), |place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
         let length = items.len();
         let at = match usize::try_from(index) {
@@ -125,7 +125,7 @@ fn arrpop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], args.get(2))?;
     // As in Redis, anything but an integer stands for the last item.
     let index = args.get(3).and_then(|index| parse_i64(index)).unwrap_or(-1);
-    let popped = change_each(txn, args[1], &path, 0, |mut place| {
+    let popped = change_each(txn, args[1], &path, Effect::Resizes(0), |mut place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
         let last = items.len().saturating_sub(1);
         let item = place.remove_item(clamped(index, last + 1).min(last));
@@ -159,7 +159,7 @@ pub(super) const ARRTRIM: Command = Command {
 fn arrtrim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (start, stop) = (index(args[3])?, index(args[4])?);
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
-    let lengths = change_each(txn, args[1], &path, 0, |mut place| {
+    let lengths = change_each(txn, args[1], &path, Effect::Resizes(0), |mut place| {
         let Node::Array(items) = place.node() else { return Ok(None) };
         let length = items.len();
         let start = clamped(start, length);

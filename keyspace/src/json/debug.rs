@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use resp::Reply;
 
 use super::matches::read_each;
-use super::node::Node;
+use super::node::ITEM_BYTES;
 use super::path::{self, Path};
 use super::{JSON, KEY, PATH, find};
 use crate::access::View;
@@ -69,17 +69,18 @@ fn memory<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         let is_jsonpath = path.is_some_and(|path| path::is_jsonpath(path));
         return Ok(if is_jsonpath { Reply::Array(Vec::new()) } else { Reply::Integer(0) });
     };
-    let path = Path::optional(path)?;
+    let path = Path::optional(path, view.budget())?;
     let missing = path.missing("");
     read_each(
+        view,
         &path,
-        document.root(),
+        document,
         missing,
         |_| Reply::Null,
         |node, effort| {
             let bytes = node.bytes_as_item();
             // Each value was visited for it, and takes at least this.
-            effort.spend(bytes / size_of::<Node>())?;
+            effort.visit(bytes / ITEM_BYTES)?;
             Ok(Some(Reply::Integer(bytes as i64)))
         },
     )

@@ -1,11 +1,10 @@
 //! Removing values: JSON.DEL, JSON.FORGET, JSON.CLEAR.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 
 use resp::Reply;
 
-use super::effort::Effort;
-use super::matches::{change_each, path_of_existing};
+use super::matches::{Effect, change_each, path_of_existing};
 use super::node::Node;
 use super::path::{Location, Locations, Path, Step};
 use super::{Document, JSON, KEY, PATH, WRONG_TYPE, find};
@@ -42,19 +41,14 @@ pub(super) const FORGET: Command = Command {
 fn del(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let key = args[1];
     let Some(document) = find(txn, key)? else { return Ok(Reply::Integer(0)) };
-    let path = Path::optional(args.get(2))?;
+    let path = Path::optional(args.get(2), txn.budget())?;
     if path.is_root() {
         txn.remove(key);
         return Ok(Reply::Integer(1));
     }
-    let locations = path.locate(document.root(), &mut Effort::new())?;
+    let locations = path.locate(document.root(), &document.effort(txn.budget()))?;
     let removed = txn.edit::<Document, _>(key, |document| {
-        let mut removed = 0;
-        for location in in_removal_order(&locations) {
-            let Some((last, parent)) = location.split_last() else { continue };
-            let place = document.place(parent);
-            removed += i64::from(place.is_some_and(|mut parent| parent.remove(last)));
-        }
+        let removed = remove(document, &locations) as i64;
         if removed == 0 {
             document.unchanged();
         }
@@ -63,8 +57,31 @@ fn del(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(Reply::Integer(removed.map_err(|_| WRONG_TYPE)?.unwrap_or(0)))
 }
 
-/// The locations to remove: sorted, which decides the order of the fields that stay; later items first, since removing
-/// one moves those behind it; without locations inside of others. As in Redis, what was selected twice stays.
+/// Removes values, and returns how many. The items of an array go together, so that the others move only once, and
+/// after everything deeper, whose locations that would change.
+fn remove(document: &mut Document, locations: &Locations) -> usize {
+    let (mut removed, mut items) = (0, Vec::new());
+    for location in in_removal_order(locations) {
+        match location.split_last() {
+            Some((Step::Name(name), parent)) => {
+                let place = document.place(parent);
+                removed += usize::from(place.is_some_and(|mut parent| parent.remove_field(name)));
+            }
+            Some((Step::Index(index), parent)) => items.push((parent, *index)),
+            None => {}
+        }
+    }
+    items.sort_by_key(|(parent, _)| Reverse(parent.len()));
+    for of_array in items.chunk_by(|left, right| left.0 == right.0) {
+        let indexes = of_array.iter().rev().map(|(_, index)| *index);
+        let place = document.place(of_array[0].0);
+        removed += place.map_or(0, |mut array| array.remove_items(indexes));
+    }
+    removed
+}
+
+/// The locations to remove: sorted, which decides the order of the fields that stay; later items first;
+/// without locations inside of others. As in Redis, what was selected twice stays.
 fn in_removal_order(locations: &Locations) -> Vec<Location<'_>> {
     let mut sorted: Vec<Location<'_>> = locations.iter().collect();
     sorted.sort_unstable_by(|left, right| compare(left, right));
@@ -106,7 +123,7 @@ pub(super) const CLEAR: Command = Command {
 
 fn clear(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], args.get(2))?;
-    let cleared = change_each(txn, args[1], &path, 0, |mut place| {
+    let cleared = change_each(txn, args[1], &path, Effect::Replaces, |mut place| {
         let empty = match place.node() {
             Node::Array(items) if !items.is_empty() => Node::Array(Vec::new()),
             Node::Object(fields) if fields.len() > 0 => Node::Object(Box::default()),

@@ -1,9 +1,11 @@
 //! The value type of JSON keys: a value with the count of its heap bytes.
 
 use super::codec;
+use super::effort::Effort;
 use super::node::Node;
 use super::path::{Location, Step};
 use super::place::Place;
+use crate::budget::Budget;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::Kind;
@@ -26,6 +28,16 @@ impl Document {
     /// The whole value.
     pub(crate) fn root(&self) -> &Node {
         &self.root
+    }
+
+    /// What a command that names it once may do with it.
+    pub(super) fn effort<'b>(&self, budget: &'b Budget) -> Effort<'b> {
+        Effort::new(budget, self.content_bytes())
+    }
+
+    /// The same for a command with several keys, which has named it before unless `is_first`.
+    pub(super) fn effort_if<'b>(&self, is_first: bool, budget: &'b Budget) -> Effort<'b> {
+        if is_first { self.effort(budget) } else { Effort::new(budget, 0) }
     }
 
     /// The value at a location, to be changed; `None` if there is none any more.
@@ -76,6 +88,11 @@ impl Data for Document {
     /// An empty array or object is a value too.
     fn is_empty(&self) -> bool {
         false
+    }
+
+    /// The count follows from the content alone: see [`Node::heap_bytes`].
+    fn content_bytes(&self) -> usize {
+        self.heap_bytes
     }
 
     fn encode(&self, out: &mut Vec<u8>) {

@@ -1,5 +1,7 @@
 //! Reading documents as text: JSON.GET, JSON.MGET.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
 use super::effort::Effort;
@@ -10,6 +12,7 @@ use super::print::{Layout, Printer};
 use super::{JSON, KEY, PATH, find};
 use crate::access::View;
 use crate::argument::{Answer, into_reply, is};
+use crate::budget::Budget;
 use crate::command::{Arg, ArgKind, Args, Command, Coverage, Flags, Keys, Merge, Run, Spec};
 
 pub(super) const GET: Command = Command {
@@ -35,13 +38,13 @@ pub(super) const GET: Command = Command {
 fn get<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let (layout, paths) = read_options(&args[2..])?;
     let Some(document) = find(view, args[1])? else { return Ok(Reply::Null) };
-    let (root, mut printer) = (document.root(), Printer::new(layout));
-    let effort = &mut Effort::new();
+    let effort = &document.effort(view.budget());
+    let (root, mut printer) = (document.root(), Printer::new(layout, effort));
     if let [] | [_] = paths[..] {
-        let path = Path::optional(paths.first())?;
+        let path = Path::optional(paths.first(), view.budget())?;
         put(&mut printer, root, &path, effort)?.ok_or_else(|| path.missing(""))?;
     } else {
-        put_many(&mut printer, root, &paths, effort)?;
+        put_many(&mut printer, root, &paths, effort, view.budget())?;
     }
     Ok(Reply::Bulk(printer.finish().into()))
 }
@@ -76,7 +79,7 @@ fn put(
     printer: &mut Printer<'_>,
     root: &Node,
     path: &Path,
-    effort: &mut Effort,
+    effort: &Effort<'_>,
 ) -> Result<Option<()>, Reply<'static>> {
     let found = path.select(root, effort)?;
     match (path.is_legacy, found.first()) {
@@ -93,27 +96,34 @@ fn put_many(
     printer: &mut Printer<'_>,
     root: &Node,
     paths: &[&[u8]],
-    effort: &mut Effort,
+    effort: &Effort<'_>,
+    budget: &Budget,
 ) -> Result<(), Reply<'static>> {
     let are_legacy = !paths.iter().any(|path| path::is_jsonpath(path));
-    let mut found: Vec<(Path, Vec<&Node>)> = Vec::new();
-    for argument in paths {
-        let Ok(path) = Path::parse(argument) else { continue };
-        if found.iter().any(|(known, _)| known.written == path.written) {
-            continue;
-        }
+    let mut found: Vec<(String, Vec<&Node>)> = Vec::new();
+    let mut named = BTreeSet::new();
+    for argument in paths.iter().filter(|argument| named.insert(**argument)) {
+        let Some(path) = valid_path(argument, budget)? else { continue };
         let nodes = path.select(root, effort)?;
         if are_legacy && nodes.is_empty() {
             return Err(path::missing(&path.written, ""));
         }
-        found.push((path, nodes));
+        found.push((path.written, nodes));
     }
-    let fields = found.iter().map(|(path, nodes)| (&path.written[..], nodes));
+    let fields = found.iter().map(|(path, nodes)| (&path[..], nodes));
     printer.object(fields, |printer, nodes| match are_legacy {
         true => printer.value(nodes[0]),
         false => printer.array(nodes.iter().copied()),
     })?;
     Ok(())
+}
+
+/// `None`: its syntax is wrong.
+fn valid_path(argument: &[u8], budget: &Budget) -> Result<Option<Path>, Reply<'static>> {
+    match Path::parse(argument, budget) {
+        Err(error) if budget.is_exceeded() => Err(error),
+        path => Ok(path.ok()),
+    }
 }
 
 pub(super) const MGET: Command = Command {
@@ -136,14 +146,16 @@ pub(super) const MGET: Command = Command {
 fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let [keys @ .., path] = &args[1..] else { unreachable!("the arity is at least 3") };
     str::from_utf8(path).map_err(|_| NOT_UTF8)?;
-    let path = Path::parse(path).ok();
-    let text = |key: &&[u8]| {
+    let path = valid_path(path, view.budget())?;
+    let mut named = BTreeSet::new();
+    let text = |key| {
         let Some((path, Ok(Some(document)))) = path.as_ref().zip(Some(find(view, key))) else {
             return Ok(Reply::Null);
         };
-        let mut printer = Printer::default();
-        let found = put(&mut printer, document.root(), path, &mut Effort::new())?;
+        let effort = &document.effort_if(named.insert(key), view.budget());
+        let mut printer = Printer::new(Layout::default(), effort);
+        let found = put(&mut printer, document.root(), path, effort)?;
         Ok(found.map_or(Reply::Null, |()| Reply::Bulk(printer.finish().into())))
     };
-    keys.iter().map(text).collect::<Result<_, Reply<'static>>>().map(Reply::Array)
+    keys.iter().copied().map(text).collect::<Result<_, Reply<'static>>>().map(Reply::Array)
 }

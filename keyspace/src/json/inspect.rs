@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use resp::Reply;
 
-use super::effort::{Effort, Excess};
+use super::effort::{Effort, Excess, REPLY_BYTES};
 use super::matches::read_each;
 use super::node::Node;
 use super::object::lenient_path;
@@ -32,11 +32,13 @@ pub(super) const TYPE: Command = Command {
 fn type_of<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let types = match find(view, args[1])? {
         None => Reply::Null,
-        Some(document) => match lenient_path(args)? {
+        Some(document) => match lenient_path(view, args)? {
             None => Reply::Null,
             Some(path) => {
                 let name = |node: &Node| Reply::Bulk(node.type_name().as_bytes().into());
-                read_each(&path, document.root(), Reply::Null, name, |node, _| {
+                read_each(view, &path, document, Reply::Null, name, |node, effort| {
+                    // There is a reply for each protocol.
+                    effort.spend_bytes(REPLY_BYTES)?;
                     Ok(Some(name(node)))
                 })?
             }
@@ -61,11 +63,12 @@ pub(super) const RESP: Command = Command {
 
 fn resp<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(document) = find(view, args[1])? else { return Ok(Reply::Null) };
-    let path = Path::optional(args.get(2))?;
+    let path = Path::optional(args.get(2), view.budget())?;
     let missing = path.missing("");
     read_each(
+        view,
         &path,
-        document.root(),
+        document,
         missing,
         |_| Reply::Null,
         |node, effort| Ok(Some(as_reply(node, effort)?)),
@@ -73,8 +76,8 @@ fn resp<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 }
 
 /// The first element of an array or an object says which of them it is.
-fn as_reply<'d>(node: &'d Node, effort: &mut Effort) -> Result<Reply<'d>, Excess> {
-    effort.spend(1)?;
+fn as_reply<'d>(node: &'d Node, effort: &Effort<'_>) -> Result<Reply<'d>, Excess> {
+    effort.visit(1)?;
     let status = |text: &'static str| Reply::Status(Cow::Borrowed(text));
     Ok(match node {
         Node::Null => Reply::Null,
@@ -83,21 +86,33 @@ fn as_reply<'d>(node: &'d Node, effort: &mut Effort) -> Result<Reply<'d>, Excess
         Node::Integer(number) => Reply::Integer(*number),
         Node::Unsigned(number) => Reply::Double(*number as f64),
         Node::Double(number) => Reply::Double(*number),
-        Node::Text(text) => Reply::Bulk(text.as_bytes().into()),
+        Node::Text(text) => {
+            effort.spend_bytes(text.len())?;
+            Reply::Bulk(text.as_bytes().into())
+        }
         Node::Array(items) => {
-            let mut replies = vec![status("[")];
+            let mut replies = begin(status("["), items.len(), effort)?;
             for item in items {
                 replies.push(as_reply(item, effort)?);
             }
             Reply::Array(replies)
         }
         Node::Object(fields) => {
-            let mut replies = vec![status("{")];
+            let mut replies = begin(status("{"), 2 * fields.len(), effort)?;
             for field in fields.iter() {
+                effort.spend_bytes(field.name.len())?;
                 replies.push(Reply::Bulk(field.name.as_bytes().into()));
                 replies.push(as_reply(&field.value, effort)?);
             }
             Reply::Array(replies)
         }
     })
+}
+
+/// An array with its first element, and room for so many more.
+fn begin<'d>(first: Reply<'d>, more: usize, effort: &Effort<'_>) -> Result<Vec<Reply<'d>>, Excess> {
+    effort.spend_bytes((1 + more) * REPLY_BYTES)?;
+    let mut replies = Vec::with_capacity(1 + more);
+    replies.push(first);
+    Ok(replies)
 }

@@ -16,7 +16,7 @@ pub(super) const MERGE: Command = Command {
         complexity: "O(M+N) for a path that selects M values, and N bytes",
         summary: "Merges a JSON value into those at a path, as RFC 7396 defines it: null removes a field.",
         arity: 4,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[KEY, PATH, VALUE],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::change(Class::Module, |_| "json.merge"),
@@ -26,6 +26,6 @@ pub(super) const MERGE: Command = Command {
 };
 
 fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    let change = Change::plan(txn, args[1], args[2], args[3], Condition::None)?;
+    let change = Change::plan(txn, args[1], args[2], args[3], Condition::None, true)?;
     Ok(if change.apply(txn, Update::Merge) { Reply::OK } else { Reply::Null })
 }

@@ -8,8 +8,17 @@ use super::fields::{Field, Fields};
 /// How deep arrays and objects may be nested: as deep as the parser reads them, so that every document can be restored.
 pub(super) const DEPTH_MAX: usize = 127;
 
-/// What a field takes besides its name and value: its share of the index, or of the name's allocation.
-const FIELD_EXTRA_BYTES: usize = 16;
+// What the parts of a document take. These numbers decide which writes are refused, so they stay if the types change.
+
+/// An item of an array, besides what it has on the heap.
+pub(super) const ITEM_BYTES: usize = 24;
+
+/// An object without fields.
+const OBJECT_BYTES: usize = 96;
+
+/// A field besides the text of its name and the heap of its value, with 16 for its share of the index or of the name's
+/// allocation.
+const FIELD_BYTES: usize = 56;
 
 /// A JSON value.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +43,7 @@ pub(crate) enum Node {
 }
 
 // An array takes this for each of its items.
-const _: () = assert!(size_of::<Node>() == 24);
+const _: () = assert!(size_of::<Node>() == ITEM_BYTES);
 
 /// Which numbers are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +84,7 @@ impl Node {
             Node::Text(text) => text.len(),
             Node::Array(items) => items.iter().map(Node::bytes_as_item).sum(),
             Node::Object(fields) => {
-                size_of::<Fields>() + fields.iter().map(|field| field.bytes()).sum::<usize>()
+                OBJECT_BYTES + fields.iter().map(|field| field.bytes()).sum::<usize>()
             }
             _ => 0,
         }
@@ -83,7 +92,21 @@ impl Node {
 
     /// What it adds to the heap bytes of an array.
     pub(super) fn bytes_as_item(&self) -> usize {
-        size_of::<Node>() + self.heap_bytes()
+        ITEM_BYTES + self.heap_bytes()
+    }
+
+    /// The bytes of the longest string or array in it, without what the items have on the heap.
+    pub(super) fn longest_bytes(&self) -> usize {
+        match self {
+            Node::Text(text) => text.len(),
+            Node::Array(items) => {
+                items.iter().map(Node::longest_bytes).fold(ITEM_BYTES * items.len(), usize::max)
+            }
+            Node::Object(fields) => {
+                fields.iter().map(|field| field.value.longest_bytes()).max().unwrap_or(0)
+            }
+            _ => 0,
+        }
     }
 
     /// How many arrays and objects are nested in it, itself included.
@@ -102,9 +125,9 @@ impl Node {
         &self,
         other: &Node,
         equality: Equality,
-        effort: &mut Effort,
+        effort: &Effort<'_>,
     ) -> Result<bool, Excess> {
-        effort.spend(1)?;
+        effort.visit(1)?;
         Ok(match (self, other) {
             (Node::Null, Node::Null) => true,
             (Node::Bool(one), Node::Bool(other)) => one == other,
@@ -112,7 +135,7 @@ impl Node {
             (Node::Unsigned(one), Node::Unsigned(other)) => one == other,
             (Node::Double(one), Node::Double(other)) => one == other,
             (Node::Text(one), Node::Text(other)) => {
-                effort.spend(one.len().min(other.len()))?;
+                effort.compare(one.len().min(other.len()))?;
                 one == other
             }
             (Node::Array(one), Node::Array(other)) if one.len() == other.len() => {
@@ -125,6 +148,7 @@ impl Node {
             }
             (Node::Object(one), Node::Object(other)) if one.len() == other.len() => {
                 for field in one.iter() {
+                    effort.look_up(&field.name)?;
                     let Some(other) = other.get(&field.name) else { return Ok(false) };
                     if !field.value.equals(&other.value, equality, effort)? {
                         return Ok(false);
@@ -143,6 +167,6 @@ impl Node {
 impl Field {
     /// What it adds to the heap bytes of an object.
     pub(super) fn bytes(&self) -> usize {
-        size_of::<Field>() + FIELD_EXTRA_BYTES + self.name.len() + self.value.heap_bytes()
+        FIELD_BYTES + self.name.len() + self.value.heap_bytes()
     }
 }

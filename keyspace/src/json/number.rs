@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::matches::{change_each, path_of_existing};
+use super::matches::{Effect, change_each, path_of_existing};
 use super::node::Node;
 use super::print::{self, Printer};
 use super::{JSON, KEY, PATH, parse};
@@ -58,7 +58,7 @@ fn calculate(txn: &mut Txn<'_>, args: Args<'_>, operation: Operation) -> Answer<
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
     // Redis reads the argument only once it has found a number.
     let mut operand = None;
-    let results = change_each(txn, args[1], &path, 0, |mut place| {
+    let results = change_each(txn, args[1], &path, Effect::Replaces, |mut place| {
         if place.node().as_double().is_none() {
             return Ok(None);
         }

@@ -2,6 +2,7 @@
 
 use resp::Reply;
 
+use super::effort::REPLY_BYTES;
 use super::matches::{no_key, read_each, wrong_type};
 use super::node::Node;
 use super::path::{self, Path};
@@ -28,11 +29,12 @@ pub(super) const OBJKEYS: Command = Command {
 
 fn objkeys<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(document) = find(view, args[1])? else { return Ok(no_key(args.get(2))) };
-    let Some(path) = lenient_path(args)? else { return Ok(Reply::Null) };
+    let Some(path) = lenient_path(view, args)? else { return Ok(Reply::Null) };
     let other = |_: &Node| path.missing(NOT_AN_OBJECT);
-    read_each(&path, document.root(), Reply::Null, other, |node, effort| {
+    read_each(view, &path, document, Reply::Null, other, |node, effort| {
         let Node::Object(fields) = node else { return Ok(None) };
-        effort.spend(fields.len())?;
+        effort.visit(fields.len())?;
+        effort.spend_bytes(fields.iter().map(|field| REPLY_BYTES + field.name.len()).sum())?;
         let names = fields.iter().map(|field| Reply::Bulk(field.name.as_bytes().into()));
         Ok(Some(Reply::Array(names.collect())))
     })
@@ -59,18 +61,21 @@ fn objlen<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             path::missing(&String::from_utf8_lossy(path), NOT_AN_OBJECT)
         }));
     };
-    let Some(path) = lenient_path(args)? else { return Ok(Reply::Null) };
+    let Some(path) = lenient_path(view, args)? else { return Ok(Reply::Null) };
     let other = |node: &Node| wrong_type("object", node.type_name());
-    read_each(&path, document.root(), Reply::Null, other, |node, _| {
+    read_each(view, &path, document, Reply::Null, other, |node, _| {
         let Node::Object(fields) = node else { return Ok(None) };
         Ok(Some(Reply::Integer(fields.len() as i64)))
     })
 }
 
 /// The path; `None` for a legacy one with a wrong syntax, which here only selects nothing.
-pub(super) fn lenient_path(args: Args<'_>) -> Result<Option<Path>, Reply<'static>> {
-    match Path::optional(args.get(2)) {
-        Err(_) if !path::is_jsonpath(args[2]) => Ok(None),
+pub(super) fn lenient_path(
+    view: &View<'_>,
+    args: Args<'_>,
+) -> Result<Option<Path>, Reply<'static>> {
+    match Path::optional(args.get(2), view.budget()) {
+        Err(_) if !path::is_jsonpath(args[2]) && !view.budget().is_exceeded() => Ok(None),
         path => path.map(Some),
     }
 }

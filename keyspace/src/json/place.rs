@@ -8,7 +8,6 @@ use std::ops::Range;
 use resp::Reply;
 
 use super::node::{DEPTH_MAX, Node};
-use super::path::Step;
 
 /// See the module's documentation.
 pub(super) struct Place<'d> {
@@ -75,12 +74,24 @@ impl<'d> Place<'d> {
         removed.is_some()
     }
 
-    /// Removes what is directly inside at this step. Returns whether there was something.
-    pub(super) fn remove(&mut self, step: &Step<Box<str>>) -> bool {
-        match step {
-            Step::Name(name) => self.remove_field(name),
-            Step::Index(index) => self.remove_item(*index).is_some(),
+    /// Removes the items at ascending indexes, which must exist. Returns how many.
+    pub(super) fn remove_items(&mut self, indexes: impl Iterator<Item = usize>) -> usize {
+        let Node::Array(items) = self.node else { return 0 };
+        let mut indexes = indexes.peekable();
+        let Some(&first) = indexes.peek() else { return 0 };
+        // The removed items gather between the two.
+        let (mut kept, mut next) = (first, first);
+        while let Some(index) = indexes.peek() {
+            if *index == next {
+                indexes.next();
+            } else {
+                items.swap(kept, next);
+                kept += 1;
+            }
+            next += 1;
         }
+        *self.heap_bytes -= items.drain(kept..next).map(|item| item.bytes_as_item()).sum::<usize>();
+        next - kept
     }
 
     /// Inserts items into an array, at an index of at most its length. Returns the new length; `None` if this is no

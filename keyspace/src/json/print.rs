@@ -2,12 +2,15 @@
 
 use std::io::Write;
 
-use super::effort::Excess;
+use super::effort::{Effort, Excess};
 use super::node::Node;
 use crate::string::STRING_BYTES_MAX;
 
 /// Room for a double in the form `-1.2345678901234567e-308`.
 const DOUBLE_BYTES_MAX: usize = 32;
+
+/// The steps to find the digits of a double.
+const DOUBLE_STEPS: usize = 24;
 
 /// What JSON.GET puts between the parts of the text; by default nothing.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +30,10 @@ pub(super) struct Printer<'a> {
     depth: usize,
     out: Vec<u8>,
     is_unlimited: bool,
+    /// `None`: the text is not charged, since it has each value only once and no layout.
+    effort: Option<&'a Effort<'a>>,
+    /// How much of the text has been charged.
+    spent_bytes: usize,
 }
 
 /// A value as text without spaces.
@@ -44,8 +51,8 @@ pub(super) fn unlimited_text(node: &Node) -> Vec<u8> {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) fn new(layout: Layout<'a>) -> Printer<'a> {
-        Printer { layout, ..Printer::default() }
+    pub(super) fn new(layout: Layout<'a>, effort: &'a Effort<'a>) -> Printer<'a> {
+        Printer { layout, effort: Some(effort), ..Printer::default() }
     }
 
     /// The text.
@@ -56,7 +63,7 @@ impl<'a> Printer<'a> {
     /// Writes a value. Fails if the text is longer than a reply can be.
     pub(super) fn value(&mut self, node: &Node) -> Result<(), Excess> {
         if self.out.len() as u64 > STRING_BYTES_MAX && !self.is_unlimited {
-            return Err(Excess);
+            return Err(Excess::Values);
         }
         match node {
             Node::Null => self.out.extend_from_slice(b"null"),
@@ -68,17 +75,20 @@ impl<'a> Printer<'a> {
             Node::Unsigned(number) => {
                 self.out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes());
             }
-            Node::Double(number) => put_double(*number, &mut self.out),
+            Node::Double(number) => {
+                self.effort.map_or(Ok(()), |effort| effort.spend_work(DOUBLE_STEPS))?;
+                put_double(*number, &mut self.out);
+            }
             Node::Text(text) => put_text(text, &mut self.out),
             Node::Array(items) => return self.array(items),
             Node::Object(fields) => {
                 return self.parts([b'{', b'}'], fields.iter(), |printer, field| {
-                    printer.name(&field.name);
+                    printer.name(&field.name)?;
                     printer.value(&field.value)
                 });
             }
         }
-        Ok(())
+        self.spend(0)
     }
 
     /// Writes an array of these values.
@@ -96,7 +106,7 @@ impl<'a> Printer<'a> {
         mut value: impl FnMut(&mut Printer<'a>, T) -> Result<(), Excess>,
     ) -> Result<(), Excess> {
         self.parts([b'{', b'}'], fields, |printer, (name, part)| {
-            printer.name(name);
+            printer.name(name)?;
             value(printer, part)
         })
     }
@@ -115,28 +125,45 @@ impl<'a> Printer<'a> {
                 self.out.push(b',');
             }
             is_empty = false;
-            self.begin_line();
+            self.begin_line()?;
             put(self, part)?;
         }
         self.depth -= 1;
         if !is_empty {
-            self.begin_line();
+            self.begin_line()?;
         }
         self.out.push(closing);
+        self.spend(0)
+    }
+
+    fn name(&mut self, name: &str) -> Result<(), Excess> {
+        put_text(name, &mut self.out);
+        self.out.push(b':');
+        if !self.layout.space.is_empty() {
+            self.spend(self.layout.space.len())?;
+            self.out.extend_from_slice(self.layout.space);
+        }
         Ok(())
     }
 
-    fn name(&mut self, name: &str) {
-        put_text(name, &mut self.out);
-        self.out.push(b':');
-        self.out.extend_from_slice(self.layout.space);
+    fn begin_line(&mut self) -> Result<(), Excess> {
+        let Layout { indent, newline, .. } = self.layout;
+        if indent.is_empty() && newline.is_empty() {
+            return Ok(());
+        }
+        self.spend(newline.len() + self.depth * indent.len())?;
+        self.out.extend_from_slice(newline);
+        if !indent.is_empty() {
+            (0..self.depth).for_each(|_| self.out.extend_from_slice(indent));
+        }
+        Ok(())
     }
 
-    fn begin_line(&mut self) {
-        self.out.extend_from_slice(self.layout.newline);
-        if !self.layout.indent.is_empty() {
-            (0..self.depth).for_each(|_| self.out.extend_from_slice(self.layout.indent));
-        }
+    /// Spends the text so far, and the bytes that are written next.
+    fn spend(&mut self, next_bytes: usize) -> Result<(), Excess> {
+        let Some(effort) = self.effort else { return Ok(()) };
+        let bytes = self.out.len() + next_bytes;
+        effort.spend_bytes(bytes - std::mem::replace(&mut self.spent_bytes, bytes))
     }
 }
 

@@ -47,9 +47,9 @@ fn arrindex<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let value = parse::whole_value(args[3])?;
     let missing = || path::missing(&String::from_utf8_lossy(args[2]), "");
     let document = find(view, args[1])?.ok_or_else(missing)?;
-    let path = Path::optional(Some(&args[2]))?;
+    let path = Path::optional(Some(&args[2]), view.budget())?;
     let other = |node: &Node| wrong_type("array", node.type_name());
-    read_each(&path, document.root(), path.missing(""), other, |node, effort| {
+    read_each(view, &path, document, path.missing(""), other, |node, effort| {
         let Node::Array(items) = node else { return Ok(None) };
         let found = position(items, &value, (start, stop), effort)?;
         Ok(Some(Reply::Integer(found.map_or(-1, |index| index as i64))))
@@ -61,7 +61,7 @@ fn position(
     items: &[Node],
     value: &Node,
     (start, stop): (i64, i64),
-    effort: &mut Effort,
+    effort: &Effort<'_>,
 ) -> Result<Option<usize>, Excess> {
     let start = clamped(start, items.len()).min(items.len().saturating_sub(1));
     let end = if stop == 0 { items.len() } else { clamped(stop, items.len()) };
@@ -89,10 +89,10 @@ pub(super) const ARRLEN: Command = Command {
 
 fn arrlen<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(document) = find(view, args[1])? else { return Ok(no_key(args.get(2))) };
-    let path = Path::optional(args.get(2))?;
+    let path = Path::optional(args.get(2), view.budget())?;
     let missing = path::missing(&path.written, "");
     let other = |_: &Node| path::missing(&path.written, " or not an array");
-    read_each(&path, document.root(), missing, other, |node, _| {
+    read_each(view, &path, document, missing, other, |node, _| {
         let Node::Array(items) = node else { return Ok(None) };
         Ok(Some(Reply::Integer(items.len() as i64)))
     })

@@ -1,8 +1,11 @@
 //! Storing values: JSON.SET, JSON.MSET.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
-use super::effort::{Effort, check_copies};
+use super::effort::Effort;
+use super::matches;
 use super::node::Node;
 use super::path::{self, Ending, Locations, Path};
 use super::place::{Place, check_depth};
@@ -22,7 +25,7 @@ pub(super) const SET: Command = Command {
         complexity: "O(M+N) for a path that selects M values, and N bytes",
         summary: "Stores a JSON value, as a whole document or at a path inside of one.",
         arity: -4,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[
             KEY,
             PATH,
@@ -47,7 +50,7 @@ fn set(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         [word] if is(word, "XX") => Condition::Existing,
         _ => return Err(SYNTAX),
     };
-    let change = Change::plan(txn, args[1], args[2], args[3], condition)?;
+    let change = Change::plan(txn, args[1], args[2], args[3], condition, true)?;
     Ok(if change.apply(txn, Update::Replace) { Reply::OK } else { Reply::Null })
 }
 
@@ -59,7 +62,7 @@ pub(super) const MSET: Command = Command {
         summary: "Stores JSON values at paths in several keys, atomically.",
         arity: -4,
         keys: Keys::Range { first: 1, last: -1, step: 3 },
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[Arg::new("triplet", ArgKind::Block(&[KEY, PATH, VALUE])).multiple()],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(|notifier, _| {
@@ -78,9 +81,9 @@ fn mset(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return Err(Reply::error("ERR wrong number of arguments for 'json.mset' command"));
     };
     // All paths refer to the state before the command, and an error changes nothing.
-    let mut changes = Vec::new();
+    let (mut changes, mut named) = (Vec::new(), BTreeSet::new());
     for [key, path, value] in triplets {
-        changes.push(Change::plan(txn, key, path, value, Condition::None)?);
+        changes.push(Change::plan(txn, key, path, value, Condition::None, named.insert(key))?);
     }
     for change in changes {
         change.apply(txn, Update::Replace);
@@ -123,13 +126,14 @@ enum Target {
 }
 
 impl<'k> Change<'k> {
-    /// Reads the arguments, and finds what they change.
+    /// Reads the arguments, and finds what they change. `is_first`: the command has not named the key before.
     pub(super) fn plan(
         txn: &Txn<'_>,
         key: &'k [u8],
         path: &[u8],
         value: &[u8],
         condition: Condition,
+        is_first: bool,
     ) -> Result<Change<'k>, Reply<'static>> {
         let document = find(txn, key)?;
         let value = parse::value(value)?;
@@ -138,8 +142,10 @@ impl<'k> Change<'k> {
             None if path::is_root(path) => Target::Key,
             None => return Err(Reply::error("ERR new objects must be created at the root")),
             Some(document) => {
-                let target = Target::find(document.root(), &Path::parse(path)?, condition)?;
-                target.check(&value)?;
+                let path = Path::parse(path, txn.budget())?;
+                let effort = &document.effort_if(is_first, txn.budget());
+                let target = Target::find(document.root(), &path, condition, effort)?;
+                target.check(&value, effort)?;
                 target
             }
         };
@@ -180,7 +186,7 @@ fn edit_each(
     value: Node,
     mut edit: impl FnMut(Place<'_>, Node),
 ) {
-    let edited = txn.edit::<Document, _>(key, |document| {
+    matches::edit(txn, key, |document| {
         let copies = std::iter::repeat_n(value, locations.len());
         for (location, value) in locations.iter().zip(copies) {
             // An earlier change may have removed the place.
@@ -189,12 +195,15 @@ fn edit_each(
             }
         }
     });
-    edited.expect("the change was planned for a document");
 }
 
 impl Target {
-    fn find(root: &Node, path: &Path, condition: Condition) -> Result<Target, Reply<'static>> {
-        let effort = &mut Effort::new();
+    fn find(
+        root: &Node,
+        path: &Path,
+        condition: Condition,
+        effort: &Effort<'_>,
+    ) -> Result<Target, Reply<'static>> {
         let locations = path.locate(root, effort)?;
         if !locations.is_empty() && condition != Condition::New {
             return Ok(Target::Values(locations));
@@ -217,13 +226,13 @@ impl Target {
     }
 
     /// Checks the limits of the document and of the command.
-    fn check(&self, value: &Node) -> Result<(), Reply<'static>> {
+    fn check(&self, value: &Node, effort: &Effort<'_>) -> Result<(), Reply<'static>> {
         let (locations, more) = match self {
             Target::Nothing | Target::Key => return Ok(()),
             Target::Values(locations) => (locations, 0),
             Target::Field(locations, _) => (locations, 1),
         };
-        check_copies(value.bytes_as_item(), locations.len())?;
+        effort.copy(value.bytes_as_item(), locations.len())?;
         let outer = locations.iter().map(<[_]>::len).max().unwrap_or(0) + more;
         check_depth(outer, value)
     }

@@ -2,7 +2,9 @@
 
 use resp::Reply;
 
-use super::matches::{change_each, no_key, path_of_existing, read_each, reply_each, wrong_type};
+use super::matches::{
+    Effect, change_each, no_key, path_of_existing, read_each, reply_each, wrong_type,
+};
 use super::node::Node;
 use super::path::Path;
 use super::{JSON, KEY, PATH, VALUE, find, parse, print};
@@ -18,7 +20,7 @@ pub(super) const STRAPPEND: Command = Command {
         complexity: "O(N) for N bytes, or values in the document if the path searches it",
         summary: "Appends a string to the strings at a path.",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::DENYOOM),
+        flags: Flags::WRITE.and(Flags::DENYOOM).and(Flags::EXPANDS),
         args: &[KEY, PATH.optional(), VALUE],
         access: AccessRule::All(KeyAccess::Modifies),
         events: Events::change(Class::Module, |_| "json.strappend"),
@@ -35,7 +37,7 @@ fn strappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], path)?;
     // Redis reads the value only once it has found a string.
     let mut more = None;
-    let lengths = change_each(txn, args[1], &path, value.len(), |mut place| {
+    let lengths = change_each(txn, args[1], &path, Effect::Resizes(value.len()), |mut place| {
         if !matches!(place.node(), Node::Text(_)) {
             return Ok(None);
         }
@@ -72,9 +74,9 @@ pub(super) const STRLEN: Command = Command {
 
 fn strlen<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(document) = find(view, args[1])? else { return Ok(no_key(args.get(2))) };
-    let path = Path::optional(args.get(2))?;
+    let path = Path::optional(args.get(2), view.budget())?;
     let other = |node: &Node| wrong_type("string", node.type_name());
-    read_each(&path, document.root(), path.missing(""), other, |node, _| {
+    read_each(view, &path, document, path.missing(""), other, |node, _| {
         let Node::Text(text) = node else { return Ok(None) };
         Ok(Some(Reply::Integer(text.len() as i64)))
     })

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::matches::{change_each, path_of_existing, reply_each};
+use super::matches::{Effect, change_each, path_of_existing, reply_each};
 use super::node::Node;
 use super::{JSON, KEY, PATH};
 use crate::access::Txn;
@@ -28,7 +28,7 @@ pub(super) const TOGGLE: Command = Command {
 
 fn toggle(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], Some(&args[2]))?;
-    let toggled = change_each(txn, args[1], &path, 0, |mut place| {
+    let toggled = change_each(txn, args[1], &path, Effect::Replaces, |mut place| {
         let Node::Bool(value) = *place.node() else { return Ok(None) };
         place.replace(Node::Bool(!value));
         Ok(Some(!value))

@@ -7,7 +7,7 @@ use resp::Reply;
 
 use super::group::{Group as ConsumerGroup, Pending};
 use super::id::{self, Id, parse_range};
-use super::{Stream, no_key_or_group};
+use super::{Stream, cost, no_key_or_group};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
@@ -92,7 +92,7 @@ fn xpending<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let group = stream.and_then(|stream| stream.groups.get(args[2]));
     let group = group.ok_or_else(|| no_key_or_group(args[1], args[2]))?;
     Ok(match filter {
-        Some(filter) => filter.list(group, view.now_ms()),
+        Some(filter) => filter.list(group, view)?,
         None => summary(group),
     })
 }
@@ -141,35 +141,37 @@ impl<'a> Filter<'a> {
         Ok(Some(Filter { idle_ms_min, ids, count, consumer: rest.first().copied() }))
     }
 
-    fn list<'v>(&self, group: &'v ConsumerGroup, now_ms: u64) -> Reply<'v> {
+    fn list<'v>(&self, group: &'v ConsumerGroup, view: &View<'_>) -> Answer<'v> {
         let start = *self.ids.start();
         let listed = match self.consumer.map(|name| group.number(name)) {
-            None => self.matching(group, group.pending_from(start), now_ms),
+            None => self.matching(group, group.pending_from(start), view)?,
             Some(Some(number)) => {
-                self.matching(group, group.pending_of(group.consumer(number), start), now_ms)
+                self.matching(group, group.pending_of(group.consumer(number), start), view)?
             }
             Some(None) => Vec::new(),
         };
-        Reply::Array(listed)
+        Ok(Reply::Array(listed))
     }
 
     fn matching<'v>(
         &self,
         group: &'v ConsumerGroup,
         pending: impl Iterator<Item = (Id, &'v Pending)>,
-        now_ms: u64,
-    ) -> Vec<Reply<'v>> {
+        view: &View<'_>,
+    ) -> Result<Vec<Reply<'v>>, Reply<'static>> {
+        let now_ms = view.now_ms();
         let since_ms = |pending: &Pending| now_ms.wrapping_sub(pending.delivery.at_ms) as i64;
         let within = pending.take_while(|(id, _)| id <= self.ids.end());
         let idle = within
             .filter(|(_, pending)| self.idle_ms_min == 0 || since_ms(pending) >= self.idle_ms_min);
         let reply = |(id, pending): (Id, &'v Pending)| {
-            Reply::Array(vec![
+            view.budget().spend_bytes(cost::name_bytes(group.owner(pending).len()))?;
+            Ok(Reply::Array(vec![
                 id.reply(),
                 Reply::Bulk(Cow::Borrowed(group.owner(pending))),
                 Reply::Integer(pending.idle_ms(now_ms)),
                 Reply::Integer(pending.delivery.count as i64),
-            ])
+            ]))
         };
         idle.take(self.count).map(reply).collect()
     }

@@ -9,7 +9,7 @@ use super::id::{self, Id, NewId};
 use super::idempotency::{DURATION_SECONDS_MAX, Message, PRODUCER_MESSAGES_MAX};
 use super::node::{Field, NodeLimits};
 use super::references::{REFERENCES, References};
-use super::trim::{LIMIT, OPERATOR, Options, STRATEGY, Trim};
+use super::trim::{LIMIT, OPERATOR, Options, STRATEGY, Trim, spend_on_trim};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
@@ -191,6 +191,7 @@ fn xadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         now_ms: txn.now_ms(),
         limits: node_limits(txn.limits()),
     };
+    spend_on_trim(txn, args[1], trim, addition.references)?;
     let add = |stream: &mut Edit<'_, Stream>| {
         if let Some(known) = addition.find(stream) {
             stream.unchanged();

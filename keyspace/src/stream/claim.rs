@@ -3,15 +3,18 @@
 //! Both also drop pending entries that have been deleted from the stream.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use resp::Reply;
 
+use super::cost::{self, Reading};
 use super::group::{ConsumerNumber, Delivery, Group as ConsumerGroup};
 use super::id::{self, Id};
 use super::log::Log;
 use super::{Stream, no_key_or_group, range};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Level, Misses, Run,
     Spec,
@@ -74,6 +77,33 @@ impl Claim {
         self.idle_ms_min == 0 || idle_ms >= self.idle_ms_min
     }
 
+    /// Spends the entries that XAUTOCLAIM will look at.
+    fn spend_on_scan(
+        &self,
+        budget: &Budget,
+        group: &ConsumerGroup,
+        log: &Log,
+        start: Id,
+        count: i64,
+    ) -> Result<(), BudgetExceeded> {
+        let mut left = count;
+        for (id, pending) in group.pending_from(start).take((count * ATTEMPTS) as usize) {
+            cost::spend_on_search(budget, log, id, Reading::First)?;
+            match log.get(id) {
+                Some(_) if !self.admits(pending.delivery) => continue,
+                Some(entry) if !self.just_id => {
+                    cost::spend_on_entry(budget, log, &entry, Reading::First)?
+                }
+                _ => {}
+            }
+            left -= 1;
+            if left == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Assigns the entry to the consumer, and returns it as a reply.
     fn take(
         &self,
@@ -98,12 +128,13 @@ impl Claim {
 }
 
 fn xclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    require_group(txn, args)?;
+    let (_, log) = require_group(txn, args)?;
     let idle_ms_min = idle_time(args[4], "XCLAIM")?;
     let ids: Vec<Id> = args[5..].iter().map_while(|id| id::parse(id).ok()).collect();
     let options = Options::read(&args[5 + ids.len()..], txn.now_ms(), txn.keyspace.level())?;
     let Options { claim, force, last_id } =
         Options { claim: Claim { idle_ms_min, ..options.claim }, ..options };
+    spend_on_ids(txn.budget(), log, &ids, claim.just_id)?;
     let claimed = edit_group(txn, args, |group, log| {
         group.progress.last_id = group.progress.last_id.max(last_id);
         let consumer = group.touch_consumer(args[3], claim.now_ms);
@@ -126,10 +157,34 @@ fn xclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(Reply::Array(claimed))
 }
 
-fn require_group(txn: &Txn<'_>, args: Args<'_>) -> Result<(), Reply<'static>> {
+/// Spends the entries of XCLAIM, as if it claimed all of them.
+fn spend_on_ids(
+    budget: &Budget,
+    log: &Log,
+    ids: &[Id],
+    just_id: bool,
+) -> Result<(), BudgetExceeded> {
+    if log.is_plain() && !cost::has_repeats(ids) {
+        return Ok(());
+    }
+    let mut named = BTreeSet::new();
+    for id in ids {
+        let reading = if named.insert(id) { Reading::First } else { Reading::Again };
+        cost::spend_on_search(budget, log, *id, reading)?;
+        if let Some(entry) = log.get(*id).filter(|_| !just_id) {
+            cost::spend_on_entry(budget, log, &entry, reading)?;
+        }
+    }
+    Ok(())
+}
+
+fn require_group<'t>(
+    txn: &'t Txn<'_>,
+    args: Args<'_>,
+) -> Result<(&'t ConsumerGroup, &'t Log), Reply<'static>> {
     let stream = txn.data::<Stream>(args[1])?;
-    let group = stream.and_then(|stream| stream.groups.get(args[2]));
-    group.map(|_| ()).ok_or_else(|| no_key_or_group(args[1], args[2]))
+    let found = stream.and_then(|stream| Some((stream.groups.get(args[2])?, &stream.log)));
+    found.ok_or_else(|| no_key_or_group(args[1], args[2]))
 }
 
 /// Changes a group, which must exist, without notifying other clients.
@@ -264,9 +319,12 @@ fn xautoclaim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
             _ => return Err(SYNTAX),
         };
     }
-    require_group(txn, args)?;
+    let (group, log) = require_group(txn, args)?;
     let level = txn.keyspace.level();
     let claim = Claim { idle_ms_min, now_ms, at_ms: now_ms, count: None, just_id, level };
+    if !log.is_plain() {
+        claim.spend_on_scan(txn.budget(), group, log, start, count)?;
+    }
     edit_group(txn, args, |group, log| {
         let consumer = group.touch_consumer(args[3], now_ms);
         let (mut claimed, mut deleted) = (Vec::new(), Vec::new());

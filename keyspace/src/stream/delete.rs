@@ -3,10 +3,10 @@
 
 use resp::Reply;
 
-use super::Stream;
 use super::id::Id;
 use super::id_list::{self, IDS};
 use super::references::{Deletion, REFERENCES, References};
+use super::{Stream, cost};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::{
@@ -36,10 +36,9 @@ pub(super) const XDEL: Command = Command {
 };
 
 fn xdel(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    if txn.data::<Stream>(args[1])?.is_none() {
-        return Ok(Reply::Integer(0));
-    }
+    let Some(stream) = txn.data::<Stream>(args[1])? else { return Ok(Reply::Integer(0)) };
     let ids = id_list::parse(&args[2..])?;
+    cost::spend_on_searches(txn.budget(), &stream.log, &ids)?;
     let deletions = delete(txn, args[1], References::Keep, |_| ids)?;
     let deleted = deletions.iter().filter(|deletion| **deletion == Deletion::Deleted).count();
     Ok(Reply::Integer(deleted as i64))
@@ -83,12 +82,11 @@ pub(super) const XDELEX: Command = Command {
 };
 
 fn xdelex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
-    let exists = txn.data::<Stream>(args[1])?.is_some();
+    let stream = txn.data::<Stream>(args[1])?;
     let Options { ids, references } = Options::read(&args[2..])?;
-    if !exists {
-        return Ok(nothing_deleted(ids));
-    }
+    let Some(stream) = stream else { return Ok(nothing_deleted(ids)) };
     let ids = id_list::parse(ids)?;
+    cost::spend_on_searches(txn.budget(), &stream.log, &ids)?;
     let deletions = delete(txn, args[1], references, |_| ids)?;
     Ok(Reply::Array(deletions.into_iter().map(reply).collect()))
 }
@@ -115,12 +113,11 @@ pub(super) const XACKDEL: Command = Command {
 
 fn xackdel(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let stream = txn.data::<Stream>(args[1])?;
-    let has_group = stream.is_some_and(|stream| stream.groups.get(args[2]).is_some());
+    let stream = stream.filter(|stream| stream.groups.get(args[2]).is_some());
     let Options { ids, references } = Options::read(&args[3..])?;
-    if !has_group {
-        return Ok(nothing_deleted(ids));
-    }
+    let Some(stream) = stream else { return Ok(nothing_deleted(ids)) };
     let ids = id_list::parse(ids)?;
+    cost::spend_on_searches(txn.budget(), &stream.log, &ids)?;
     let mut were_pending = Vec::new();
     let deletions = delete(txn, args[1], references, |stream| {
         let acknowledged = stream.edit_group(args[2], |group, _| {

@@ -6,6 +6,8 @@
 //! Groups and consumers are few and seldom created, so they are stored in sorted vectors, which
 //! waste less memory than trees.
 
+use std::borrow::Cow;
+
 use super::claim_order::ClaimOrder;
 use super::id::Id;
 use super::log::Log;
@@ -271,14 +273,15 @@ impl Group {
         ids.map(|id| (id, self.pending.get(id).expect("the order has only pending entries")))
     }
 
+    /// The order in which readers claim the pending entries, also before [`Group::order_claims`].
+    pub(super) fn claim_order(&self) -> Cow<'_, ClaimOrder> {
+        let sort = || Cow::Owned(ClaimOrder::of(self.pending_from(Id::MIN)));
+        self.claim_order.as_ref().map_or_else(sort, Cow::Borrowed)
+    }
+
     /// The name of a pending entry's consumer; empty if it has none.
     pub(super) fn owner(&self, pending: &Pending) -> &[u8] {
         pending.consumer.map_or(b"", |number| self.consumer(number).name())
-    }
-
-    /// Whether it has not read an entry yet, or has it pending.
-    pub(super) fn refers_to(&self, id: Id) -> bool {
-        id > self.progress.last_id || self.pending.get(id).is_some()
     }
 
     /// The consumers, sorted by name.

@@ -9,7 +9,7 @@ use super::id::Id;
 use super::idempotency::{Idempotency, Settings};
 use super::log::Log;
 use super::node::Entry;
-use super::{Counters, Progress, Stream, bad_subcommand, no_group, range};
+use super::{Counters, Progress, Stream, bad_subcommand, cost, no_group, range};
 use crate::access::View;
 use crate::argument::{Answer, integer, into_reply, is};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Level, Run, Spec};
@@ -112,13 +112,18 @@ fn stream_info<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             ]);
         }
         Some(count) => {
-            let entries = stream.log.range(Id::MIN..=Id::MAX).take(count);
-            let entries = entries.map(|entry| range::reply(&entry)).collect();
+            let entries = stream.log.range(Id::MIN..=Id::MAX);
+            let entries = range::entries(view.budget(), &stream.log, entries, Some(count))?;
+            for (_, group) in stream.groups.iter() {
+                for (_, pending) in group.pending_from(Id::MIN).take(count) {
+                    view.budget().spend_bytes(cost::name_bytes(group.owner(pending).len()))?;
+                }
+            }
             let groups = stream.groups.iter();
             let level = view.keyspace.level();
             let groups =
                 groups.map(|(name, group)| full_group(name, group, &stream.log, count, level));
-            fields.push(field("entries", Reply::Array(entries)));
+            fields.push(field("entries", entries));
             fields.push(field("groups", Reply::Array(groups.collect())));
         }
     }

@@ -4,14 +4,18 @@
 //! id is at most that of its first entry; `len` is the number of live entries, `first_id` the id of
 //! the first one (0-0 if there is none), and `last_id` is at least the id of the last one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 
+use super::cost::NODE_ELEMENTS_FREE;
 use super::id::Id;
 use super::node::{Entry, Field, Node, NodeLimits};
 use super::tree_bytes;
 use crate::listpack::Listpack;
 use crate::wire::Fault;
+
+/// Passing a node without live entries takes about as long as passing so many elements.
+const DEAD_NODE_ELEMENTS: usize = 8;
 
 /// Entries and counters.
 #[derive(Debug, Default)]
@@ -22,6 +26,13 @@ pub(crate) struct Log {
     counters: Counters,
     /// Heap bytes of the nodes' contents.
     node_bytes: usize,
+    /// Whether it has had a node that is dead or not [`Node::is_plain`]. A replica that was restored since may not
+    /// know, so this may only save work.
+    has_had_costly_node: bool,
+    /// The same for a node with [`Node::rewriting_steps`].
+    has_had_padded_node: bool,
+    /// The nodes without live entries. Only RESTORE makes such nodes.
+    dead_nodes: BTreeSet<Id>,
 }
 
 /// Data about all entries ever added, including deleted ones.
@@ -109,18 +120,41 @@ impl Log {
         // The last node that starts before the range may extend into it.
         let before = self.nodes.range(..=start).next_back();
         let from = before.map_or(start, |(first, _)| *first);
-        let entries = self.nodes.range(from..).flat_map(|(first, node)| node.entries(*first));
-        let entries = entries.filter(move |entry| entry.id >= start && !entry.is_deleted);
-        entries.take_while(move |entry| entry.id <= end)
+        let nodes = self.nodes.range(from..).take_while(move |(first, _)| **first <= end);
+        let nodes = nodes.filter(|(first, _)| !self.dead_nodes.contains(first));
+        let entries = nodes.flat_map(|(first, node)| node.entries(*first));
+        let entries = entries.take_while(move |entry| entry.id <= end);
+        entries.filter(move |entry| entry.id >= start && !entry.is_deleted)
     }
 
     /// The entries within a range of ids, in descending order.
     pub(super) fn range_back(&self, ids: RangeInclusive<Id>) -> impl Iterator<Item = Entry<'_>> {
         let (start, end) = ids.into_inner();
         let nodes = self.nodes.range(..=end).rev();
+        let nodes = nodes.filter(|(first, _)| !self.dead_nodes.contains(first));
         let entries = nodes.flat_map(|(first, node)| node.entries_back(*first));
         let entries = entries.filter(move |entry| entry.id <= end && !entry.is_deleted);
         entries.take_while(move |entry| entry.id >= start)
+    }
+
+    /// Whether it is known that reading it once is not charged.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.has_had_costly_node
+    }
+
+    /// The elements of the node in which a search for an id begins, and the like for the dead nodes that it may pass.
+    pub(super) fn elements_around(&self, id: Id) -> usize {
+        let node = self.nodes.range(..=id).next_back().or_else(|| self.nodes.first_key_value());
+        node.map_or(0, |(_, node)| node.elements()) + DEAD_NODE_ELEMENTS * self.dead_nodes.len()
+    }
+
+    /// What is charged for deleting any number of entries one by one.
+    pub(super) fn rewriting_steps(&self) -> u64 {
+        if self.has_had_padded_node {
+            self.nodes.values().map(Node::rewriting_steps).sum()
+        } else {
+            0
+        }
     }
 
     /// The entry with an id.
@@ -173,7 +207,8 @@ impl Log {
         self.drop_deleted_from(id);
         let mut has_room = false;
         if let Some(mut last) = self.nodes.last_entry() {
-            let distance = id.distance(*last.key());
+            let first = *last.key();
+            let distance = id.distance(first);
             let node = last.get_mut();
             let before = node.heap_bytes();
             has_room = node.has_room(fields, limits);
@@ -181,10 +216,17 @@ impl Log {
                 true => node.push(distance, fields),
                 false => node.shrink_to_fit(),
             }
+            if has_room {
+                self.dead_nodes.remove(&first);
+            }
+            // The elements of a very large node have to be counted.
+            self.has_had_costly_node =
+                self.has_had_costly_node || node.elements() > NODE_ELEMENTS_FREE;
             self.node_bytes = self.node_bytes + node.heap_bytes() - before;
         }
         if !has_room {
             let node = Node::new(fields);
+            self.has_had_costly_node |= !node.is_plain();
             self.node_bytes += node.heap_bytes();
             self.nodes.insert(id, node);
         }
@@ -311,6 +353,7 @@ impl Log {
     }
 
     fn remove_node(&mut self, first: Id) {
+        self.dead_nodes.remove(&first);
         self.node_bytes -= self.nodes.remove(&first).map_or(0, |node| node.heap_bytes());
     }
 
@@ -353,6 +396,12 @@ impl Log {
             self.first_id = live.map_or(Id::MIN, |entry| entry.id);
         }
         self.len += node.counts().0;
+        if node.counts().0 == 0 {
+            self.dead_nodes.insert(first);
+            self.has_had_costly_node = true;
+        }
+        self.has_had_padded_node |= node.rewriting_steps() > 0;
+        self.has_had_costly_node |= !node.is_plain();
         self.node_bytes += node.heap_bytes();
         self.nodes.insert(first, node);
         Ok(())
@@ -364,6 +413,6 @@ impl Clone for Log {
         let nodes = self.nodes.clone();
         // Copied listpacks have no spare capacity.
         let node_bytes = nodes.values().map(Node::heap_bytes).sum();
-        Log { nodes, node_bytes, ..*self }
+        Log { nodes, node_bytes, dead_nodes: self.dead_nodes.clone(), ..*self }
     }
 }

@@ -3,7 +3,7 @@
 //! [`id`] has the ids of entries; [`node`] stores adjacent entries, [`log`] all of them; [`group`]
 //! has a consumer group and its consumers, [`pending`] the entries that they have not acknowledged
 //! yet, and [`claim_order`] which of these readers claim first; [`idempotency`] knows what producers
-//! have added.
+//! have added; [`cost`] and [`read_group_cost`] say what reading is charged.
 //!
 //! Leaves out: blocking. XREAD and XREADGROUP only attempt to read; the server retries.
 
@@ -12,6 +12,7 @@ mod add;
 mod claim;
 mod claim_order;
 mod codec;
+mod cost;
 mod delete;
 mod group;
 mod groups;
@@ -26,6 +27,7 @@ mod pending;
 mod range;
 mod read;
 mod read_group;
+mod read_group_cost;
 mod references;
 #[cfg(test)]
 mod tests;

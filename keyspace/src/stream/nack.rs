@@ -6,7 +6,7 @@ use super::group::{DELIVERIES_MAX, Group as ConsumerGroup};
 use super::id::Id;
 use super::id_list::{self, IDS};
 use super::log::Log;
-use super::{Stream, no_key_or_group};
+use super::{Stream, cost, no_key_or_group};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
@@ -80,12 +80,13 @@ impl Mode {
 
 fn xnack(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let stream = txn.data::<Stream>(args[1])?;
-    let has_group = stream.is_some_and(|stream| stream.groups.get(args[2]).is_some());
+    let stream = stream.filter(|stream| stream.groups.get(args[2]).is_some());
     let (mode, options) = (Mode::parse(args[3])?, Options::read(&args[4..])?);
-    if !has_group {
-        return Err(no_key_or_group(args[1], args[2]));
-    }
+    let stream = stream.ok_or_else(|| no_key_or_group(args[1], args[2]))?;
     let ids = id_list::parse(options.ids)?;
+    if options.force {
+        cost::spend_on_searches(txn.budget(), &stream.log, &ids)?;
+    }
     let released = txn.edit::<Stream, _>(args[1], |stream| {
         let released = stream.edit_group(args[2], |group, log| {
             ids.into_iter().filter(|id| options.release(group, log, *id, mode)).count()

@@ -14,6 +14,7 @@
 //! Invariants: ids are ascending, including those of deleted entries; the node's two counts are
 //! correct.
 
+use super::cost::{NAME_BYTES_FREE, NODE_ELEMENTS_FREE};
 use super::id::Id;
 use crate::listpack::{self, Listpack, Position};
 use crate::value::StringValue;
@@ -69,6 +70,11 @@ impl<'n> Entry<'n> {
     /// The number of its fields.
     pub(super) fn len(&self) -> usize {
         self.fields
+    }
+
+    /// The lengths of its names, if they are stored only once for the node.
+    pub(super) fn shared_name_lens(&self) -> impl Iterator<Item = usize> + use<'n> {
+        self.names.clone().into_iter().flatten().take(self.fields).map(|name| name.len())
     }
 
     /// Its names and values.
@@ -186,6 +192,31 @@ impl Node {
     /// Bytes on the heap.
     pub(super) fn heap_bytes(&self) -> usize {
         self.0.heap_bytes()
+    }
+
+    /// The number of its elements, which a search may pass.
+    pub(super) fn elements(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Whether it is neither large nor has a long name that its entries share.
+    pub(super) fn is_plain(&self) -> bool {
+        let header = self.header();
+        self.elements() <= NODE_ELEMENTS_FREE
+            && header.names.take(header.fields).all(|name| name.len() <= NAME_BYTES_FREE)
+    }
+
+    /// The most steps that [`Node::flag`] takes in a large node to move its bytes, which it does for each entry whose
+    /// flags RESTORE brought in a longer encoding than ours.
+    pub(super) fn rewriting_steps(&self) -> u64 {
+        const MOVED_BYTES_PER_STEP: u64 = 32;
+        if self.elements() <= NODE_ELEMENTS_FREE {
+            return 0;
+        }
+        let shortest =
+            Listpack::new().bytes() + self.0.iter().map(listpack::encoded_bytes).sum::<usize>();
+        let padded_entries = self.counts().0.min(self.0.bytes().saturating_sub(shortest) as u64);
+        padded_entries * (self.0.bytes() as u64 / MOVED_BYTES_PER_STEP)
     }
 
     /// The numbers of live and of deleted entries.

@@ -3,10 +3,13 @@
 use resp::Reply;
 
 use super::Stream;
+use super::cost::{self, Reading};
 use super::id::parse_range;
+use super::log::Log;
 use super::node::Entry;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
@@ -103,14 +106,24 @@ fn range<'v>(
     let Some(stream) = view.data::<Stream>(args[1])? else { return Ok(Reply::Array(Vec::new())) };
     Ok(match (count, order) {
         (Some(0), _) => Reply::NullArray,
-        (_, Order::Forwards) => entries(stream.log.range(ids), count),
-        (_, Order::Back) => entries(stream.log.range_back(ids), count),
+        (_, Order::Forwards) => entries(view.budget(), &stream.log, stream.log.range(ids), count)?,
+        (_, Order::Back) => entries(view.budget(), &stream.log, stream.log.range_back(ids), count)?,
     })
 }
 
 /// Up to `count` entries, as a reply.
-fn entries<'v>(found: impl Iterator<Item = Entry<'v>>, count: Option<usize>) -> Reply<'v> {
-    Reply::Array(found.take(count.unwrap_or(usize::MAX)).map(|entry| reply(&entry)).collect())
+pub(super) fn entries<'v>(
+    budget: &Budget,
+    log: &Log,
+    found: impl Iterator<Item = Entry<'v>>,
+    count: Option<usize>,
+) -> Result<Reply<'v>, BudgetExceeded> {
+    let mut replies = Vec::new();
+    for entry in found.take(count.unwrap_or(usize::MAX)) {
+        cost::spend_on_entry(budget, log, &entry, Reading::First)?;
+        replies.push(reply(&entry));
+    }
+    Ok(Reply::Array(replies))
 }
 
 /// An entry as a reply: its id, and a flat array of its fields and values.

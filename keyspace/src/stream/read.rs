@@ -2,11 +2,13 @@
 //! of XREADGROUP, which are the same.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use resp::Reply;
 
 use super::claim::idle_time;
+use super::cost::{self, Reading};
 use super::id::{self, Id};
 use super::{Stream, range};
 use crate::access::View;
@@ -52,14 +54,21 @@ pub(super) const XREAD: Command = Command {
 fn xread<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let request = Request::read(args, view.now_ms())?;
     let mut streams = Vec::new();
+    let (has_repeats, mut named) = (request.repeats_key(), BTreeSet::new());
     for (key, id) in request.streams() {
         let stream = view.data::<Stream>(key)?;
+        let is_repeat = has_repeats && !named.insert(key);
+        let reading = if is_repeat { Reading::Again } else { Reading::First };
+        if let Some(stream) = stream.filter(|_| is_repeat) {
+            let start = id::parse(id).unwrap_or(Id::MAX);
+            cost::spend_on_search(view.budget(), &stream.log, start, reading)?;
+        }
         let last_id = match id {
             b"$" => stream.map(|stream| stream.log.last_id()).unwrap_or_default(),
             b"+" => {
                 let last =
                     stream.and_then(|stream| Some((&stream.log, stream.log.last_live_id()?)));
-                streams.extend(last.map(|(log, id)| (key, log, id..=id)));
+                streams.extend(last.map(|(log, id)| (key, log, id..=id, reading)));
                 continue;
             }
             b">" => {
@@ -70,12 +79,19 @@ fn xread<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
             }
             id => id::parse(id)?,
         };
-        streams.extend(stream.map(|stream| (key, &stream.log, ids_after(last_id))));
+        streams.extend(stream.map(|stream| (key, &stream.log, ids_after(last_id), reading)));
     }
     let (mut found, mut budget) = (Vec::new(), request.budget);
-    for (key, log, ids) in streams {
-        let entries = log.range(ids).take(request.count).map(|entry| range::reply(&entry));
-        let entries: Vec<Reply<'v>> = entries.take_while(|reply| budget.allows(reply)).collect();
+    for (key, log, ids, reading) in streams {
+        let mut entries = Vec::new();
+        for entry in log.range(ids).take(request.count) {
+            cost::spend_on_entry(view.budget(), log, &entry, reading)?;
+            let reply = range::reply(&entry);
+            if !budget.allows(&reply) {
+                break;
+            }
+            entries.push(reply);
+        }
         if !entries.is_empty() {
             found.push((Reply::Bulk(Cow::Owned(key.to_vec())), Reply::Array(entries)));
         }
@@ -140,6 +156,11 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// The entries and the bytes that are left.
+    pub(super) fn left(&self) -> (usize, usize) {
+        (self.entries, self.bytes)
+    }
+
     /// Whether another entry may be returned. That is always so for the first one.
     pub(super) fn allows(&mut self, entry: &Reply<'_>) -> bool {
         if self.bytes != usize::MAX {
@@ -251,6 +272,11 @@ impl<'a> Request<'a> {
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// Whether it names a stream twice.
+    pub(super) fn repeats_key(&self) -> bool {
+        cost::has_repeats(self.keys)
     }
 
     pub(super) fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {

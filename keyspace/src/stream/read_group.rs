@@ -12,7 +12,7 @@ use super::read::{
     BLOCK, Budget, COUNT, MAXCOUNT, MAXSIZE, OPTIONS, Request, STREAMS, ids_after, needed_level,
     reply_or_null,
 };
-use super::{Stream, range};
+use super::{Stream, range, read_group_cost};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -72,11 +72,17 @@ pub(super) const XREADGROUP: Command = Command {
     }),
 };
 
+/// The command for each entry repeats the key, the group and the consumer. With longer ones, the whole stream is sent
+/// instead. Chosen by eye.
+const REPEATED_NAMES_BYTES_MAX: usize = 512;
+
 /// What the read did to each group: its consumer has the entries, and the group its new position.
 fn repeat(executed: &Executed<'_>) -> Option<psync::Commands> {
     let request = Request::read(executed.args, executed.now_ms).ok()?;
     let [group, consumer] = request.reader?;
-    if request.claim_idle_ms.is_some() {
+    let has_long_names =
+        |(key, _): (&[u8], _)| key.len() + group.len() + consumer.len() > REPEATED_NAMES_BYTES_MAX;
+    if request.claim_idle_ms.is_some() || request.streams().any(has_long_names) {
         return None;
     }
     let mut commands = Vec::new();
@@ -144,7 +150,7 @@ fn next_claim_ms(view: &View<'_>, args: Args<'_>) -> Option<u64> {
 
 /// Which entries of a stream a consumer requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Requested {
+pub(super) enum Requested {
     /// Entries that were never delivered to the group (`>`).
     New,
     /// Its own pending entries after this id.
@@ -154,12 +160,14 @@ enum Requested {
 fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let request = Request::read(args, txn.now_ms())?;
     let [group, consumer] = request.reader.expect("checked for this command");
-    let mut all_requested = Vec::new();
+    read_group_cost::spend_on_names(txn.budget(), &request)?;
+    let (mut all_requested, mut are_plain) = (Vec::new(), true);
     for (key, id) in request.streams() {
         let stream = txn.data::<Stream>(key)?;
         if stream.and_then(|stream| stream.groups.get(group)).is_none() {
             return Err(no_group(key, group));
         }
+        are_plain &= stream.is_some_and(|stream| stream.log.is_plain());
         all_requested.push(match id {
             b">" => Requested::New,
             b"$" => {
@@ -182,6 +190,9 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
                 id => Requested::Pending(id),
             },
         });
+    }
+    if !are_plain || request.repeats_key() {
+        read_group_cost::spend_on_entries(txn, &request, &all_requested)?;
     }
     let mut reader = GroupReader {
         consumer,

@@ -2,7 +2,11 @@
 //!
 //! A group refers to the entries that it has not read yet, and to those that it has pending.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use super::Stream;
+use super::group::{Group, Groups};
 use super::id::Id;
 use super::log::Trim;
 use crate::argument::is;
@@ -55,17 +59,21 @@ pub(super) enum Deletion {
 impl Stream {
     /// Deletes entries, and returns what became of each.
     pub(super) fn delete(&mut self, ids: &[Id], references: References) -> Vec<Deletion> {
+        let mut referenced = Vec::new();
+        if references == References::Respect {
+            let (last_read, mut pending) = (self.read_by_all(), PendingAnywhere::new(&self.groups));
+            referenced = ascending(ids);
+            referenced.retain(|id| *id > last_read || pending.contains(*id));
+        }
         let mut delete = |id: &Id| {
-            if references == References::Respect
-                && self.groups.iter().any(|(_, group)| group.refers_to(*id))
-            {
+            if referenced.binary_search(id).is_ok() {
                 return Deletion::Referenced;
             }
             if self.log.delete(*id) { Deletion::Deleted } else { Deletion::Missing }
         };
         let deletions = ids.iter().map(&mut delete).collect();
         if references == References::Delete {
-            self.acknowledge_everywhere(ids);
+            self.acknowledge_everywhere(&ascending(ids));
         }
         deletions
     }
@@ -84,21 +92,61 @@ impl Stream {
                 trimmed
             }
             References::Respect => {
-                let groups = &self.groups;
-                let read_by_all = groups.iter().map(|(_, group)| group.progress().last_id).min();
-                let is_pending =
-                    |id: Id| groups.iter().any(|(_, group)| group.pending(id).is_some());
-                self.log.trim_if(trim, read_by_all.unwrap_or(Id::MAX), |id| !is_pending(id))
+                let (last_read, mut pending) =
+                    (self.read_by_all(), PendingAnywhere::new(&self.groups));
+                self.log.trim_if(trim, last_read, |id| !pending.contains(id))
             }
         }
     }
 
-    /// Removes entries from the pending ones of every group.
+    /// The last id that every group has read.
+    fn read_by_all(&self) -> Id {
+        self.groups.iter().map(|(_, group)| group.progress().last_id).min().unwrap_or(Id::MAX)
+    }
+
+    /// Removes entries, whose ids are ascending, from the pending ones of every group. A group takes no longer than it
+    /// has pending entries, however many ids there are.
     fn acknowledge_everywhere(&mut self, ids: &[Id]) {
         self.groups.edit_all(|group| {
-            for id in ids {
+            let mut rest = ids;
+            while let [id, tail @ ..] = rest {
                 group.acknowledge(*id);
+                let Some((next, _)) = group.pending_from(*id).next() else { break };
+                rest = &tail[tail.partition_point(|id| *id < next)..];
             }
         });
+    }
+}
+
+fn ascending(ids: &[Id]) -> Vec<Id> {
+    let mut ids = ids.to_vec();
+    ids.sort_unstable();
+    ids
+}
+
+/// Tells for ascending ids whether any group has them pending, without asking every group for every id.
+struct PendingAnywhere<'g> {
+    groups: Vec<&'g Group>,
+    /// The next pending entry of each group that has one, with the group's index.
+    next: BinaryHeap<Reverse<(Id, usize)>>,
+}
+
+impl<'g> PendingAnywhere<'g> {
+    fn new(groups: &'g Groups) -> PendingAnywhere<'g> {
+        let groups: Vec<&Group> = groups.iter().map(|(_, group)| group).collect();
+        let first = |(index, group): (usize, &&Group)| Some(Reverse((group.ends()?.0, index)));
+        PendingAnywhere { next: groups.iter().enumerate().filter_map(first).collect(), groups }
+    }
+
+    fn contains(&mut self, id: Id) -> bool {
+        while let Some(&Reverse((next, index))) = self.next.peek() {
+            if next >= id {
+                return next == id;
+            }
+            self.next.pop();
+            let later = self.groups[index].pending_from(id).next();
+            self.next.extend(later.map(|(later, _)| Reverse((later, index))));
+        }
+        false
     }
 }

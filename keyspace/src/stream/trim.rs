@@ -9,6 +9,7 @@ pub(super) use super::log::Trim;
 use super::references::{REFERENCES, References};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
+use crate::budget::BudgetExceeded;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
 };
@@ -89,6 +90,7 @@ fn xtrim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     }
     let trim = options.trim(txn.limits(), true)?;
     let references = references.unwrap_or_default();
+    spend_on_trim(txn, args[1], trim, references)?;
     let trimmed = txn.edit::<Stream, _>(args[1], |stream| {
         let trimmed = trim.map_or(0, |trim| stream.trim(trim, references));
         if trimmed == 0 {
@@ -97,6 +99,20 @@ fn xtrim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         trimmed
     })?;
     Ok(Reply::Integer(trimmed.unwrap_or(0) as i64))
+}
+
+/// Spends what a trim takes if it deletes single entries, and not only whole nodes.
+pub(super) fn spend_on_trim(
+    txn: &Txn<'_>,
+    key: &[u8],
+    trim: Option<Trim>,
+    references: References,
+) -> Result<(), BudgetExceeded> {
+    if trim.is_none_or(|trim| trim.is_approximate && references == References::Keep) {
+        return Ok(());
+    }
+    let stream = txn.peek(key).and_then(|found| found.data::<Stream>().ok());
+    txn.budget().spend_work(stream.map_or(0, |stream| stream.log.rewriting_steps()))
 }
 
 /// Without LIMIT, an approximate trim deletes at most this many full nodes, which bounds its time.

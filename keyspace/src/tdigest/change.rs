@@ -11,7 +11,7 @@ use crate::number::{parse_double, parse_i64};
 use crate::sketch::ROW;
 use crate::value::Ttl;
 
-pub(super) const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
+const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
 
 pub(super) const WRONG_KEYWORD: Reply<'static> = Reply::error("ERR T-Digest: wrong keyword");
 pub(super) const TOO_LARGE: Reply<'static> = Reply::error("ERR T-Digest: allocation failed");
@@ -88,7 +88,9 @@ fn add(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let observations: Vec<Centroid> =
         args[2..].iter().map(observation).collect::<Result<_, _>>()?;
     txn.edit::<Tdigest, _>(args[1], |digest| {
-        observations.into_iter().for_each(|observation| digest.add(observation));
+        for observation in observations {
+            digest.add(observation);
+        }
     })?;
     Ok(Reply::OK)
 }

@@ -141,15 +141,15 @@ impl Tdigest {
         self.compressions
     }
 
-    /// Adds observations with this mean.
-    pub(super) fn add(&mut self, centroid: Centroid) {
-        if self.centroids.len() as u64 + 1 == self.capacity() {
-            self.merge();
-        }
+    /// Adds observations with this mean. Returns the steps that it took.
+    pub(super) fn add(&mut self, centroid: Centroid) -> u64 {
+        let is_full = self.centroids.len() as u64 + 1 == self.capacity();
+        let steps = if is_full { self.merge() } else { 1 };
         self.min = self.min.min(centroid.mean);
         self.max = self.max.max(centroid.mean);
         self.unmerged_weight += centroid.weight;
         self.centroids.push(centroid);
+        steps
     }
 
     /// The digest with everything merged, for estimates. A single observation is never merged.
@@ -166,12 +166,13 @@ impl Tdigest {
         self.merged < self.centroids.len() && self.weight() > 1.0
     }
 
-    /// Merges adjacent centroids as far as the scale function k2 allows: the nearer to an end, the fewer.
-    pub(super) fn merge(&mut self) {
+    /// Merges adjacent centroids as far as the scale function k2 allows: the nearer to an end, the fewer. Returns the
+    /// steps that it took.
+    pub(super) fn merge(&mut self) -> u64 {
         if !self.can_merge() {
-            return;
+            return 0;
         }
-        sort(&mut self.centroids);
+        let steps = sort(&mut self.centroids) + 2 * self.centroids.len() as u64;
         let total = self.weight();
         let normalizer = self.compression as f64 / (2.0 * PI * total * ln(total));
         let (mut last, mut weight_before) = (0, 0.0);
@@ -197,6 +198,7 @@ impl Tdigest {
         self.merged = last + 1;
         (self.merged_weight, self.unmerged_weight) = (total, 0.0);
         self.compressions += 1;
+        steps
     }
 }
 
@@ -241,6 +243,10 @@ impl Data for Tdigest {
         false
     }
 
+    fn content_bytes(&self) -> usize {
+        16 * self.centroids.len()
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         for number in [self.compression, self.compressions, self.merged as u64] {
             put_varint(out, number);
@@ -264,7 +270,8 @@ impl Data for Tdigest {
         (digest.merged_weight, digest.unmerged_weight) = (number()?, number()?);
         (digest.min, digest.max) = (number()?, number()?);
         let count = reader.varint()?;
-        if merged > count || count > digest.capacity() {
+        // A digest that RESTORE filled to its capacity grows beyond it.
+        if merged > count {
             return Err(DAMAGED);
         }
         digest.merged = merged as usize;

@@ -137,7 +137,9 @@ mod tests {
 
     fn digest(values: &[f64]) -> Tdigest {
         let mut digest = Tdigest::default();
-        values.iter().for_each(|value| digest.add(Centroid { mean: *value, weight: 1.0 }));
+        for value in values {
+            digest.add(Centroid { mean: *value, weight: 1.0 });
+        }
         digest.merge();
         digest
     }

@@ -1,16 +1,21 @@
 //! TDIGEST.MERGE.
 
+use std::collections::BTreeSet;
+
 use resp::Reply;
 
-use super::change::{FLAGS, TOO_LARGE, WRONG_KEYWORD, compression};
+use super::change::{TOO_LARGE, WRONG_KEYWORD, compression};
 use super::{NO_KEY, Tdigest};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Keys, Misses, Run, Spec};
 use crate::events::Events;
 use crate::number::parse_i64;
-use crate::sketch::ROW;
+use crate::sketch::{EXPANDING, ITEM_STEPS_FREE, ROW};
 use crate::value::Ttl;
+
+/// What is charged for a centroid of a source that is named again: itself, and room to sort it.
+const CENTROID_BYTES: usize = 32;
 
 pub(super) const TDIGEST_MERGE: Command = Command {
     spec: Spec {
@@ -20,7 +25,7 @@ pub(super) const TDIGEST_MERGE: Command = Command {
         summary: "Merges t-digests into one, with its previous observations unless they are overridden.",
         arity: -4,
         keys: Keys::FirstAndCounted { at: 2 },
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("destination-key"),
             Arg::new("numkeys", ArgKind::Integer),
@@ -44,8 +49,16 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let Request { keys, compression, overrides } = Request::read(&args[2..])?;
     let destination = txn.data::<Tdigest>(args[1])?.filter(|_| !overrides);
     let mut sources: Vec<&Tdigest> = destination.into_iter().collect();
+    let mut distinct_centroids = destination.map_or(0, |digest| digest.centroids().len());
+    let mut named = BTreeSet::new();
     for key in keys {
-        sources.push(txn.data::<Tdigest>(key)?.ok_or(NO_KEY)?);
+        let source = txn.data::<Tdigest>(key)?.ok_or(NO_KEY)?;
+        if named.insert(key) {
+            distinct_centroids += source.centroids().len();
+        } else {
+            txn.budget().spend_bytes(CENTROID_BYTES * source.centroids().len())?;
+        }
+        sources.push(source);
     }
     let highest = sources.iter().map(|digest| digest.compression()).max();
     let compression = compression
@@ -53,9 +66,14 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         .or(highest)
         .expect("there is at least one source");
     let mut merged = Tdigest::new(compression).ok_or(TOO_LARGE)?;
+    let mut free_steps = ITEM_STEPS_FREE * distinct_centroids as u64;
     for source in sources {
-        merged.merge();
-        source.to_merged().centroids().iter().for_each(|centroid| merged.add(*centroid));
+        // Each source sorts all that came before it again.
+        let mut source = source.clone();
+        let mut steps = merged.merge() + source.merge();
+        steps += source.centroids().iter().map(|centroid| merged.add(*centroid)).sum::<u64>();
+        txn.budget().spend_work(steps.saturating_sub(free_steps))?;
+        free_steps = free_steps.saturating_sub(steps);
     }
     txn.put(args[1], merged, Ttl::Clear);
     Ok(Reply::OK)

@@ -7,7 +7,7 @@ use crate::access::View;
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
-use crate::sketch::{ROW, info, number};
+use crate::sketch::{ITEM_STEPS_FREE, ROW, info, number};
 
 /// The bytes that Redis takes for a centroid, and for the digest itself.
 const REDIS_CENTROID_BYTES: u64 = 16;
@@ -166,6 +166,9 @@ fn each<'v, T>(
     let digest = view.data::<Tdigest>(args[1])?.ok_or(NO_KEY)?;
     let wanted: Vec<T> = args[2..].iter().map(|arg| parse(arg)).collect::<Result<_, _>>()?;
     let digest = digest.to_merged();
+    // Each estimate adds up the centroids before its place.
+    let steps = (digest.merged().len() as u64 / 2).saturating_sub(ITEM_STEPS_FREE);
+    view.budget().spend_work(steps * (wanted.len() as u64 - 1))?;
     Ok(Reply::Array(wanted.into_iter().map(|wanted| estimate(&digest, wanted)).collect()))
 }
 

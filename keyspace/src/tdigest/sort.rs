@@ -8,8 +8,8 @@ use super::Centroid;
 /// The most comparisons, a few milliseconds. With a compression of up to 200, no digest needs more.
 const COMPARISONS_MAX: usize = 1_000_000;
 
-/// Sorts with quicksort, or with a stable sort if that would take too long.
-pub(super) fn sort(centroids: &mut [Centroid]) {
+/// Sorts with quicksort, or with a stable sort if that would take too long. Returns about how many comparisons it made.
+pub(super) fn sort(centroids: &mut [Centroid]) -> u64 {
     let mut comparisons_left = COMPARISONS_MAX;
     let mut unsorted = vec![(0, centroids.len())];
     while let Some((start, end)) = unsorted.pop() {
@@ -19,12 +19,14 @@ pub(super) fn sort(centroids: &mut [Centroid]) {
         }
         let Some(left) = comparisons_left.checked_sub(part.len()) else {
             centroids.sort_by(|left, right| left.mean.total_cmp(&right.mean));
-            return;
+            return COMPARISONS_MAX as u64
+                + centroids.len() as u64 * u64::from(centroids.len().ilog2());
         };
         comparisons_left = left;
         let pivot = start + partition(part);
         unsorted.extend([(start, pivot), (pivot + 1, end)]);
     }
+    (COMPARISONS_MAX - comparisons_left) as u64
 }
 
 /// Moves the smaller elements before the pivot (Lomuto's scheme). Returns its position.

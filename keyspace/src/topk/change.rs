@@ -7,7 +7,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
-use crate::sketch::ROW;
+use crate::sketch::{self, EXPANDING, ROW, spend_or_copy};
 use crate::value::Ttl;
 
 const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -30,7 +30,7 @@ pub(super) const TOPK_RESERVE: Command = Command {
         complexity: "O(N) for N counters",
         summary: "Creates a top-k for a number of items.",
         arity: -3,
-        flags: FLAGS,
+        flags: EXPANDING,
         args: &[
             Arg::key("key"),
             Arg::new("topk", ArgKind::Integer),
@@ -128,18 +128,24 @@ fn incrby(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 fn count<'a>(
     txn: &mut Txn<'_>,
     key: &[u8],
-    items: impl Iterator<Item = (&'a [u8], Result<u32, Reply<'static>>)>,
+    items: impl Iterator<Item = (&'a [u8], Result<u32, Reply<'static>>)> + Clone,
 ) -> Answer<'static> {
     let mut random = txn.random();
-    let replies = txn.edit::<TopK, _>(key, |top| {
+    let mut copy = None;
+    if let Some(Ok(top)) = txn.peek(key).map(|found| found.data::<TopK>()) {
+        let steps =
+            items.clone().map(|(item, increment)| top.add_steps_max(item, increment.unwrap_or(0)));
+        copy = spend_or_copy(txn.budget(), top, steps.fold(0, u64::saturating_add))?;
+    }
+    let replies = sketch::edit(txn, key, copy, |top, budget| {
         let count = |(item, increment): (&[u8], _)| match increment {
             Ok(increment) => {
-                let replaced = top.add(item, increment, &mut random);
-                replaced.map_or(Reply::Null, |item| Reply::Bulk(item.into_vec().into()))
+                let replaced = top.add(item, increment, &mut random, budget)?;
+                Ok(replaced.map_or(Reply::Null, |item| Reply::Bulk(item.into_vec().into())))
             }
-            Err(error) => error,
+            Err(error) => Ok(error),
         };
-        items.map(count).collect()
+        Ok((items.map(count).collect::<Result<_, _>>()?, true))
     })?;
     replies.map(Reply::Array).ok_or(NO_KEY)
 }

@@ -4,6 +4,8 @@
 
 use murmur2::murmur2;
 
+use crate::sketch::ITEM_STEPS_FREE;
+
 /// Redis' seed for fingerprints.
 const FINGERPRINT_SEED: u32 = 1919;
 
@@ -55,6 +57,17 @@ impl List {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<Entry>() + self.item_bytes
+    }
+
+    /// The bytes of all items.
+    pub(super) fn item_bytes(&self) -> usize {
+        self.item_bytes
+    }
+
+    /// What is charged for [`List::position`]. It compares all fingerprints, and items where they are equal.
+    pub(super) fn search_steps(&self, item: &[u8]) -> u64 {
+        let compared_bytes = self.entries.len().saturating_mul(item.len()).min(self.item_bytes);
+        ((self.entries.len() / 4 + compared_bytes / 128) as u64).saturating_sub(ITEM_STEPS_FREE)
     }
 
     /// The smallest count; 0 while a place is free.

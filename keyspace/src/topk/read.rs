@@ -22,7 +22,9 @@ pub(super) const TOPK_QUERY: Command = Command {
         ..ROW
     },
     run: Run::Read(|view, args| {
-        into_reply(of_each(view, args, |top, item| Reply::Boolean(top.contains(item))))
+        into_reply(of_each(view, args, TopK::contains_steps, |top, item| {
+            Reply::Boolean(top.contains(item))
+        }))
     }),
 };
 
@@ -38,16 +40,20 @@ pub(super) const TOPK_COUNT: Command = Command {
         ..ROW
     },
     run: Run::Read(|view, args| {
-        into_reply(of_each(view, args, |top, item| Reply::Integer(top.estimate(item).into())))
+        into_reply(of_each(view, args, TopK::estimate_steps, |top, item| {
+            Reply::Integer(top.estimate(item).into())
+        }))
     }),
 };
 
 fn of_each<'v>(
     view: &'v View<'_>,
     args: Args<'_>,
+    steps: fn(&TopK, &[u8]) -> u64,
     reply: impl Fn(&TopK, &[u8]) -> Reply<'v>,
 ) -> Answer<'v> {
     let top = view.data::<TopK>(args[1])?.ok_or(NO_KEY)?;
+    args[2..].iter().try_for_each(|item| view.budget().spend_work(steps(top, item)))?;
     Ok(Reply::Array(args[2..].iter().map(|item| reply(top, item)).collect()))
 }
 

@@ -6,16 +6,20 @@
 use murmur2::murmur2;
 
 use super::list::{Entry, List, fingerprint};
+use crate::budget::{Budget, BudgetExceeded};
 use crate::hashing::next_random;
 use crate::object::{Data, Object};
 use crate::packed::Value;
-use crate::sketch::SKETCH_BYTES_MAX;
+use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, row_steps};
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, put_string, put_varint};
 
 /// The bits of a random number that fit a double, and how many such numbers there are.
 const RANDOM_BITS: u32 = f64::MANTISSA_DIGITS;
 const RANDOM_NUMBERS: f64 = (1_u64 << RANDOM_BITS) as f64;
+
+/// The steps of [`power`]; a random draw is one.
+const POWER_STEPS: u64 = 4;
 
 /// The counts of items, and a list of those with the highest ones.
 #[derive(Clone, Debug)]
@@ -120,13 +124,32 @@ impl TopK {
         (0..self.shape.depth).filter_map(own).max().unwrap_or(0)
     }
 
-    /// Counts an item this many times more. Returns the item that it replaces in the list.
+    /// What is charged for [`TopK::contains`].
+    pub(super) fn contains_steps(&self, item: &[u8]) -> u64 {
+        self.list.search_steps(item)
+    }
+
+    /// What is charged for [`TopK::estimate`].
+    pub(super) fn estimate_steps(&self, item: &[u8]) -> u64 {
+        row_steps(self.shape.depth, item) + self.list.search_steps(item)
+    }
+
+    /// What [`TopK::add`] takes if every occurrence lets a count decay in every row.
+    pub(super) fn add_steps_max(&self, item: &[u8], increment: u32) -> u64 {
+        let decaying = self.shape.depth * (POWER_STEPS + (1 + POWER_STEPS) * u64::from(increment));
+        self.estimate_steps(item) + decaying.saturating_sub(ITEM_STEPS_FREE)
+    }
+
+    /// Counts an item this many times more. Returns the item that it replaces in the list. If it exceeds the budget,
+    /// some rows have counted it.
     pub(super) fn add(
         &mut self,
         item: &[u8],
         increment: u32,
         random: &mut u64,
-    ) -> Option<Box<[u8]>> {
+        budget: &Budget,
+    ) -> Result<Option<Box<[u8]>>, BudgetExceeded> {
+        budget.spend_work(row_steps(self.shape.depth, item))?;
         let (shape, fingerprint) = (self.shape, fingerprint(item));
         let mut highest = 0;
         for row in 0..shape.depth {
@@ -135,7 +158,7 @@ impl TopK {
                 *bucket = Bucket { fingerprint, count: increment };
             } else if bucket.fingerprint == fingerprint {
                 bucket.count = bucket.count.saturating_add(increment);
-            } else if let Some(left) = bucket.decay(shape.decay, increment, random) {
+            } else if let Some(left) = bucket.decay(shape.decay, increment, random, budget)? {
                 *bucket = Bucket { fingerprint, count: left };
             } else {
                 continue;
@@ -143,32 +166,37 @@ impl TopK {
             highest = highest.max(bucket.count);
         }
         if highest < self.list.count_min() {
-            return None;
+            return Ok(None);
         }
-        self.list.set(item, highest)
+        budget.spend_work(self.list.search_steps(item))?;
+        Ok(self.list.set(item, highest))
     }
 }
 
 impl Bucket {
     /// Lets the count decay, with one chance for each occurrence of another item. If it reaches 0, returns how many
     /// occurrences are left, that one included.
-    fn decay(&mut self, decay: f64, occurrences: u32, random: &mut u64) -> Option<u32> {
+    fn decay(
+        &mut self,
+        decay: f64,
+        occurrences: u32,
+        random: &mut u64,
+        budget: &Budget,
+    ) -> Result<Option<u32>, BudgetExceeded> {
         let mut decaying_draws = power(decay, self.count) * RANDOM_NUMBERS;
-        for left in (1..=occurrences).rev() {
-            if decaying_draws < 1.0 {
-                // Practically never; going on would take long for a large increment.
-                return None;
-            }
+        let (count_before, mut left) = (self.count, occurrences);
+        // Below one draw it practically never decays; going on would take long for a large increment.
+        while left > 0 && self.count > 0 && decaying_draws >= 1.0 {
+            left -= 1;
             let draw = next_random(random) >> (u64::BITS - RANDOM_BITS);
             if (draw as f64) < decaying_draws {
                 self.count -= 1;
-                if self.count == 0 {
-                    return Some(left);
-                }
                 decaying_draws = power(decay, self.count) * RANDOM_NUMBERS;
             }
         }
-        None
+        let powers = 1 + u64::from(count_before - self.count);
+        budget.spend_work(u64::from(occurrences - left) + POWER_STEPS * powers)?;
+        Ok((self.count == 0).then_some(left + 1))
     }
 }
 
@@ -233,6 +261,11 @@ impl Data for TopK {
         false
     }
 
+    /// A free place of the list takes memory, too.
+    fn content_bytes(&self) -> usize {
+        8 * self.buckets.len() + 24 * self.list.entries().len() + self.list.item_bytes()
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         let Shape { k, width, depth, decay } = self.shape;
         [k, width, depth].into_iter().for_each(|number| put_varint(out, number));
@@ -289,10 +322,13 @@ mod tests {
     fn a_count_that_decays_to_0_loses_its_bucket() {
         let mut top = TopK::new(Shape { k: 1, width: 1, depth: 1, decay: 1.0 }).unwrap();
         let mut random = 1;
-        assert_eq!(top.add(b"a", 2, &mut random), None);
-        assert_eq!(top.add(b"b", 1, &mut random), None);
+        assert_eq!(top.add(b"a", 2, &mut random, &Budget::new()).unwrap(), None);
+        assert_eq!(top.add(b"b", 1, &mut random, &Budget::new()).unwrap(), None);
         assert_eq!((top.estimate(b"a"), top.estimate(b"b")), (0, 0));
-        assert_eq!(top.add(b"b", 3, &mut random).as_deref(), Some(&b"a"[..]));
+        assert_eq!(
+            top.add(b"b", 3, &mut random, &Budget::new()).unwrap().as_deref(),
+            Some(&b"a"[..])
+        );
         assert_eq!(top.ranking(), [(&b"b"[..], 3)]);
     }
 
@@ -309,7 +345,7 @@ mod tests {
                 if let Some(count) = counts.get_mut(item as usize) {
                     *count += 1;
                 }
-                top.add(item.to_string().as_bytes(), 1, &mut random);
+                top.add(item.to_string().as_bytes(), 1, &mut random, &Budget::new()).unwrap();
             }
             for (item, count) in counts.iter().enumerate() {
                 let item = item.to_string();

@@ -8,6 +8,7 @@ use regex_lite::{Regex, RegexBuilder};
 
 use super::Selector;
 use super::select::Search;
+use crate::budget::{Budget, BudgetExceeded};
 use crate::json::effort::Excess;
 use crate::json::node::{Equality, Node};
 
@@ -17,6 +18,17 @@ const PATTERN_BYTES_MAX: usize = 1 << 14;
 
 /// What a character of a text costs a pattern, in visits. Typical, not the worst case.
 const VISITS_PER_CHARACTER: usize = 8;
+
+/// The most states of a compiled pattern, each of which may have to look at each character of a text.
+const PATTERN_STATES_MAX: usize = 512;
+
+/// The steps to compile a pattern, and more for each byte of one from a document: its syntax tree takes a hundred times
+/// its length before any limit applies.
+const COMPILING_STEPS: usize = 4_096;
+const COMPILING_STEPS_PER_BYTE: usize = 256;
+
+/// The steps of a test, besides visits.
+const TEST_STEPS: usize = 4;
 
 /// Holds if all tests of any alternative do.
 pub(super) struct Condition(pub(super) Vec<Vec<Test>>);
@@ -55,8 +67,8 @@ pub(super) enum Operator {
 
 /// A regular expression.
 pub(super) enum Pattern {
-    /// Compiled once; `None` if it is invalid, so that nothing matches.
-    Fixed(Option<Regex>),
+    /// Compiled once; `None` if it is invalid, so that nothing matches. With its steps for a character.
+    Fixed(Option<Regex>, usize),
     /// From the document.
     Of(Operand),
 }
@@ -64,8 +76,10 @@ pub(super) enum Pattern {
 impl Pattern {
     pub(super) fn new(operand: Operand) -> Pattern {
         match operand {
-            Operand::Literal(Node::Text(pattern)) => Pattern::Fixed(compile(&pattern)),
-            Operand::Literal(_) => Pattern::Fixed(None),
+            Operand::Literal(Node::Text(pattern)) => {
+                Pattern::Fixed(compile(&pattern), character_steps(&pattern))
+            }
+            Operand::Literal(_) => Pattern::Fixed(None, 0),
             operand => Pattern::Of(operand),
         }
     }
@@ -73,6 +87,40 @@ impl Pattern {
 
 fn compile(pattern: &str) -> Option<Regex> {
     RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().ok()
+}
+
+/// The steps of a pattern for a character of a text, by an estimate of its states: one for each of its bytes, and for
+/// each counted repetition of a character or a group.
+fn character_steps(pattern: &str) -> usize {
+    let (mut states, mut repeats_group) = (0_usize, false);
+    for part in pattern.split('{') {
+        let counts = part.split_once('}').map_or("", |(counts, _)| counts).split(',');
+        let count = counts.filter_map(|count| count.trim().parse().ok()).max().unwrap_or(1_usize);
+        let count = count.clamp(1, PATTERN_STATES_MAX);
+        states = if repeats_group { states * count } else { states + count };
+        states = (states + part.len()).min(PATTERN_STATES_MAX);
+        // With the flag `x`, spaces and comments may stand between a group and its count.
+        repeats_group = part.ends_with(|last: char| ")}*+?".contains(last) || last.is_whitespace());
+    }
+    4 + states / 2
+}
+
+/// Spends what reading a path takes for its filters, which are far larger than their text.
+pub(super) fn spend_on_reading(path: &str, budget: &Budget) -> Result<(), BudgetExceeded> {
+    // The filters of a shorter path take a few megabytes at most, and only until the next path is read.
+    const SHORT_BYTES_MAX: usize = 1_024;
+    const BYTES_PER_BYTE: usize = 128;
+    if !path.contains('?') {
+        return Ok(());
+    }
+    let patterns = path.matches("=~").count();
+    // A match keeps a place for each group in each state.
+    let groups = if patterns > 0 { path.matches('(').count() } else { 0 };
+    budget.spend_work(((patterns + groups) * COMPILING_STEPS) as u64)?;
+    if path.len() <= SHORT_BYTES_MAX {
+        return Ok(());
+    }
+    budget.spend_bytes(BYTES_PER_BYTE * path.len() + (2 * patterns + groups) * PATTERN_BYTES_MAX)
 }
 
 impl<'d> Search<'d, '_> {
@@ -94,6 +142,7 @@ impl<'d> Search<'d, '_> {
     }
 
     fn passes(&mut self, test: &Test, current: &'d Node) -> Result<bool, Excess> {
+        self.effort.spend_work(TEST_STEPS)?;
         match test {
             Test::Exists(operand) => Ok(self.value(operand, current)?.is_some()),
             Test::Group(condition) => self.holds(condition, current),
@@ -108,20 +157,32 @@ impl<'d> Search<'d, '_> {
                 let Some(Node::Text(text)) = self.value(operand, current)? else {
                     return Ok(false);
                 };
-                self.effort.spend(text.len().saturating_mul(VISITS_PER_CHARACTER))?;
+                self.effort.spend(text.len().saturating_mul(VISITS_PER_CHARACTER), 0)?;
                 match pattern {
-                    Pattern::Fixed(regex) => Ok(regex.as_ref().is_some_and(|it| it.is_match(text))),
+                    Pattern::Fixed(regex, steps) => self.is_match(regex.as_ref(), *steps, text),
                     Pattern::Of(operand) => {
                         let Some(Node::Text(pattern)) = self.value(operand, current)? else {
                             return Ok(false);
                         };
                         // Compiling takes longer than a short match.
-                        self.effort.spend(PATTERN_BYTES_MAX)?;
-                        Ok(compile(pattern).is_some_and(|regex| regex.is_match(text)))
+                        self.effort.spend(PATTERN_BYTES_MAX, COMPILING_STEPS)?;
+                        self.effort.spend_work(COMPILING_STEPS_PER_BYTE * pattern.len())?;
+                        self.is_match(compile(pattern).as_ref(), character_steps(pattern), text)
                     }
                 }
             }
         }
+    }
+
+    fn is_match(
+        &self,
+        regex: Option<&Regex>,
+        character_steps: usize,
+        text: &str,
+    ) -> Result<bool, Excess> {
+        let Some(regex) = regex else { return Ok(false) };
+        self.effort.spend_work((text.len() + 1) * character_steps)?;
+        Ok(regex.is_match(text))
     }
 
     fn compare(&mut self, left: &Node, operator: Operator, right: &Node) -> Result<bool, Excess> {
@@ -130,7 +191,7 @@ impl<'d> Search<'d, '_> {
             return Ok(are_equal == (operator == Operator::Equal));
         }
         if let (Node::Text(left), Node::Text(right)) = (left, right) {
-            self.effort.spend(left.len().min(right.len()))?;
+            self.effort.compare(left.len().min(right.len()))?;
         }
         let ordering = order(left, right);
         Ok(ordering.is_some_and(|ordering| match operator {

@@ -19,6 +19,7 @@ pub(super) use self::select::Locations;
 use super::effort::{Effort, Excess};
 use super::node::Node;
 use super::parse::NOT_UTF8;
+use crate::budget::Budget;
 
 /// A path.
 pub(super) struct Path {
@@ -76,7 +77,7 @@ pub(super) fn is_root(argument: &[u8]) -> bool {
 
 impl Path {
     /// Reads an argument.
-    pub(super) fn parse(argument: &[u8]) -> Result<Path, Reply<'static>> {
+    pub(super) fn parse(argument: &[u8], budget: &Budget) -> Result<Path, Reply<'static>> {
         let written = str::from_utf8(argument).map_err(|_| NOT_UTF8)?.to_owned();
         let is_legacy = !is_jsonpath(argument);
         let text = match &written[..] {
@@ -85,27 +86,31 @@ impl Path {
             path if path.starts_with('.') => format!("${path}"),
             path => format!("$.{path}"),
         };
+        filter::spend_on_reading(&text, budget)?;
         let selectors = parse::selectors(&text)?;
         Ok(Path { written, text, is_legacy, selectors })
     }
 
     /// The path among a command's arguments, by default the root. As in Redis, one that is not UTF-8 is ignored.
-    pub(super) fn optional(argument: Option<&&[u8]>) -> Result<Path, Reply<'static>> {
+    pub(super) fn optional(
+        argument: Option<&&[u8]>,
+        budget: &Budget,
+    ) -> Result<Path, Reply<'static>> {
         let argument = argument.filter(|argument| str::from_utf8(argument).is_ok());
-        Path::parse(argument.map_or(b".", |argument| argument))
+        Path::parse(argument.map_or(b".", |argument| argument), budget)
     }
 
     /// The values that it selects in a document.
     pub(super) fn select<'d>(
         &self,
         root: &'d Node,
-        effort: &mut Effort,
+        effort: &Effort<'_>,
     ) -> Result<Vec<&'d Node>, Excess> {
         select::values(root, &self.selectors, effort)
     }
 
     /// Where the values are that it selects.
-    pub(super) fn locate(&self, root: &Node, effort: &mut Effort) -> Result<Locations, Excess> {
+    pub(super) fn locate(&self, root: &Node, effort: &Effort<'_>) -> Result<Locations, Excess> {
         select::locations(root, &self.selectors, effort, |_| true)
     }
 
@@ -113,11 +118,25 @@ impl Path {
     pub(super) fn locate_parents(
         &self,
         root: &Node,
-        effort: &mut Effort,
+        effort: &Effort<'_>,
     ) -> Result<Locations, Excess> {
         let parts = self.selectors.len().saturating_sub(1);
         let is_object = |node: &Node| matches!(node, Node::Object(_));
         select::locations(root, &self.selectors[..parts], effort, is_object)
+    }
+
+    /// Whether it may select a value more than twice.
+    pub(super) fn may_repeat(&self) -> bool {
+        let mut descents = 0;
+        self.selectors.iter().any(|selector| match selector {
+            Selector::Names(names) => names.len() > 1,
+            Selector::Indexes(indexes) => indexes.len() > 1,
+            Selector::Descendants => {
+                descents += 1;
+                descents > 1
+            }
+            _ => false,
+        })
     }
 
     /// Whether it is the root.

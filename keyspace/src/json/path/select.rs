@@ -6,6 +6,10 @@ use super::{Location, Selector, Step};
 use crate::json::effort::{Effort, Excess, FOUND_MAX};
 use crate::json::node::Node;
 
+/// What is charged for a value or a location in a list of them, and for a step of a location besides its name.
+const FOUND_BYTES: usize = 8;
+const STEP_BYTES: usize = 24;
+
 /// The locations of values.
 #[derive(Default)]
 pub(in crate::json) struct Locations {
@@ -31,6 +35,14 @@ impl Locations {
         self.ends == [0]
     }
 
+    /// How many of them equal an earlier one.
+    pub(in crate::json) fn repeats(&self) -> usize {
+        let mut distinct: Vec<Location<'_>> = self.iter().collect();
+        distinct.sort_unstable();
+        distinct.dedup();
+        self.len() - distinct.len()
+    }
+
     /// All, in the order in which they were found.
     pub(in crate::json) fn iter(&self) -> impl Iterator<Item = Location<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
@@ -42,12 +54,13 @@ impl Locations {
 pub(super) fn values<'d>(
     root: &'d Node,
     selectors: &[Selector],
-    effort: &mut Effort,
+    effort: &Effort<'_>,
 ) -> Result<Vec<&'d Node>, Excess> {
     let mut found = Vec::new();
     Search { root, effort, steps: Vec::new() }.walk(root, selectors, &mut |node, _| {
+        effort.spend_bytes(FOUND_BYTES)?;
         found.push(node);
-        if found.len() > FOUND_MAX { Err(Excess) } else { Ok(()) }
+        if found.len() > FOUND_MAX { Err(Excess::Values) } else { Ok(()) }
     })?;
     Ok(found)
 }
@@ -56,7 +69,7 @@ pub(super) fn values<'d>(
 pub(super) fn locations(
     root: &Node,
     selectors: &[Selector],
-    effort: &mut Effort,
+    effort: &Effort<'_>,
     is_wanted: fn(&Node) -> bool,
 ) -> Result<Locations, Excess> {
     let mut found = Locations::default();
@@ -64,13 +77,18 @@ pub(super) fn locations(
         if !is_wanted(node) {
             return Ok(());
         }
+        let bytes = steps.iter().map(|step| match step {
+            Step::Name(name) => STEP_BYTES + name.len(),
+            Step::Index(_) => STEP_BYTES,
+        });
+        effort.spend_bytes(FOUND_BYTES + bytes.sum::<usize>())?;
         found.steps.extend(steps.iter().map(|step| match *step {
             Step::Name(name) => Step::Name(name.into()),
             Step::Index(index) => Step::Index(index),
         }));
         found.ends.push(found.steps.len());
         let is_too_much = found.steps.len() > FOUND_MAX || found.ends.len() > FOUND_MAX;
-        if is_too_much { Err(Excess) } else { Ok(()) }
+        if is_too_much { Err(Excess::Values) } else { Ok(()) }
     })?;
     Ok(found)
 }
@@ -81,7 +99,7 @@ type Found<'f, 'd> = &'f mut dyn FnMut(&'d Node, &[Step<&'d str>]) -> Result<(),
 /// A search in one document.
 pub(super) struct Search<'d, 'e> {
     pub(super) root: &'d Node,
-    pub(super) effort: &'e mut Effort,
+    pub(super) effort: &'e Effort<'e>,
     /// The location of the value that is being visited.
     steps: Vec<Step<&'d str>>,
 }
@@ -94,18 +112,22 @@ impl<'d> Search<'d, '_> {
         selectors: &[Selector],
         found: Found<'_, 'd>,
     ) -> Result<(), Excess> {
-        self.effort.spend(1)?;
+        self.effort.visit(1)?;
         let Some((selector, rest)) = selectors.split_first() else {
             return found(node, &self.steps);
         };
         match (selector, node) {
             (Selector::Names(names), Node::Object(fields)) => {
-                for field in names.iter().filter_map(|name| fields.get(name)) {
-                    self.enter(Step::Name(&field.name), &field.value, rest, found)?;
+                for name in names {
+                    self.effort.look_up(name)?;
+                    if let Some(field) = fields.get(name) {
+                        self.enter(Step::Name(&field.name), &field.value, rest, found)?;
+                    }
                 }
                 Ok(())
             }
             (Selector::Indexes(indexes), Node::Array(items)) => {
+                self.effort.spend_work(indexes.len())?;
                 for index in indexes {
                     let index = from_end(*index, items.len());
                     if let Some(item) = items.get(index) {

@@ -1,18 +1,21 @@
 //! Paths and what they select, with the answers of RedisJSON 2.8.
 
 use super::Path;
+use crate::budget::Budget;
 use crate::json::effort::Effort;
 use crate::json::{parse, print};
 
 /// The selected values as text, or the error.
 fn selected(document: &str, path: &str) -> String {
     let root = parse::value(document.as_bytes()).unwrap();
-    let path = match Path::parse(path.as_bytes()) {
+    let path = match Path::parse(path.as_bytes(), &Budget::new()) {
         Ok(path) => path,
         Err(resp::Reply::Error(error)) => return error.into_owned(),
         Err(other) => panic!("{other:?}"),
     };
-    let Ok(found) = path.select(&root, &mut Effort::new()) else { return "too much".to_owned() };
+    let Ok(found) = path.select(&root, &Effort::new(&Budget::new(), 0)) else {
+        return "too much".to_owned();
+    };
     let texts = found.into_iter().map(|node| print::text(node).unwrap());
     let texts: Vec<String> = texts.map(|text| String::from_utf8(text).unwrap()).collect();
     texts.join(" ")

@@ -7,6 +7,8 @@ use bytes::BytesMut;
 use mlua::{Lua, Result, Table, Value};
 use resp::{Protocol, Reply};
 
+use super::COPIED_BYTES_MAX;
+
 /// How deep the tables of a script's result may be nested; deeper ones become an error. In Redis
 /// its stack is the limit, at some 2,000.
 const DEPTH_MAX: usize = 1000;
@@ -129,12 +131,9 @@ fn bulk_text(reply: &Reply<'_>) -> BytesMut {
     bytes
 }
 
-/// Size of a script's result. Tables may contain each other many times.
-const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
-
 /// Converts a script's result; `protocol` is the one that the script chose.
 pub(super) fn to_reply(value: &Value, protocol: Protocol) -> Result<Reply<'static>> {
-    to_reply_within(value, protocol, 0, &mut { REPLY_BYTES_MAX })
+    to_reply_within(value, protocol, 0, &mut { COPIED_BYTES_MAX })
 }
 
 /// Subtracts the size of the value from `bytes_left`.
@@ -145,8 +144,7 @@ fn to_reply_within(
     bytes_left: &mut usize,
 ) -> Result<Reply<'static>> {
     let text = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
-    let rest = bytes_left.checked_sub(size_of::<Reply<'_>>() + text);
-    *bytes_left = rest.ok_or_else(|| mlua::Error::runtime("the script's reply is too long"))?;
+    subtract(bytes_left, size_of::<Reply<'_>>() + text)?;
     Ok(match value {
         Value::String(text) => Reply::Bulk(Cow::Owned(text.as_bytes().to_vec())),
         Value::Integer(number) => Reply::Integer(*number),
@@ -167,16 +165,16 @@ fn table_to_reply(
 ) -> Result<Reply<'static>> {
     let field = |name: &str| table.raw_get::<Value>(name);
     if let Value::String(text) = field("err")? {
-        return Ok(Reply::Error(Cow::Owned(text.to_string_lossy())));
+        return Ok(Reply::Error(Cow::Owned(text_within(&text, bytes_left)?)));
     }
     if let Value::String(text) = field("ok")? {
-        return Ok(Reply::Status(Cow::Owned(text.to_string_lossy())));
+        return Ok(Reply::Status(Cow::Owned(text_within(&text, bytes_left)?)));
     }
     if let Some(number) = number_of(&field("double")?) {
         return Ok(Reply::Double(number));
     }
     if let Value::String(text) = field("big_number")? {
-        let digits = text.to_string_lossy().replace(['\r', '\n'], " ");
+        let digits = text_within(&text, bytes_left)?.replace(['\r', '\n'], " ");
         return Ok(Reply::BigNumber(Cow::Owned(digits)));
     }
     if let Value::Table(verbatim) = field("verbatim_string")?
@@ -184,7 +182,7 @@ fn table_to_reply(
         && let Value::String(text) = verbatim.raw_get("string")?
     {
         let format = if *format.as_bytes() == *b"mkd" { "mkd" } else { "txt" };
-        return Ok(Reply::Verbatim(format, Cow::Owned(text.to_string_lossy())));
+        return Ok(Reply::Verbatim(format, Cow::Owned(text_within(&text, bytes_left)?)));
     }
     if let Value::Table(map) = field("map")? {
         let mut pairs = Vec::new();
@@ -193,7 +191,7 @@ fn table_to_reply(
             pairs.push((key, to_reply_within(&value, protocol, depth, bytes_left)?));
             Ok(())
         })?;
-        return Ok(Reply::Map(pairs));
+        return Ok(Reply::Map(fitted(pairs)));
     }
     if let Value::Table(set) = field("set")? {
         let mut items = Vec::new();
@@ -201,15 +199,35 @@ fn table_to_reply(
             items.push(to_reply_within(&item, protocol, depth, bytes_left)?);
             Ok(())
         })?;
-        return Ok(Reply::Set(items));
+        return Ok(Reply::Set(fitted(items)));
     }
-    let mut items = Vec::new();
+    // With holes in the table, its length may be anything.
+    let mut items = Vec::with_capacity(table.raw_len().min(16));
     loop {
         match table.raw_get(items.len() + 1)? {
-            Value::Nil => return Ok(Reply::Array(items)),
+            Value::Nil => return Ok(Reply::Array(fitted(items))),
             item => items.push(to_reply_within(&item, protocol, depth, bytes_left)?),
         }
     }
+}
+
+/// Subtracts the size of a text, in which each invalid byte may become three.
+fn text_within(text: &mlua::LuaString, bytes_left: &mut usize) -> Result<String> {
+    let bytes = text.as_bytes();
+    subtract(bytes_left, bytes.len() * if str::from_utf8(&bytes).is_ok() { 1 } else { 3 })?;
+    Ok(text.to_string_lossy())
+}
+
+fn subtract(bytes_left: &mut usize, bytes: usize) -> Result<()> {
+    let rest = bytes_left.checked_sub(bytes);
+    *bytes_left = rest.ok_or_else(|| mlua::Error::runtime("the script's reply is too long"))?;
+    Ok(())
+}
+
+/// Frees the spare room, which is not counted, and in a short list is most of it.
+fn fitted<T>(mut items: Vec<T>) -> Vec<T> {
+    items.shrink_to_fit();
+    items
 }
 
 /// The value of a number, whether mlua holds it as an integer or as a float.

@@ -10,15 +10,13 @@ use mlua::{Lua, MultiValue, Result, Table, Value};
 use super::convert::number_of;
 use super::json_reader::Reader;
 use super::number::general;
-use super::{NativeError, NativeResult, bytes_argument, function, number_argument};
+use super::{
+    COPIED_BYTES_MAX, NativeError, NativeResult, bytes_argument, function, number_argument,
+};
 
 /// The deepest nesting that scripts can allow, and the default: each level takes stack here, and
 /// references to Lua values.
 const DEPTH_MAX: i64 = 1000;
-
-/// Size of what is encoded: that of the longest string. A table with one large index could take
-/// more.
-pub(super) const ENCODED_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// What to do with numbers that JSON does not have: NaN and infinity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,14 +191,14 @@ fn encode(
     depth: i64,
     out: &mut Vec<u8>,
 ) -> std::result::Result<(), NativeError> {
-    if out.len() > ENCODED_BYTES_MAX {
+    if out.len() > COPIED_BYTES_MAX {
         return Err(refusal(value, "too long"));
     }
     match value {
         Value::Nil => out.extend_from_slice(b"null"),
         value if *value == Value::NULL => out.extend_from_slice(b"null"),
         Value::Boolean(value) => out.extend_from_slice(value.to_string().as_bytes()),
-        Value::String(text) => encode_text(&text.as_bytes(), out),
+        Value::String(text) => encode_text(&text.as_bytes(), out)?,
         Value::Integer(_) | Value::Number(_) => encode_number(settings, value, out)?,
         Value::Table(table) => {
             let depth = depth + 1;
@@ -238,7 +236,7 @@ fn encode_object(
             out.push(b',');
         }
         match &key {
-            Value::String(text) => encode_text(&text.as_bytes(), out),
+            Value::String(text) => encode_text(&text.as_bytes(), out)?,
             Value::Integer(_) | Value::Number(_) => {
                 out.push(b'"');
                 encode_number(settings, &key, out)?;
@@ -293,9 +291,12 @@ fn encode_number(
     Ok(())
 }
 
-fn encode_text(text: &[u8], out: &mut Vec<u8>) {
+fn encode_text(text: &[u8], out: &mut Vec<u8>) -> std::result::Result<(), NativeError> {
     out.push(b'"');
     for byte in text {
+        if out.len() > COPIED_BYTES_MAX {
+            return Err(NativeError::Text("Cannot serialise string: too long".into()));
+        }
         match byte {
             b'"' | b'\\' | b'/' => out.extend_from_slice(&[b'\\', *byte]),
             0x08 => out.extend_from_slice(b"\\b"),
@@ -308,4 +309,5 @@ fn encode_text(text: &[u8], out: &mut Vec<u8>) {
         }
     }
     out.push(b'"');
+    Ok(())
 }

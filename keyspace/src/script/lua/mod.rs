@@ -31,6 +31,13 @@ use super::context::EngineContext;
 /// fails with "not enough memory".
 const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
+/// Size of what a script makes Rust hold besides the state: the arguments of a call, an encoded text, its reply. Tables
+/// may refer to one string many times, so the memory of the state does not limit these. It is the budget of a command.
+const COPIED_BYTES_MAX: usize = crate::budget::BYTES_MAX;
+
+/// Length at which the text of an error or a line of the log is cut. Far more than anyone reads.
+const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
 /// A script that leaves more garbage than this is followed by a full collection.
 const GARBAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -103,7 +110,9 @@ pub(super) fn argument_error(index: usize, name: &str, wanted: &str, value: &Val
 fn number_argument(args: &MultiValue, index: usize, name: &str) -> Result<f64, NativeError> {
     let value = args.get(index).unwrap_or(&Value::Nil);
     let number = match value {
-        Value::String(text) => text.to_string_lossy().trim().parse().ok(),
+        Value::String(text) => {
+            str::from_utf8(&text.as_bytes()).ok().and_then(|text| text.trim().parse().ok())
+        }
         value => convert::number_of(value),
     };
     number.ok_or_else(|| argument_error(index, name, "number", value))
@@ -111,12 +120,22 @@ fn number_argument(args: &MultiValue, index: usize, name: &str) -> Result<f64, N
 
 fn bytes_argument(args: &MultiValue, index: usize, name: &str) -> Result<Vec<u8>, NativeError> {
     match args.get(index).unwrap_or(&Value::Nil) {
+        Value::String(text) if text.as_bytes().len() > COPIED_BYTES_MAX => {
+            let index = index + 1;
+            Err(NativeError::Text(format!("bad argument #{index} to '{name}' (string too long)")))
+        }
         Value::String(text) => Ok(text.as_bytes().to_vec()),
         value => match convert::number_of(value) {
             Some(number) => Ok(number::general(number, 14).into_bytes()),
             None => Err(argument_error(index, name, "string", value)),
         },
     }
+}
+
+/// A string as the text of an error or for the log.
+fn message_of(text: &mlua::LuaString) -> String {
+    let bytes = text.as_bytes();
+    String::from_utf8_lossy(&bytes[..bytes.len().min(MESSAGE_BYTES_MAX)]).into_owned()
 }
 
 /// See the module's documentation.
@@ -360,7 +379,7 @@ fn abort(lua: &Lua, why: &'static str) -> mlua::Result<VmState> {
 
 fn refuse_missing(_: &Lua, args: MultiValue) -> NativeResult {
     let name = match args.get(1) {
-        Some(Value::String(name)) => name.to_string_lossy(),
+        Some(Value::String(name)) => message_of(name),
         other => other.and_then(convert::number_of).map_or("?".into(), |n| number::general(n, 14)),
     };
     let why = format!("Script attempted to access nonexistent global variable '{name}'");
@@ -399,11 +418,11 @@ fn failure_of(error: &Value) -> ScriptFailure {
     };
     let field = |name| table.raw_get::<Value>(name).unwrap_or(Value::Nil);
     let text = match field("err") {
-        Value::String(text) => text.to_string_lossy(),
+        Value::String(text) => message_of(&text),
         _ => "ERR unknown error".into(),
     };
     let position = match (field("source"), convert::number_of(&field("line"))) {
-        (Value::String(source), Some(line)) => Some((source.to_string_lossy(), line as i64)),
+        (Value::String(source), Some(line)) => Some((message_of(&source), line as i64)),
         _ => None,
     };
     ScriptFailure { text, position }
@@ -411,7 +430,7 @@ fn failure_of(error: &Value) -> ScriptFailure {
 
 fn error_text(value: &Value) -> String {
     match value {
-        Value::String(text) => text.to_string_lossy(),
+        Value::String(text) => message_of(text),
         Value::Error(error) => message(error),
         Value::Nil => "nil".into(),
         Value::Boolean(value) => value.to_string(),

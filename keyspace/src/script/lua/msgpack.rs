@@ -3,8 +3,9 @@
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use super::convert::{number_of, to_integer};
-use super::json::ENCODED_BYTES_MAX;
-use super::{NativeError, NativeResult, bytes_argument, function, number_argument};
+use super::{
+    COPIED_BYTES_MAX, NativeError, NativeResult, bytes_argument, function, number_argument,
+};
 
 /// How deep tables are encoded; tables below that become nil.
 const ENCODE_DEPTH: usize = 16;
@@ -60,7 +61,8 @@ fn pack(lua: &Lua, args: MultiValue) -> NativeResult {
 }
 
 fn encode(value: &Value, depth: usize, out: &mut Vec<u8>) -> PackResult<()> {
-    if out.len() > ENCODED_BYTES_MAX {
+    let text_bytes = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
+    if out.len() + text_bytes > COPIED_BYTES_MAX {
         return Err(NativeError::Text("the packed values are too long".into()));
     }
     match value {

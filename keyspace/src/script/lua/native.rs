@@ -12,6 +12,8 @@ use std::ffi::{CStr, c_int};
 use mlua::{Function, Lua, Result, ffi};
 use resp::DoubleText;
 
+use super::COPIED_BYTES_MAX;
+
 /// Longer patterns could overflow the stack, since the matching function recurses for each part of
 /// a pattern: a part takes some 100 bytes, and the stack has [`STACK_BYTES`].
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
@@ -40,12 +42,12 @@ pub(crate) struct Arguments {
     ends: Vec<usize>,
     /// One is neither a string nor a number.
     pub(crate) has_invalid: bool,
-    /// Some are missing, since all together are longer than [`ARGUMENTS_BYTES_MAX`].
+    /// Some are missing, since all together are longer than [`COPIED_BYTES_MAX`].
     pub(crate) is_too_long: bool,
 }
 
-/// Longer than any command that fits into an entry.
-const ARGUMENTS_BYTES_MAX: usize = 1 << 30;
+/// A larger buffer of arguments is freed after its call. Chosen by eye.
+const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 thread_local! {
     static ARGUMENTS: RefCell<Arguments> = RefCell::default();
@@ -59,7 +61,9 @@ impl Arguments {
 
     /// Returns the buffers, for the next call.
     pub(crate) fn put_back(self) {
-        ARGUMENTS.set(self);
+        if self.bytes.capacity() <= KEPT_BYTES_MAX {
+            ARGUMENTS.set(self);
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
@@ -68,7 +72,7 @@ impl Arguments {
     }
 
     fn push(&mut self, bytes: &[u8]) {
-        if self.bytes.len() + bytes.len() > ARGUMENTS_BYTES_MAX {
+        if self.bytes.len() + bytes.len() > COPIED_BYTES_MAX {
             self.is_too_long = true;
             return;
         }

@@ -9,7 +9,10 @@ use resp::{Protocol, Reply};
 
 use super::convert::{self, number_of};
 use super::native::{self, Arguments};
-use super::{NativeError, NativeResult, bytes_argument, function, function_with_outcome};
+use super::{
+    COPIED_BYTES_MAX, MESSAGE_BYTES_MAX, NativeError, NativeResult, bytes_argument, function,
+    function_with_outcome, message_of,
+};
 use crate::command::{Flags, Run, lookup};
 use crate::keyspace::Call;
 use crate::script::WRONG_COUNT;
@@ -22,6 +25,9 @@ type Shared = Rc<RefCell<EngineContext>>;
 
 /// Redis' names for the levels of its log.
 const LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
+
+/// Functions of a library. Until it is loaded, each takes one of the 8,000 references that mlua can hold.
+const FUNCTIONS_MAX: usize = 7_000;
 
 /// Adds both tables to `native`, and random numbers from Redis' generator.
 pub(super) fn add(lua: &Lua, context: &Shared, native: &Table) -> Result<()> {
@@ -230,7 +236,10 @@ fn sha1hex(lua: &Lua, args: MultiValue) -> NativeResult {
     if args.len() != 1 {
         return Err(raised(lua, "ERR wrong number of arguments"));
     }
-    let digest = sha1_hex(&bytes_argument(&args, 0, "sha1hex").unwrap_or_default());
+    let digest = match args.front() {
+        Some(Value::String(text)) => sha1_hex(&text.as_bytes()),
+        _ => sha1_hex(&bytes_argument(&args, 0, "sha1hex").unwrap_or_default()),
+    };
     one(Value::String(lua.create_string(digest)?))
 }
 
@@ -245,7 +254,7 @@ const NOT_ONE_TEXT: &str = "ERR wrong number or type of arguments";
 
 fn error_reply(lua: &Lua, args: MultiValue) -> NativeResult {
     let Some(text) = only_text(&args) else { return one(convert::error(lua, NOT_ONE_TEXT)?) };
-    let text = text.to_string_lossy();
+    let text = message_of(text);
     one(convert::error(lua, text.strip_prefix('-').unwrap_or(&text))?)
 }
 
@@ -295,10 +304,15 @@ fn log(lua: &Lua, context: &mut EngineContext, args: MultiValue) -> NativeResult
     let Some(level) = u8::try_from(level as i64).ok().filter(|level| *level <= 3) else {
         return Err(raised(lua, "ERR Invalid log level."));
     };
-    let words: Vec<String> = (1..args.len())
-        .filter_map(|index| bytes_argument(&args, index, "log").ok())
-        .map(|word| String::from_utf8_lossy(&word).into_owned())
-        .collect();
+    let (mut words, mut bytes_left) = (Vec::new(), MESSAGE_BYTES_MAX);
+    for word in (1..args.len()).filter_map(|index| bytes_argument(&args, index, "log").ok()) {
+        let word = &word[..word.len().min(bytes_left)];
+        words.push(String::from_utf8_lossy(word).into_owned());
+        bytes_left -= word.len();
+        if bytes_left == 0 {
+            break;
+        }
+    }
     context.host.log(level, &words.join(" "));
     Ok(MultiValue::new())
 }
@@ -352,6 +366,14 @@ fn register(lua: &Lua, context: &mut EngineContext, args: MultiValue) -> NativeR
     if registering.iter().any(|other| other.name == registered.name) {
         return Err(raised(lua, "ERR Function already exists in the library"));
     }
+    let bytes = |function: &RegisteredFunction| {
+        function.name.len() + function.description.as_ref().map_or(0, Vec::len)
+    };
+    if registering.len() == FUNCTIONS_MAX
+        || registering.iter().chain([&registered]).map(bytes).sum::<usize>() > COPIED_BYTES_MAX
+    {
+        return Err(raised(lua, "ERR the library registers too much. Split it up."));
+    }
     registering.push(registered);
     Ok(MultiValue::new())
 }
@@ -373,7 +395,7 @@ fn positional(args: &MultiValue) -> Registration {
     let Some(Value::Function(function)) = args.get(1) else {
         return Err("second argument to redis.register_function must be a function");
     };
-    let (name, function) = (String::from_utf8_lossy(&name).into_owned(), function.clone());
+    let (name, function) = (name_of(name), function.clone());
     Ok(RegisteredFunction { name, function, flags: ScriptFlags::default(), description: None })
 }
 
@@ -435,8 +457,13 @@ fn named(args: &MultiValue) -> std::result::Result<Registration, NativeError> {
     let Some(function) = function else {
         return Ok(Err("redis.register_function must get a callback argument"));
     };
-    let name = String::from_utf8_lossy(&name).into_owned();
+    let name = name_of(name);
     Ok(Ok(RegisteredFunction { name, function, flags, description }))
+}
+
+/// A name that is not UTF-8 becomes the empty one, which is invalid too.
+fn name_of(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap_or_default()
 }
 
 /// A string, or a number as one.

@@ -5,13 +5,17 @@
 use mlua::{Lua, MultiValue, Result, Table, Value};
 
 use super::convert::{number_of, to_integer};
-use super::{NativeError, NativeResult, bytes_argument, function, number_argument};
+use super::{
+    COPIED_BYTES_MAX, NativeError, NativeResult, bytes_argument, function, number_argument,
+};
 
 /// Bytes of the longest integer, as in Redis.
 const INTEGER_BYTES_MAX: usize = 32;
 
-/// Size of what one call may pack: that of the longest string.
-const BYTES_MAX: usize = 512 * 1024 * 1024;
+/// Values that one call may unpack: as many as Lua's stack holds. Each string takes one of the 8,000 references that
+/// mlua can hold, of which the arguments may have 2,000.
+const UNPACKED_MAX: usize = 8000;
+const UNPACKED_STRINGS_MAX: usize = 5000;
 
 /// The alignment of `!` without a number.
 const ALIGNMENT: usize = 8;
@@ -183,6 +187,7 @@ fn pack(lua: &Lua, args: MultiValue) -> NativeResult {
                     let index = next + 2;
                     NativeError::Text(format!("bad argument #{index} to 'pack' (string too short)"))
                 })?;
+                check_room(&out, part.len())?;
                 out.extend_from_slice(part);
                 if matches!(item, Item::Text) {
                     out.push(0);
@@ -190,11 +195,16 @@ fn pack(lua: &Lua, args: MultiValue) -> NativeResult {
             }
         }
         next += usize::from(!matches!(item, Item::Padding));
-        if out.len() > BYTES_MAX {
-            return Err(NativeError::Text("the string is too long".into()));
-        }
+        check_room(&out, 0)?;
     }
     Ok(MultiValue::from_iter([Value::String(lua.create_string(&out)?)]))
+}
+
+fn check_room(out: &[u8], more_bytes: usize) -> std::result::Result<(), NativeError> {
+    if out.len() + more_bytes > COPIED_BYTES_MAX {
+        return Err(NativeError::Text("the string is too long".into()));
+    }
+    Ok(())
 }
 
 fn put_integer(out: &mut Vec<u8>, number: f64, bytes: usize, big_endian: bool) {
@@ -224,7 +234,7 @@ fn unpack(lua: &Lua, args: MultiValue) -> NativeResult {
         return Err(NativeError::Text(why.into()));
     }
     let mut position = to_integer(start) as usize - 1;
-    let mut results: Vec<Value> = Vec::new();
+    let (mut results, mut strings): (Vec<Value>, usize) = (Vec::new(), 0);
     let too_short =
         || NativeError::Text("bad argument #2 to 'unpack' (data string too short)".into());
     let part = |from: usize, bytes: usize| {
@@ -264,6 +274,10 @@ fn unpack(lua: &Lua, args: MultiValue) -> NativeResult {
                 Value::String(lua.create_string(&rest[..end])?)
             }
         };
+        strings += usize::from(result.is_string());
+        if results.len() == UNPACKED_MAX || strings > UNPACKED_STRINGS_MAX {
+            return Err(NativeError::Text("too many results to unpack".into()));
+        }
         results.push(result);
     }
     results.push(Value::Number((position + 1) as f64));
