@@ -8,6 +8,7 @@ use cluster::admin::{Admin, AdminError, proto};
 
 use super::survey;
 use cluster::survey::{Survey, Surveyed};
+use shard::base::settings::shared::is_shared;
 use tls::Wire;
 
 use crate::args::AdminArgs;
@@ -173,6 +174,9 @@ fn certificate_hint(cluster: &str, node_id: u64, host: &str) -> String {
     )
 }
 
+/// The feature level from which a node gets the password and the shared settings from its cluster.
+const SHARED_SETTINGS_LEVEL: u32 = 3;
+
 /// The file to start the node with.
 fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> String {
     let topology = &survey.topology;
@@ -184,6 +188,15 @@ fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> Strin
     if survey.nodes.iter().any(|node| node.answer.as_ref().is_ok_and(|status| status.single_redis))
     {
         settings.push_str("single-redis = true\n");
+    }
+    // Those of the shard's leader. The cluster's own settings and its password need no file.
+    let leader = survey.leader(shard).and_then(|leader| leader.answer.as_ref().ok());
+    let has_shared = leader.is_some_and(|status| status.level >= SHARED_SETTINGS_LEVEL);
+    for setting in leader.iter().flat_map(|status| &status.settings) {
+        let is_known = setting.name == "tls-cluster" || (has_shared && is_shared(&setting.name));
+        if !setting.is_default && !is_known {
+            settings.push_str(&format!("{} = {:?}\n", setting.name, setting.value));
+        }
     }
     let heading = if settings.is_empty() { "" } else { "\n[settings]\n" };
     let mut text = format!(

@@ -1,6 +1,6 @@
 //! What `ringfort admin status` shows, from the nodes' answers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::admin::{AdminError, proto};
 use serde::Serialize;
@@ -24,7 +24,13 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) migration: Option<Progress>,
     pub(super) shards: Vec<ShardReport>,
+    /// The settings that are not the same on all nodes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) differing_settings: DifferingSettings,
 }
+
+/// By name and by value: the nodes that have it.
+type DifferingSettings = BTreeMap<String, BTreeMap<String, Vec<u64>>>;
 
 #[derive(Debug, Serialize)]
 pub(super) struct ShardReport {
@@ -102,7 +108,35 @@ pub(super) fn report(survey: &Survey) -> Report {
         versions: answers(survey).map(|answer| answer.version.clone()).collect(),
         migration: topology.migration.as_ref().map(|moving| Progress::of(moving, unix_ms())),
         shards: shards.collect(),
+        differing_settings: differing_settings(survey),
     }
+}
+
+fn differing_settings(survey: &Survey) -> DifferingSettings {
+    let mut all = DifferingSettings::new();
+    for answer in answers(survey) {
+        for setting in &answer.settings {
+            let values = all.entry(setting.name.clone()).or_default();
+            values.entry(setting.value.clone()).or_default().push(answer.node_id);
+        }
+    }
+    all.retain(|_, values| values.len() > 1);
+    all
+}
+
+/// One line for each setting, with the rarest value first.
+fn differences(settings: &DifferingSettings) -> String {
+    let line = |(name, values): (&String, &BTreeMap<String, Vec<u64>>)| {
+        let mut values: Vec<_> = values.iter().collect();
+        values.sort_by_key(|(_, nodes)| nodes.len());
+        let parts = values.into_iter().map(|(value, nodes)| {
+            let ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
+            let plural = if nodes.len() > 1 { "s" } else { "" };
+            format!("{value:?} on node{plural} {}", ids.join(", "))
+        });
+        format!("the setting {name} differs: {}\n", parts.collect::<Vec<_>>().join("; "))
+    };
+    settings.iter().map(line).collect()
 }
 
 fn replica_report(
@@ -150,6 +184,9 @@ fn health(node: &Surveyed, survey: &Survey) -> String {
         Err(AdminError::Unreachable { why, .. }) => return format!("unreachable: {why}"),
         Err(AdminError::Refused { why, .. }) => return why.clone(),
     };
+    if !answer.problem.is_empty() {
+        return answer.problem.clone();
+    }
     let same_map = |other: &proto::Topology| {
         other.cluster_id == topology.cluster_id && other.slots_checksum == topology.slots_checksum
     };
@@ -161,6 +198,12 @@ fn health(node: &Surveyed, survey: &Survey) -> String {
     }
     if !answer.ready {
         return answer.not_ready.clone();
+    }
+    if !answer.needs_login
+        && !answer.settings.is_empty()
+        && answers(survey).any(|other| other.needs_login)
+    {
+        return "lets clients in without the password that other nodes ask for".into();
     }
     if !answer.single_redis && answers(survey).any(|other| other.single_redis) {
         return "lacks the setting single-redis, which other nodes have".into();
@@ -189,9 +232,10 @@ pub(super) fn render(report: &Report) -> String {
     let versions: Vec<&str> = report.versions.iter().map(String::as_str).collect();
     let led = report.shards.iter().filter(|shard| shard.leader.is_some()).count();
     let moving = report.migration.as_ref().map_or_else(String::new, |moving| format!("{moving}\n"));
+    let differences = differences(&report.differing_settings);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
-         Ringfort {}, feature level {}\n{moving}\n{}",
+         Ringfort {}, feature level {}\n{moving}{differences}\n{}",
         report.cluster_id,
         report.epoch,
         versions.join(" and "),

@@ -1,5 +1,5 @@
-//! The cluster's topology: shards, their replicas with addresses, the owner of each slot, and the
-//! users.
+//! The cluster's topology: shards, their replicas with addresses, the owner of each slot, the users,
+//! and the settings that all nodes share.
 //!
 //! Invariants: shards are sorted by id, each node belongs to one shard, and every slot has an
 //! owner. A topology is immutable: a [`Change`] creates a new one with a higher epoch. While no
@@ -10,6 +10,7 @@
 
 mod change;
 mod plan;
+mod settings;
 mod users;
 mod wire;
 
@@ -21,6 +22,7 @@ use crate::ring::{SLOTS, SlotMap, SlotMove, SlotRange, Weighted};
 
 pub use self::change::{Change, Refused};
 pub use self::plan::{MOVE_SLOTS_MAX, Migration, Move, MoveState};
+pub use self::settings::{SharedSettings, Values};
 pub use self::users::{USERS_BYTES_MAX, UserList, UserRecord};
 pub use self::wire::Malformed;
 
@@ -39,6 +41,7 @@ pub struct Topology {
     /// Higher than every migration number that was ever used.
     next_migration: u64,
     users: UserList,
+    settings: SharedSettings,
     databases: u8,
     /// The first command in which a client used several slots while one shard owned all.
     cross_slot_command: Option<String>,
@@ -125,6 +128,7 @@ impl Topology {
             next_node_id,
             next_migration: 1,
             users: UserList::default(),
+            settings: SharedSettings::default(),
             databases: 1,
             cross_slot_command: None,
             announced: BTreeMap::new(),
@@ -137,6 +141,10 @@ impl Topology {
         check(&self.shards)?;
         let ids: BTreeSet<u64> = self.replicas().map(|(_, replica)| replica.node_id).collect();
         self.announced.retain(|node_id, _| ids.contains(node_id));
+        // A node that is about to join has an id that is still free.
+        self.settings
+            .files
+            .retain(|node_id, _| ids.contains(node_id) || *node_id >= self.next_node_id);
         self.ranges = vec![Vec::new(); self.shards.len()];
         for range in self.slots.ranges() {
             let owner = self.index(range.shard);
@@ -218,6 +226,11 @@ impl Topology {
     /// The users and their ACL rules.
     pub fn users(&self) -> &UserList {
         &self.users
+    }
+
+    /// The settings that belong to the cluster.
+    pub fn settings(&self) -> &SharedSettings {
+        &self.settings
     }
 
     /// How many databases clients can use.

@@ -12,6 +12,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use crate::access_data;
+use crate::budget::{self, Budget};
 use crate::hashing::next_random;
 use crate::keyspace::Keyspace;
 use crate::limits::Limits;
@@ -37,6 +38,7 @@ pub struct View<'a> {
     random: Cell<Option<u64>>,
     /// A key or a field was hidden that has expired by `now_ms`, but not by the last entry's time.
     hid_unlogged_expiry: Cell<bool>,
+    budget: Budget,
 }
 
 /// A key that exists.
@@ -63,12 +65,24 @@ impl<'a> View<'a> {
         random: Option<u64>,
     ) -> View<'a> {
         let (random, hid_unlogged_expiry) = (Cell::new(random), Cell::new(false));
-        View { keyspace, locks, now_ms, db: 0, random, hid_unlogged_expiry }
+        View { keyspace, locks, now_ms, db: 0, random, hid_unlogged_expiry, budget: Budget::new() }
     }
 
     /// Selects the database of the next call.
     pub(crate) fn enter(&mut self, db: u8) {
         self.db = db;
+    }
+
+    /// Begins the next read, in this database.
+    #[inline]
+    pub(crate) fn begin_read(&mut self, db: u8) {
+        self.db = db;
+        self.budget.begin(budget::WORK_MAX);
+    }
+
+    /// What the command may cost.
+    pub(crate) fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     pub(crate) fn random_state(&self) -> Option<u64> {
@@ -105,11 +119,15 @@ impl<'a> View<'a> {
     pub fn find(&self, key: &[u8]) -> Option<Found<'_>> {
         let found = self.peek(key);
         // Writes always have a random state. Redis does not count their lookups either.
-        if self.random.get().is_none() {
+        let is_read = self.random.get().is_none();
+        if is_read {
             lookups::count(found.is_some());
         }
         let found = found?;
-        access_data::touch(found.packed.access(), self.now_ms, self.lfu());
+        // The other replicas see writes themselves.
+        if access_data::touch(found.packed.access(), self.now_ms, self.lfu()) && is_read {
+            self.keyspace.note_access(KeyRef { db: self.db, key }, self.now_ms);
+        }
         Some(found)
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Both are maintained under every eviction policy, so that CONFIG SET may change it at any time.
 //! Each replica has its own (followers serve reads too): digests leave them out, and the leader
-//! decides what to evict and replicates it as deletions.
+//! decides what to evict and replicates it as deletions. Its reads reach the others by `access_reports`.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -23,6 +23,9 @@ const DECAY_SECONDS: u32 = 60;
 const SECONDS_BITS: u32 = 24;
 const SECONDS_MAX: u32 = (1 << SECONDS_BITS) - 1;
 
+/// An access that seems to be up to this far in the future was made under another clock, not 194 days ago.
+const AHEAD_SECONDS_MAX: u32 = 24 * 3_600;
+
 /// The access data of a new key.
 pub(crate) fn new(now_ms: u64) -> u32 {
     join(seconds(now_ms), COUNTER_NEW)
@@ -36,14 +39,14 @@ pub(crate) fn renewed(access: &AtomicU32, now_ms: u64) -> u32 {
 /// Sets the idle time and, if given, the counter (RESTORE).
 pub(crate) fn set(access: &AtomicU32, now_ms: u64, idle_seconds: Option<u64>, counter: Option<u8>) {
     let before = access.load(Ordering::Relaxed);
-    let idle = idle_seconds.unwrap_or(0).min(SECONDS_MAX.into()) as u32;
+    let idle = idle_seconds.unwrap_or(0).min((SECONDS_MAX - AHEAD_SECONDS_MAX).into()) as u32;
     let then = seconds(now_ms).wrapping_sub(idle) & SECONDS_MAX;
     access.store(join(then, counter.unwrap_or(before as u8)), Ordering::Relaxed);
 }
 
 /// Records an access. Stores only if something changed, so that the cache lines of hot keys stay
-/// clean.
-pub(crate) fn touch(access: &AtomicU32, now_ms: u64, lfu: bool) {
+/// clean, and returns whether it did.
+pub(crate) fn touch(access: &AtomicU32, now_ms: u64, lfu: bool) -> bool {
     let before = access.load(Ordering::Relaxed);
     let mut counter = before as u8;
     if lfu {
@@ -58,6 +61,15 @@ pub(crate) fn touch(access: &AtomicU32, now_ms: u64, lfu: bool) {
     if after != before {
         access.store(after, Ordering::Relaxed);
     }
+    after != before
+}
+
+/// Adds what another replica knows: the later access, and the higher counter.
+pub(crate) fn merge(access: &AtomicU32, theirs: u32, now_ms: u64) {
+    let theirs = AtomicU32::new(theirs);
+    let idle = idle_seconds(access, now_ms).min(idle_seconds(&theirs, now_ms));
+    let counter = frequency(access, now_ms).max(frequency(&theirs, now_ms));
+    set(access, now_ms, Some(idle.into()), Some(counter));
 }
 
 /// The next of this thread's random numbers. Access data differ between replicas, so they must not
@@ -76,7 +88,8 @@ fn next_draw() -> u64 {
 /// Seconds since the last access.
 pub(crate) fn idle_seconds(access: &AtomicU32, now_ms: u64) -> u32 {
     let then = access.load(Ordering::Relaxed) >> u8::BITS;
-    seconds(now_ms).wrapping_sub(then) & SECONDS_MAX
+    let idle = seconds(now_ms).wrapping_sub(then) & SECONDS_MAX;
+    if idle > SECONDS_MAX - AHEAD_SECONDS_MAX { 0 } else { idle }
 }
 
 /// The counter, decayed by one for every minute since the last access.
@@ -135,7 +148,7 @@ mod tests {
     #[test]
     fn many_gets_in_one_millisecond_are_all_counted() {
         let access = AtomicU32::new(new(0));
-        (0..100_000).for_each(|_| touch(&access, 1, true));
+        (0..100_000).for_each(|_| _ = touch(&access, 1, true));
         // 142 in Redis' table.
         let counter = frequency(&access, 1);
         assert!((120..170).contains(&counter), "{counter}");

@@ -2,7 +2,7 @@
 //! lock.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -28,12 +28,16 @@ struct Slots {
     /// For each slot: nothing expires before this. Copies of the values behind the locks, side by side, since the
     /// expiry cycle reads all of them.
     next_expiry_ms: Box<[AtomicU64]>,
+    /// For each slot its keys, and those with an expiry, for eviction. Copies too.
+    keys: Box<[AtomicU32]>,
+    volatile: Box<[AtomicU32]>,
 }
 
 /// One database. Its slots take more than 1 MiB, so they are allocated on the first write.
 pub(crate) struct Database {
     slots: OnceLock<Slots>,
     block_keys: [AtomicUsize; BLOCKS],
+    block_volatile: [AtomicUsize; BLOCKS],
     keys: AtomicUsize,
     volatile: AtomicUsize,
     timed: AtomicUsize,
@@ -46,6 +50,7 @@ impl Database {
         Database {
             slots: OnceLock::new(),
             block_keys: std::array::from_fn(|_| AtomicUsize::new(0)),
+            block_volatile: std::array::from_fn(|_| AtomicUsize::new(0)),
             keys: AtomicUsize::new(0),
             volatile: AtomicUsize::new(0),
             timed: AtomicUsize::new(0),
@@ -64,6 +69,8 @@ impl Database {
             let numbers = 0..usize::from(SLOTS);
             Slots {
                 all: numbers.clone().map(|_| Slot { data: Mutex::default() }).collect(),
+                keys: numbers.clone().map(|_| AtomicU32::new(0)).collect(),
+                volatile: numbers.clone().map(|_| AtomicU32::new(0)).collect(),
                 next_expiry_ms: numbers.map(|_| AtomicU64::new(u64::MAX)).collect(),
             }
         });
@@ -79,9 +86,17 @@ impl Database {
                 total.store(sum, Ordering::Relaxed);
             }
         };
-        add(&self.block_keys[usize::from(slot) / BLOCK_SLOTS], before.keys, after.keys);
-        add(&self.keys, before.keys, after.keys);
-        add(&self.volatile, before.volatile, after.volatile);
+        if (before.keys, before.volatile) != (after.keys, after.volatile) {
+            let (slots, slot) = (self.slots.get().expect("one was changed"), usize::from(slot));
+            slots.keys[slot].store(after.keys as u32, Ordering::Relaxed);
+            add(&self.block_keys[slot / BLOCK_SLOTS], before.keys, after.keys);
+            add(&self.keys, before.keys, after.keys);
+            if before.volatile != after.volatile {
+                slots.volatile[slot].store(after.volatile as u32, Ordering::Relaxed);
+                add(&self.block_volatile[slot / BLOCK_SLOTS], before.volatile, after.volatile);
+                add(&self.volatile, before.volatile, after.volatile);
+            }
+        }
         add(&self.timed, before.timed, after.timed);
         add(&self.bytes, before.bytes, after.bytes);
         if before.next_expiry_ms != after.next_expiry_ms {
@@ -108,6 +123,22 @@ impl Database {
         self.block_keys[block].load(Ordering::Relaxed)
     }
 
+    /// The slot of the key with this rank, if the keys are sorted by slot; only those with an expiry if
+    /// `volatile_only`. `None`: there are fewer, or a write came in between.
+    pub(crate) fn slot_of_rank(&self, mut rank: usize, volatile_only: bool) -> Option<u16> {
+        let slots = self.slots.get()?;
+        let (blocks, slots) = match volatile_only {
+            true => (&self.block_volatile, &slots.volatile),
+            false => (&self.block_keys, &slots.keys),
+        };
+        let mut has_rank = |count: usize| rank.checked_sub(count).map(|rest| rank = rest).is_none();
+        let block = blocks.iter().position(|count| has_rank(count.load(Ordering::Relaxed)))?;
+        let within = &slots[block * BLOCK_SLOTS..][..BLOCK_SLOTS];
+        let slot =
+            within.iter().position(|count| has_rank(count.load(Ordering::Relaxed) as usize))?;
+        Some((block * BLOCK_SLOTS + slot) as u16)
+    }
+
     /// Keys.
     pub(crate) fn len(&self) -> usize {
         self.keys.load(Ordering::Relaxed)
@@ -125,22 +156,13 @@ impl Database {
 
     /// Bytes of its keys, values and tables.
     pub(crate) fn bytes(&self) -> usize {
-        let of_slots =
-            |slots: &Slots| size_of_val(&*slots.all) + size_of_val(&*slots.next_expiry_ms);
-        let slots = self.slots.get().map_or(0, of_slots);
-        slots + self.bytes.load(Ordering::Relaxed)
-    }
-}
-
-impl Slot {
-    /// Whether it has no keys; `false` if it is locked, since it may be changing.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.data.try_lock().is_some_and(|data| data.table().len() == 0)
+        const SLOT_BYTES: usize = size_of::<Slot>() + size_of::<u64>() + 2 * size_of::<u32>();
+        self.slots().map_or(0, |slots| slots.len() * SLOT_BYTES) + self.content_bytes()
     }
 
-    /// Whether it has a key with an expiry; `false` if it is locked.
-    pub(crate) fn is_volatile(&self) -> bool {
-        self.data.try_lock().is_some_and(|data| data.counts().volatile > 0)
+    /// The same without what an empty database takes.
+    pub(crate) fn content_bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
     }
 }
 

@@ -6,6 +6,7 @@
 //! effects of scripts (tag, seed, commands), or concerns blocked clients: a waiter (tag, number,
 //! database, arguments) or a ready key (tag, database, key). Numbers in records are LEB128 varints.
 //! If a flag says so, a fence stands between header and records: a term, and a table of receipts (`receipts`).
+//! If another says so, the last eight bytes are a limit for the growth of the data.
 //! Counts and lengths are checked against the remaining bytes before anything is allocated.
 //!
 //! Leaves out: checksums; the log has one for each entry.
@@ -27,6 +28,12 @@ const FLAG_WATCHED: u8 = 1;
 
 /// Header flag: a fence follows the header. From feature level 3 on.
 const FLAG_FENCED: u8 = 2;
+
+/// Header flag: [`EntryReader::growth_max`] follows the records. From feature level 3 on.
+const FLAG_GROWTH_MAX: u8 = 4;
+
+/// Its size.
+const TRAILER_BYTES: usize = 8;
 
 /// Version, flags, boot, batch, time, seed.
 const HEADER_BYTES: usize = 2 + 4 * 8;
@@ -159,7 +166,7 @@ pub struct EntryWriter {
 impl EntryWriter {
     /// An empty writer with capacity for `bytes` of records.
     pub fn with_capacity(bytes: usize) -> EntryWriter {
-        let buffer = Vec::with_capacity(HEADER_BYTES + bytes);
+        let buffer = Vec::with_capacity(HEADER_BYTES + bytes + TRAILER_BYTES);
         EntryWriter { buffer, ..EntryWriter::default() }
     }
 
@@ -266,7 +273,8 @@ impl EntryWriter {
 
     /// Gives a writer back the records that another one took, from the payload that it built.
     pub fn restore(&mut self, payload: &[u8]) {
-        self.buffer = payload.to_vec();
+        let trailer = if payload[1] & FLAG_GROWTH_MAX == 0 { 0 } else { TRAILER_BYTES };
+        self.buffer = payload[..payload.len() - trailer].to_vec();
     }
 
     /// The records, without a header.
@@ -304,8 +312,24 @@ impl EntryWriter {
 
     /// Returns the payload and empties the writer.
     pub fn finish(&mut self, origin: Origin, clock: Clock) -> Bytes {
+        self.finish_limited(origin, clock, None)
+    }
+
+    /// The same with an [`EntryReader::growth_max`].
+    pub fn finish_limited(
+        &mut self,
+        origin: Origin,
+        clock: Clock,
+        growth_max: Option<i64>,
+    ) -> Bytes {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        let flags = flag(self.watched, FLAG_WATCHED) | flag(self.fenced, FLAG_FENCED);
+        let flags = flag(self.watched, FLAG_WATCHED)
+            | flag(self.fenced, FLAG_FENCED)
+            | flag(growth_max.is_some(), FLAG_GROWTH_MAX);
+        if let Some(growth_max) = growth_max {
+            self.open().reserve_exact(TRAILER_BYTES);
+            self.buffer.extend(growth_max.to_le_bytes());
+        }
         let header = &mut self.open()[..HEADER_BYTES];
         header[..2].copy_from_slice(&[VERSION, flags]);
         let numbers = [origin.boot, origin.batch, clock.now_ms, clock.seed];
@@ -328,7 +352,8 @@ impl EntryWriter {
 
 fn put_command(buffer: &mut Vec<u8>, db: u8, args: &[&[u8]]) {
     let bytes: usize = args.iter().map(|arg| arg.len() + 2).sum();
-    buffer.reserve(bytes + 3);
+    // With room for the longest lengths of a large command and for a trailer, so that it is not copied for them.
+    buffer.reserve(bytes + 3 + 2 * TRAILER_BYTES);
     buffer.push(db);
     put_number(buffer, args.len() as u64);
     for arg in args {
@@ -356,6 +381,7 @@ pub struct EntryReader<'a> {
     clock: Clock,
     watched: bool,
     fence: Option<u64>,
+    growth_max: Option<i64>,
     receipts: &'a [u8],
     records: &'a [u8],
 }
@@ -366,9 +392,16 @@ impl<'a> EntryReader<'a> {
         let (header, records) =
             payload.split_at_checked(HEADER_BYTES).ok_or(BadEntry("shorter than its header"))?;
         check_version(header[0], VERSION).map_err(BadEntry)?;
-        if header[1] & !(FLAG_WATCHED | FLAG_FENCED) != 0 {
+        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX) != 0 {
             return Err(BadEntry(NEWER));
         }
+        let (records, growth_max) = match header[1] & FLAG_GROWTH_MAX {
+            0 => (records, None),
+            _ => {
+                let (records, trailer) = records.split_last_chunk().ok_or(BadEntry("cut short"))?;
+                (records, Some(i64::from_le_bytes(*trailer)))
+            }
+        };
         let mut rest = RecordReader { rest: records };
         let (fence, receipts) = match header[1] & FLAG_FENCED {
             0 => (None, &[][..]),
@@ -383,6 +416,7 @@ impl<'a> EntryReader<'a> {
             clock: Clock { now_ms: number(2), seed: number(3) },
             watched: header[1] & FLAG_WATCHED != 0,
             fence,
+            growth_max,
             receipts,
             records: rest.rest,
         })
@@ -407,6 +441,12 @@ impl<'a> EntryReader<'a> {
     /// applied an entry of a later term, and not this one, knows that it will never be executed.
     pub fn fence(&self) -> Option<u64> {
         self.fence
+    }
+
+    /// The [`Keyspace::growth`](crate::Keyspace::growth) at which the data would reach `maxmemory`, by the leader's
+    /// memory.
+    pub fn growth_max(&self) -> Option<i64> {
+        self.growth_max
     }
 
     /// The forwarded requests that the entry executes.
@@ -720,12 +760,13 @@ mod tests {
         let mut writer = EntryWriter::default();
         writer.take(&mut first);
         assert_eq!((first.records(), first.bytes(), writer.records()), (1, 0, 1));
-        let payload = writer.finish(ORIGIN, CLOCK);
-        assert_eq!(EntryReader::new(&payload).unwrap().records, records);
+        let payload = writer.finish_limited(ORIGIN, CLOCK, Some(-7));
+        let reader = EntryReader::new(&payload).unwrap();
+        assert_eq!((reader.records, reader.growth_max()), (&records[..], Some(-7)));
         first.restore(&payload);
         assert_eq!((first.records(), first.raw()), (1, &records[..]));
         // It can become a payload again.
-        assert_eq!(first.finish(ORIGIN, CLOCK), payload);
+        assert_eq!(first.finish_limited(ORIGIN, CLOCK, Some(-7)), payload);
     }
 
     #[test]

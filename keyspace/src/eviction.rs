@@ -6,10 +6,8 @@
 use std::collections::BTreeSet;
 
 use crate::access::Found;
-use crate::database::{BLOCK_SLOTS, Database};
 use crate::hashing::next_random;
 use crate::keyspace::Keyspace;
-use crate::slot::SLOTS;
 use crate::slot_data::is_live;
 
 /// Which keys are evicted first.
@@ -45,9 +43,6 @@ const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
 const SAMPLES: usize = 80;
 const SAMPLES_PER_VICTIM: usize = 5;
 
-/// Adjacent keys to take from one slot: finding a slot costs more than reading some of its keys.
-const SAMPLES_PER_SLOT: usize = 4;
-
 struct Sample {
     /// The higher, the sooner it is evicted.
     priority: u64,
@@ -81,7 +76,8 @@ impl Keyspace {
             let mut samples = self.samples(eviction, now_ms, &mut random, may_evict);
             samples.sort_unstable_by_key(|sample| std::cmp::Reverse(sample.priority));
             let before = victims.len();
-            for sample in samples.into_iter().take(SAMPLES / SAMPLES_PER_VICTIM) {
+            let best = samples.len().div_ceil(SAMPLES_PER_VICTIM);
+            for sample in samples.into_iter().take(best) {
                 if found >= bytes || victims.len() == victims_max {
                     break;
                 }
@@ -98,6 +94,7 @@ impl Keyspace {
         victims
     }
 
+    /// Draws keys, each as likely as any other, however they are spread over slots and databases.
     fn samples(
         &self,
         eviction: Eviction,
@@ -105,68 +102,38 @@ impl Keyspace {
         random: &mut u64,
         may_evict: &dyn Fn(u16) -> bool,
     ) -> Vec<Sample> {
-        let mut samples = Vec::with_capacity(SAMPLES);
-        let total: usize = (0..self.databases()).map(|db| self.len(db)).sum();
-        for _ in 0..SAMPLES / SAMPLES_PER_SLOT {
-            // Choose a database in proportion to its keys.
-            let mut drawn = below(total, random);
-            let db = (0..self.databases()).find(|db| {
-                let len = self.len(*db);
-                let is_there = drawn < len;
-                drawn = drawn.saturating_sub(len);
-                is_there
-            });
-            let Some(db) = db else { break };
-            let start = below(usize::from(SLOTS), random);
-            let hash = next_random(random) as u32;
-            let database = self.database(db);
-            let Some(slot) = next_slot(database, start, eviction.volatile_only) else { continue };
-            if !may_evict(slot as u16) {
-                continue;
-            }
-            let slots = database.slots().expect("there is one with keys");
-            let data = slots[slot].data.lock();
-            let nearby = data.table().iter_from(hash).chain(data.table().iter_from(0));
-            let nearby = nearby.take(KEYS_CHECKED_PER_SLOT_MAX).map(|(_, packed)| packed);
-            let candidates =
-                nearby.filter(|packed| packed.expires_at_ms().is_some() || !eviction.volatile_only);
-            samples.extend(candidates.take(SAMPLES_PER_SLOT).map(|packed| {
-                let found = Found::new(packed, now_ms);
-                let priority = match eviction.order {
-                    // An expired key is the best victim.
-                    _ if !is_live(packed, now_ms) => u64::MAX,
-                    Order::LeastRecentlyUsed => found.idle_seconds(),
-                    Order::LeastFrequentlyUsed => u64::from(u8::MAX - found.frequency()),
-                    Order::ShortestLived => u64::MAX - found.expires_at_ms().unwrap_or(u64::MAX),
-                    Order::Random => next_random(random),
-                };
-                Sample { priority, bytes: found.memory_bytes(), db, key: packed.key().to_vec() }
-            }));
-        }
-        samples
+        let volatile_only = eviction.volatile_only;
+        let keys = |db| if volatile_only { self.volatile_len(db) } else { self.len(db) };
+        let total: usize = (0..self.databases()).map(keys).sum();
+        let mut draw = || {
+            let mut rank = below(total, random);
+            let mut has_rank =
+                |db: &u8| rank.checked_sub(keys(*db)).map(|rest| rank = rest).is_none();
+            let db = (0..self.databases()).find(&mut has_rank)?;
+            let slot = self.database(db).slot_of_rank(rank, volatile_only)?;
+            let data = may_evict(slot).then(|| self.lock_slot(db, slot))??;
+            let table = data.table();
+            let nearby = table.iter_from(next_random(random) as u32).chain(table.iter_from(0));
+            let mut nearby = nearby.take(KEYS_CHECKED_PER_SLOT_MAX).map(|(_, packed)| packed);
+            let packed =
+                nearby.find(|packed| packed.expires_at_ms().is_some() || !volatile_only)?;
+            let found = Found::new(packed, now_ms);
+            let priority = match eviction.order {
+                // An expired key is the best victim.
+                _ if !is_live(packed, now_ms) => u64::MAX,
+                Order::LeastRecentlyUsed => found.idle_seconds(),
+                Order::LeastFrequentlyUsed => u64::from(u8::MAX - found.frequency()),
+                Order::ShortestLived => u64::MAX - found.expires_at_ms().unwrap_or(u64::MAX),
+                Order::Random => next_random(random),
+            };
+            Some(Sample { priority, bytes: found.memory_bytes(), db, key: packed.key().to_vec() })
+        };
+        (0..SAMPLES).filter_map(|_| draw()).collect()
     }
 }
 
 fn below(bound: usize, random: &mut u64) -> usize {
     ((u128::from(next_random(random)) * bound as u128) >> 64) as usize
-}
-
-/// The first slot from `start` on, wrapping around, that may have candidates.
-fn next_slot(database: &Database, start: usize, volatile_only: bool) -> Option<usize> {
-    let slots = database.slots()?;
-    let mut slot = start;
-    let mut checked = 0;
-    while checked < slots.len() {
-        let is_candidate = match volatile_only {
-            true => database.next_expiry_ms(slot as u16) != u64::MAX && slots[slot].is_volatile(),
-            false => database.block_len(slot / BLOCK_SLOTS) > 0 && !slots[slot].is_empty(),
-        };
-        if is_candidate {
-            return Some(slot);
-        }
-        (slot, checked) = ((slot + 1) % slots.len(), checked + 1);
-    }
-    None
 }
 
 #[cfg(test)]
@@ -222,6 +189,25 @@ mod tests {
         }
         let random = numbers(&keyspace, false, Order::Random);
         assert!(random.iter().any(|number| *number < 200));
+    }
+
+    #[test]
+    fn the_hot_keys_stay_beside_a_large_hash_tag() {
+        let keyspace = Keyspace::new(1);
+        keyspace.set_lfu(true);
+        (0..20_000)
+            .for_each(|number| run(&keyspace, START_MS, &format!("set {{t}}{number} v ex 900")));
+        for number in 0..200 {
+            run(&keyspace, START_MS + 9_000, &format!("set hot:{number} v ex 9000"));
+            run(&keyspace, START_MS + 9_000, &format!("get hot:{number}"));
+        }
+        for order in [Order::LeastRecentlyUsed, Order::LeastFrequentlyUsed, Order::ShortestLived] {
+            let eviction = Eviction { volatile_only: order == Order::ShortestLived, order };
+            let victims =
+                keyspace.victims(eviction, usize::MAX, 2_000, START_MS + 9_000, 7, &|_| true);
+            assert_eq!(victims.len(), 2_000);
+            assert!(victims.iter().all(|(_, key)| key.starts_with(b"{t}")), "{order:?}");
+        }
     }
 
     #[test]

@@ -171,6 +171,8 @@ const END_IMPORT: Command = Command {
 };
 
 fn import(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
+    // The source has executed them.
+    txn.budget().lift();
     let malformed = |fault: Fault| Reply::Error(format!("ERR imported commands: {fault}").into());
     let (slot, db) = (slot_of(args[1]), txn.db());
     let (epoch, now_ms) = two_numbers(args[2]).map_err(malformed)?;

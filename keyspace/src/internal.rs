@@ -16,7 +16,7 @@ pub(crate) static COMMANDS: &[Command] =
 
 /// The most expired fields that the command deletes of one hash: about a millisecond to apply. It is not a limit for
 /// all hashes together: while slots move, the same command runs where some of them are missing.
-const FIELDS_MAX: usize = 1_000;
+pub(crate) const FIELDS_MAX: usize = 1_000;
 
 /// Deletes the expired keys that the expiry cycle found, and up to [`FIELDS_MAX`] expired fields of
 /// each hash. Each is checked again at the entry's time, since it may have been set again.

@@ -1,28 +1,30 @@
 //! The keyspace: databases of slots, and its entry points: read, write, pin (snapshot), restore.
 
+mod running;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
-use resp::Reply;
 
-use crate::access::{Found, KeyRef, Txn, View};
-use crate::argument::SYNTAX;
+use crate::access::{Found, KeyRef, View};
+use crate::access_reports::AccessNotes;
+use crate::budget::Allowance;
 use crate::census::Census;
 use crate::command::level::{redis_modules, redis_version};
 use crate::command::{Args, Command, Level, Run};
 use crate::database::Database;
 use crate::digests::DigestPin;
 use crate::discard::{Discarded, Discards};
-use crate::events::{self, Class, Classes, EnabledEvents, Event};
+use crate::events::{Classes, EnabledEvents, Event};
 use crate::expired::ExpiryProgress;
-use crate::hashing::{hash, next_random};
+use crate::hashing::hash;
 use crate::limits::{ConfiguredLimits, Limits, SharedLimits};
 use crate::locks::{Held, Locks, Unit};
-use crate::long_work::{LongWork, LongWorkHost};
+use crate::log_time::TimeJumps;
+use crate::long_work::LongWorkHost;
 use crate::once::KEPT_REPLIES;
 use crate::pin::{Form, Pin, Pins};
-use crate::replay;
 use crate::saved_slot::Scope;
 use crate::script::{Catalog, CopyCache, CurrentScript};
 use crate::slot::slot_of;
@@ -46,8 +48,8 @@ pub struct Call<'a> {
 /// The time and the random seed of a log entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Unix time in milliseconds, from the leader's clock. Applying an entry never moves time
-    /// backwards.
+    /// Unix time in milliseconds, from the leader's clock. An earlier time than that of the last entry
+    /// counts as that, unless it is far earlier (`log_time`).
     pub now_ms: u64,
     /// Seed of all random choices that the entry's commands make.
     pub seed: u64,
@@ -133,6 +135,7 @@ pub struct Keyspace {
     /// Counts the reads that used random numbers, to give each another seed.
     random_reads: AtomicU64,
     census: Census,
+    pub(crate) access_notes: AccessNotes,
     writer: Mutex<Writer>,
 }
 
@@ -142,6 +145,11 @@ pub(crate) struct Writer {
     /// The last entry's seed. `random` is the current state of the generator that it started.
     entry_seed: u64,
     pub(crate) random: u64,
+    /// What is left for the commands of this entry.
+    pub(crate) allowance: Allowance,
+    /// Part of the replicated state, as is the next; see [`Keyspace::growth`].
+    pub(crate) growth: i64,
+    pub(crate) time_jumps: TimeJumps,
 }
 
 impl Writer {
@@ -152,8 +160,6 @@ impl Writer {
         }
     }
 }
-
-const HAS_RANDOM_STATE: &str = "a write always has a random state";
 
 /// The most databases. Every node of a cluster has room for all of them, however many its clients may use, so
 /// that each replica can apply every entry of the log.
@@ -187,155 +193,16 @@ impl Keyspace {
             expiry_progress: ExpiryProgress::default(),
             random_reads: AtomicU64::new(0),
             census: Census::default(),
-            writer: Mutex::new(Writer { pins: Pins::new(), entry_seed: 0, random: 0 }),
+            writer: Mutex::new(Writer {
+                pins: Pins::new(),
+                entry_seed: 0,
+                random: 0,
+                allowance: Allowance::EACH_ALONE,
+                growth: 0,
+                time_jumps: TimeJumps::default(),
+            }),
+            access_notes: AccessNotes::default(),
         }
-    }
-
-    /// Runs reads atomically: locks all their slots, in order, before the first runs, and calls
-    /// `reply` once per call before the locks are released. Hides keys that have expired by
-    /// `now_ms` or by the last entry's time.
-    ///
-    /// Returns whether the replies are final. If not, a key was hidden that has expired by `now_ms`
-    /// but not yet by the last entry's time: the next leader, or this one after its clock jumped
-    /// back, could return it again. A caller that must not contradict itself retries after another
-    /// entry.
-    pub fn read(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
-        let bytes = self.bytes_of_long(calls);
-        self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, now_ms, reply))
-    }
-
-    fn read_now(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
-        let locks = Locks::take(self, calls);
-        let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
-        for call in calls {
-            view.enter(call.db);
-            match call.command.run.attempt() {
-                Run::Read(run) if self.enabled_events.classes().has(Class::Miss) => {
-                    let answer = run(&view, call.args);
-                    // A malformed call did not look up any key.
-                    if !matches!(answer, Reply::Error(_)) {
-                        events::notify_misses(&view, call);
-                    }
-                    reply(answer);
-                }
-                Run::Read(run) => reply(run(&view, call.args)),
-                Run::Write(_) => panic!("{} was called as a read", call.command.spec.name),
-                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
-            }
-        }
-        view.is_settled()
-    }
-
-    /// [`Keyspace::read`] of one call, without updating the access data of its keys (CLIENT
-    /// NO-TOUCH).
-    pub fn read_untouched(
-        &self,
-        call: &Call<'_>,
-        now_ms: u64,
-        reply: &mut dyn FnMut(Reply<'_>),
-    ) -> bool {
-        let calls = std::slice::from_ref(call);
-        let mut before = Vec::new();
-        let look = |use_of: &mut dyn FnMut(usize, &AtomicU32)| {
-            let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
-            view.enter(call.db);
-            // With malformed key arguments there are no keys, and the reply is an error.
-            let _ = call.command.spec.key_indexes(call.args, &mut |index| {
-                if let Some(found) = view.peek(call.args[index]) {
-                    use_of(index, found.access());
-                }
-            });
-        };
-        look(&mut |index, access| before.push((index, access.load(Ordering::Relaxed))));
-        let is_settled = self.read(calls, now_ms, reply);
-        look(&mut |index, access| {
-            if let Some((_, before)) = before.iter().find(|(known, _)| *known == index) {
-                access.store(*before, Ordering::Relaxed);
-            }
-        });
-        is_settled
-    }
-
-    /// Runs commands, which may include reads, as one atomic write. Call it in log order; one write
-    /// runs at a time.
-    pub fn write(
-        &self,
-        calls: &[Call<'_>],
-        clock: Clock,
-        observer: &mut dyn Observer,
-        reply: &mut dyn FnMut(Reply<'_>),
-    ) {
-        let mut writer = self.writer.lock();
-        writer.enter(clock);
-        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
-            self.run(&mut writer, calls, clock, observer, reply, &mut |_, _| {});
-        });
-    }
-
-    /// [`Keyspace::write`] that also appends to `record` what [`Keyspace::replay`] needs to repeat
-    /// the write in another keyspace that holds the same keys.
-    pub fn write_recorded(
-        &self,
-        calls: &[Call<'_>],
-        clock: Clock,
-        observer: &mut dyn Observer,
-        reply: &mut dyn FnMut(Reply<'_>),
-        record: &mut Vec<u8>,
-    ) {
-        let mut writer = self.writer.lock();
-        writer.enter(clock);
-        let now_ms = clock.now_ms.max(self.last_now_ms());
-        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
-            self.run(&mut writer, calls, clock, observer, reply, &mut |call, random| {
-                replay::put(record, call, now_ms, random);
-            });
-        });
-    }
-
-    /// Runs commands as one write that continues the writer's random sequence. Calls `about_to`
-    /// before each command with the state of that sequence.
-    #[inline]
-    pub(crate) fn run(
-        &self,
-        writer: &mut Writer,
-        calls: &[Call<'_>],
-        clock: Clock,
-        observer: &mut dyn Observer,
-        reply: &mut dyn FnMut(Reply<'_>),
-        about_to: &mut impl FnMut(&Call<'_>, u64),
-    ) {
-        let now_ms = clock.now_ms.max(self.last_now_ms());
-        self.last_now_ms.store(now_ms, Ordering::Relaxed);
-        if self.hash_seed() == 0 {
-            // Made odd, since 0 means that there is no seed yet.
-            self.set_hash_seed(writer, next_random(&mut { clock.seed }) | 1);
-        }
-        let locks = Locks::take(self, calls);
-        let view = View::new(self, locks, now_ms, Some(writer.random));
-        let mut txn = Txn::new(view, writer, observer);
-        for call in calls {
-            txn.enter(call.db);
-            if call.command.spec.is_too_new(call.args, self.level()) {
-                // What versions that do not know an option answer.
-                reply(SYNTAX);
-                continue;
-            }
-            about_to(call, txn.random_state().expect(HAS_RANDOM_STATE));
-            match call.command.run.attempt() {
-                Run::Write(run)
-                    if self.enabled_events.classes() != Classes::default()
-                        && call.db != KEPT_REPLIES =>
-                {
-                    reply(events::run_and_notify(&mut txn, call, run));
-                }
-                Run::Write(run) => reply(run(&mut txn, call.args)),
-                Run::Read(run) => reply(run(&txn, call.args)),
-                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
-            }
-        }
-        let random = txn.random_state().expect(HAS_RANDOM_STATE);
-        drop(txn);
-        writer.random = random;
     }
 
     /// The arguments to retry a blocking command with, if they differ from its own; see
@@ -393,6 +260,8 @@ impl Keyspace {
             limits: self.limits(),
             configured_limits: self.configured_limits(),
             catalog: self.catalog(),
+            growth: writer.growth,
+            time_jumps: writer.time_jumps,
         };
         let state = writer.pins.start(form, since, only);
         let has_field_expiries = self.databases.iter().any(|database| database.timed_len() > 0);
@@ -420,6 +289,7 @@ impl Keyspace {
         }
         self.last_now_ms.store(meta.last_now_ms, Ordering::Relaxed);
         (writer.entry_seed, writer.random) = (meta.entry_seed, meta.random);
+        (writer.growth, writer.time_jumps) = (meta.growth, meta.time_jumps);
         self.set_limits(meta.limits);
         self.set_configured_limits(meta.configured_limits);
         *self.catalog.lock() = meta.catalog;
@@ -455,6 +325,7 @@ impl Keyspace {
         self.last_now_ms.store(0, Ordering::Relaxed);
         self.hash_seed.store(0, Ordering::Relaxed);
         (writer.entry_seed, writer.random) = (0, 0);
+        (writer.growth, writer.time_jumps) = (0, TimeJumps::default());
         self.set_limits(Limits::initial());
         self.set_configured_limits(ConfiguredLimits::default());
         *self.catalog.lock() = Arc::default();
@@ -529,6 +400,23 @@ impl Keyspace {
     /// Bytes of all keys, values and tables, without allocator overhead.
     pub fn memory_bytes(&self) -> usize {
         self.databases.iter().chain([&self.kept_replies]).map(Database::bytes).sum()
+    }
+
+    /// The part of that which the replies of ONCE take. They cannot be evicted, and have a limit of their own.
+    pub fn kept_replies_bytes(&self) -> usize {
+        self.kept_replies.bytes()
+    }
+
+    /// The rest, which `maxmemory` limits.
+    pub fn data_bytes(&self) -> usize {
+        self.databases.iter().map(Database::bytes).sum()
+    }
+
+    /// The bytes that commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) have added under a limit. Unlike
+    /// the memory, this is the same on all replicas, so a leader gives its entries a limit for it. Only differences have
+    /// a meaning.
+    pub fn growth(&self) -> i64 {
+        self.writer.lock().growth
     }
 
     /// Sets whether accesses of keys are counted for LFU eviction (`maxmemory-policy *-lfu`).
@@ -624,12 +512,13 @@ impl Keyspace {
         self.copy_cache.note_effects(false, written);
     }
 
-    /// Makes this keyspace a draft of `base`, with `clock`'s random numbers. Keeps the keys that
+    /// Makes this keyspace a draft of `base`, with `clock`'s random numbers and this much room. Keeps the keys that
     /// are here.
-    pub(crate) fn begin_like(&self, base: &Keyspace, clock: Clock) {
+    pub(crate) fn begin_like(&self, base: &Keyspace, clock: Clock, room_bytes: Option<i64>) {
         self.is_draft.store(true, Ordering::Relaxed);
         let mut writer = self.writer.lock();
         (writer.entry_seed, writer.random) = (clock.seed, clock.seed);
+        (writer.allowance, writer.growth) = (Allowance::of_draft(room_bytes), 0);
         self.last_now_ms.store(base.last_now_ms(), Ordering::Relaxed);
         self.set_limits(base.limits());
         self.set_lfu(base.lfu());
@@ -660,6 +549,10 @@ impl Keyspace {
     /// Moves the last entry's time forward to at least this.
     pub(crate) fn advance(&self, now_ms: u64) {
         let now_ms = now_ms.max(self.last_now_ms());
+        self.last_now_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_last_now_ms(&self, now_ms: u64) {
         self.last_now_ms.store(now_ms, Ordering::Relaxed);
     }
 
@@ -791,7 +684,3 @@ impl Keyspace {
         Some(self.long_work.lock(&self.database(db).slots()?[usize::from(slot)].data))
     }
 }
-
-/// The reply of a container without a known subcommand. Clients never see it, since the server
-/// answers first, with a better text.
-const NO_SUBCOMMAND: Reply<'static> = Reply::error("ERR unknown subcommand");

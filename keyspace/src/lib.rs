@@ -17,9 +17,11 @@
 
 mod access;
 mod access_data;
+mod access_reports;
 mod argument;
 mod bitmap;
 mod bloom;
+mod budget;
 mod census;
 pub mod command;
 mod countmin;
@@ -46,6 +48,7 @@ pub mod limits;
 mod list;
 mod listpack;
 mod locks;
+mod log_time;
 mod long_work;
 mod lookups;
 mod members;
@@ -84,6 +87,8 @@ mod wire;
 mod zset;
 
 pub use access::{Found, KeyRef, Txn, View};
+pub use access_reports::AccessReport;
+pub use budget::{Allowance, OUT_OF_MEMORY};
 pub use census::{BigKey, TypeSize};
 pub use command::{Args, Block, Command, Run, Spec, lookup};
 pub use digests::{DIGEST_VERSION, DigestPin, digest_of};
@@ -93,6 +98,7 @@ pub use expired::Expired;
 pub use generic::option_with_other_keys;
 pub use importing::{ImportedCommands, end_import_args, import_notes_args};
 pub use keyspace::{Call, Clock, Corrupt, DATABASES_MAX, Keyspace, Observer, UnitId, slot_unit};
+pub use log_time::BEHIND_MS_MAX;
 pub use long_work::LongWork;
 pub use lookups::{Lookups, take_lookups};
 pub use once::{inner_command, kept_replies_slot, kept_replies_unit};

@@ -252,6 +252,7 @@ impl Keyspace {
     /// An entry raises the feature level: defaults that are newer come into force where nothing else was set.
     pub fn raise_level(&self, from: Level, to: Level) {
         self.set_level(to);
+        self.begin_time_jumps(from, to);
         self.set_limits(self.limits().raised(from, to, &self.configured_limits()));
     }
 }

@@ -85,6 +85,13 @@ pub(crate) trait Data: Clone + Default {
     /// Appends its serialized form: its whole state except for spare capacity.
     fn encode(&self, out: &mut Vec<u8>);
 
+    /// The size of its content, which is the same on every replica, unlike [`Data::heap_bytes`].
+    fn content_bytes(&self) -> usize {
+        let mut encoded = Vec::new();
+        self.encode(&mut encoded);
+        encoded.len()
+    }
+
     /// Decodes what [`Data::encode`] wrote, with the same order of elements and the same encoding.
     fn decode(reader: &mut WireReader<'_>) -> Result<Self, Fault>;
 }
@@ -136,6 +143,11 @@ impl Object {
     /// Bytes on the heap, besides the object itself.
     pub(crate) fn heap_bytes(&self) -> usize {
         each!(self, bytes => bytes.capacity(), data => data.heap_bytes())
+    }
+
+    /// See [`Data::content_bytes`].
+    pub(crate) fn content_bytes(&self) -> usize {
+        each!(self, bytes => bytes.len(), data => data.content_bytes())
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.

@@ -7,6 +7,7 @@
 
 use resp::{ArgVec, Reply};
 
+use crate::budget::Allowance;
 use crate::command::{Command, Run, lookup};
 use crate::keyspace::{Call, Clock, Keyspace, Observer};
 use crate::once::KEPT_REPLIES;
@@ -59,6 +60,7 @@ impl Keyspace {
             all.push(read(&mut reader, self.databases()).map_err(BadRecord)?);
         }
         let mut writer = self.writer();
+        writer.allowance = Allowance::UNLIMITED;
         for record in all {
             let Record { command, now_ms, random, db, args } = record;
             writer.random = random;

@@ -59,6 +59,15 @@ impl Share {
     }
 }
 
+/// When a key or the first of its fields expires; `u64::MAX`: never.
+pub(crate) fn next_expiry_ms(packed: &Packed) -> u64 {
+    let of_fields = match packed.value() {
+        Value::Hash(hash) => hash.next_expiry_ms(),
+        Value::Int(_) | Value::Bytes(_) | Value::Object(_) => None,
+    };
+    packed.expires_at_ms().into_iter().chain(of_fields).min().unwrap_or(u64::MAX)
+}
+
 /// A key with its hash.
 #[derive(Clone, Copy)]
 pub(crate) struct Hashed<'k> {
@@ -376,14 +385,9 @@ impl SlotData {
         self.insert(hashed.hash, packed)
     }
 
-    /// Makes the bound on the next expiry exact, by checking every key.
-    pub(crate) fn tighten_expiry(&mut self) {
-        self.next_expiry_ms = u64::MAX;
-        for packed in self.table.iter() {
-            let Share { expires_at_ms, next_field_expiry_ms, .. } = Share::of(packed);
-            let times = [expires_at_ms, next_field_expiry_ms].into_iter().flatten();
-            self.next_expiry_ms = times.fold(self.next_expiry_ms, u64::min);
-        }
+    /// Sets the bound on the next expiry, for a pass over the slot (`expired`).
+    pub(crate) fn set_next_expiry_ms(&mut self, next_expiry_ms: u64) {
+        self.next_expiry_ms = next_expiry_ms;
     }
 
     /// Rehashes all keys with another seed.

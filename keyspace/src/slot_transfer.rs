@@ -41,6 +41,7 @@ impl Keyspace {
             }
         }
         self.advance(from.last_now_ms());
+        writer.time_jumps.lose_tokens(from_writer.time_jumps.tokens_lost_ms);
         self.discards().slots(tables);
     }
 

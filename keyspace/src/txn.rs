@@ -7,11 +7,12 @@ use std::ops::Deref;
 
 use crate::access::{KeyRef, View};
 use crate::access_data;
+use crate::command::{Flags, Spec};
 use crate::events::Event;
 use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::object::{Data, Object};
-use crate::packed::Packed;
+use crate::packed::{Packed, Value};
 use crate::saved_slot::Scope;
 use crate::script::Catalog;
 use crate::slot::slot_of;
@@ -27,6 +28,8 @@ pub struct Txn<'a> {
     observer: &'a mut dyn Observer,
     /// How many changes of keys the observer was notified of.
     changes: u64,
+    /// Whether what the command adds is counted ([`Keyspace::growth`]).
+    counts_growth: bool,
 }
 
 impl<'a> Deref for Txn<'a> {
@@ -43,11 +46,49 @@ impl<'a> Txn<'a> {
         writer: &'a mut Writer,
         observer: &'a mut dyn Observer,
     ) -> Txn<'a> {
-        Txn { view, writer, observer, changes: 0 }
+        Txn { view, writer, observer, changes: 0, counts_growth: false }
     }
 
     pub(crate) fn enter(&mut self, db: u8) {
         self.view.enter(db);
+    }
+
+    /// Gives the next command its budget. Returns whether there is room for it.
+    #[inline]
+    pub(crate) fn begin_command(&mut self, spec: &Spec, is_in_transaction: bool) -> bool {
+        let allowance = &self.writer.allowance;
+        self.view.budget().begin(allowance.work_max());
+        self.counts_growth = spec.flags.has(Flags::EXPANDS) && allowance.counts_growth();
+        !self.counts_growth || allowance.admits_growth(self.writer.growth, is_in_transaction)
+    }
+
+    /// Returns whether the command was within its budget.
+    #[inline]
+    pub(crate) fn end_command(&mut self) -> bool {
+        self.writer.allowance.subtract(self.view.budget());
+        !self.view.budget().is_exceeded()
+    }
+
+    /// Counts bytes that a command with [`Flags::EXPANDS`] adds to a collection in place, or frees if they are negative.
+    /// New values and longer strings are counted here.
+    pub(crate) fn grow(&mut self, bytes: impl FnOnce() -> i64) {
+        if self.counts_growth {
+            self.writer.growth = self.writer.growth.saturating_add(bytes());
+            self.writer.allowance.note_growth();
+        }
+    }
+
+    /// Counts a value that replaces the one at a key.
+    fn grow_by_replacing(&mut self, key_ref: KeyRef<'_>, bytes: impl FnOnce() -> usize) {
+        if self.counts_growth {
+            let before = self.stored(key_ref).map_or(0, content_bytes);
+            self.grow(|| bytes() as i64 - before as i64);
+        }
+    }
+
+    /// Counts a string that is padded to this length.
+    fn grow_by_padding(&mut self, len: usize, len_min: usize) {
+        self.grow(|| len_min.saturating_sub(len) as i64);
     }
 
     pub(crate) fn set_now_ms(&mut self, now_ms: u64) {
@@ -71,6 +112,7 @@ impl<'a> Txn<'a> {
     /// Sets `key` to a string, replacing any value.
     pub fn set(&mut self, key: &[u8], value: StringValue<'_>, ttl: Ttl) {
         let key_ref = self.key_ref(key);
+        self.grow_by_replacing(key_ref, || value.len());
         let now_ms = self.view.now_ms();
         let before = self.change(key_ref, |data, hashed| data.set(hashed, value, ttl, now_ms));
         self.discard(before);
@@ -80,6 +122,9 @@ impl<'a> Txn<'a> {
     pub fn remove(&mut self, key: &[u8]) -> bool {
         let taken = self.take(self.key_ref(key));
         let existed = taken.is_some();
+        if let Some(packed) = taken.as_ref().filter(|_| self.writer.allowance.has_grown()) {
+            self.writer.growth = self.writer.growth.saturating_sub(content_bytes(packed) as i64);
+        }
         self.discard(taken);
         existed
     }
@@ -114,9 +159,8 @@ impl<'a> Txn<'a> {
     /// Growing is amortised.
     pub fn string_mut(&mut self, key: &[u8], len_min: usize) -> Result<&mut [u8], WrongType> {
         self.remove_expired(key);
-        if let Some(found) = self.view.find(key) {
-            found.string()?;
-        }
+        let len = self.view.string(key)?.map_or(0, |value| value.len());
+        self.grow_by_padding(len, len_min);
         let key_ref = self.key_ref(key);
         let (hashed, now_ms) = (self.view.keyspace.hashed(key), self.view.now_ms());
         self.change(key_ref, |data, _| data.string_mut(hashed, len_min, now_ms).map(|_| ()))?;
@@ -137,6 +181,7 @@ impl<'a> Txn<'a> {
     ) -> Result<R, WrongType> {
         self.remove_expired(key);
         let before = self.view.string(key)?.map_or(0, |value| value.len());
+        self.grow_by_padding(before, len_min);
         let now_ms = self.view.now_ms();
         let result = self.edit_by(key, |data, hashed| {
             data.string_mut(hashed, len_min, now_ms).map(|bytes| Some(edit(bytes, before)))
@@ -149,6 +194,7 @@ impl<'a> Txn<'a> {
     /// Sets `key` to a string that is encoded as `raw` however short it is (BITOP).
     pub(crate) fn set_raw(&mut self, key: &[u8], bytes: Vec<u8>, ttl: Ttl) {
         let key_ref = self.key_ref(key);
+        self.grow_by_replacing(key_ref, || bytes.len());
         let context = self.access_context();
         let before = self.change(key_ref, |data, hashed| data.set_raw(hashed, bytes, ttl, context));
         self.discard(before);
@@ -189,6 +235,7 @@ impl<'a> Txn<'a> {
     /// The same for an object of any type (RESTORE).
     pub(crate) fn put_object(&mut self, key: &[u8], object: Object, ttl: Ttl) {
         let key_ref = self.key_ref(key);
+        self.grow_by_replacing(key_ref, || object.content_bytes());
         let context = self.access_context();
         let before = self.change(key_ref, |slot, hashed| slot.put(hashed, object, ttl, context));
         self.discard(before);
@@ -237,6 +284,7 @@ impl<'a> Txn<'a> {
     pub fn copy(&mut self, from: KeyRef<'_>, to: KeyRef<'_>) -> bool {
         let Some(found) = self.view.peek_at(from) else { return false };
         let packed = found.copied(to.key);
+        self.grow_by_replacing(to, || content_bytes(&packed));
         self.insert(to, packed);
         true
     }
@@ -405,6 +453,20 @@ impl<'a> Txn<'a> {
         keyspace.copy_cache().touched(key_ref.db, key_ref.key);
         self.observer.touched(key_ref.db, held.unit.slot(), key_ref.key);
         result
+    }
+}
+
+/// See [`Data::content_bytes`].
+fn content_bytes(packed: &Packed) -> usize {
+    match packed.value() {
+        Value::Int(number) => StringValue::Int(number).len(),
+        Value::Bytes(bytes) => bytes.len(),
+        Value::Hash(hash) => {
+            let mut encoded = Vec::new();
+            hash.encode(&mut encoded);
+            encoded.len()
+        }
+        Value::Object(object) => object.content_bytes(),
     }
 }
 

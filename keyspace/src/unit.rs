@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use crate::hashing::hash;
 use crate::limits::{ConfiguredLimits, Limits};
+use crate::log_time::TimeJumps;
 use crate::object::Object;
 use crate::packed::{NewValue, Packed, Value};
 use crate::script::Catalog;
@@ -23,7 +24,10 @@ use crate::wire::{Fault, WireReader, check_version, put_string, put_varint};
 const SLOT_VERSION: u8 = 1;
 
 /// Version of the metadata's layout; other versions are rejected.
-const META_VERSION: u8 = 4;
+const META_VERSION: u8 = 5;
+
+/// The layout without the fields of feature level 3. It is written while these are empty, so earlier versions read it.
+const META_VERSION_OF_LEVEL_2: u8 = 4;
 
 /// Marks a limit that no configuration file set; below the range of every limit.
 const NOT_CONFIGURED: i64 = i64::MIN;
@@ -71,11 +75,18 @@ pub(crate) struct Meta {
     pub(crate) configured_limits: ConfiguredLimits,
     /// Scripts and libraries.
     pub(crate) catalog: Arc<Catalog>,
+    /// See [`Keyspace::growth`](crate::Keyspace::growth).
+    pub(crate) growth: i64,
+    pub(crate) time_jumps: TimeJumps,
 }
 
 impl Meta {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![META_VERSION];
+        let TimeJumps { skipped_ms: (from_ms, to_ms), reached_ms, tokens_lost_ms } =
+            self.time_jumps;
+        let of_level_3 = [self.growth as u64, from_ms, to_ms, reached_ms, tokens_lost_ms];
+        let is_of_level_3 = of_level_3 != [0; 5];
+        let mut out = vec![if is_of_level_3 { META_VERSION } else { META_VERSION_OF_LEVEL_2 }];
         for number in [self.last_now_ms, self.hash_seed, self.entry_seed, self.random] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -87,6 +98,9 @@ impl Meta {
             out.extend_from_slice(&limit.unwrap_or(NOT_CONFIGURED).to_le_bytes());
         }
         self.catalog.encode(&mut out);
+        if is_of_level_3 {
+            out.extend(of_level_3.into_iter().flat_map(u64::to_le_bytes));
+        }
         out
     }
 
@@ -102,7 +116,10 @@ impl Meta {
     /// have had fewer.
     pub(crate) fn decode(bytes: &[u8], databases: usize) -> Result<Meta, Fault> {
         let mut reader = WireReader::new(bytes);
-        check_version(reader.byte()?, META_VERSION)?;
+        let version = reader.byte()?;
+        if version != META_VERSION_OF_LEVEL_2 {
+            check_version(version, META_VERSION)?;
+        }
         let mut number = || reader.u64();
         let (last_now_ms, hash_seed) = (number()?, number()?);
         let (entry_seed, random) = (number()?, number()?);
@@ -117,6 +134,12 @@ impl Meta {
             *limit = Some(reader.u64()? as i64).filter(|limit| *limit != NOT_CONFIGURED);
         }
         let catalog = Arc::new(Catalog::decode(&mut reader)?);
+        let mut number = || if version == META_VERSION { reader.u64() } else { Ok(0) };
+        let (growth, skipped_ms) = (number()? as i64, (number()?, number()?));
+        let time_jumps = TimeJumps { skipped_ms, reached_ms: number()?, tokens_lost_ms: number()? };
+        if skipped_ms.0 > skipped_ms.1 {
+            return Err("a gap of the time that ends before it begins");
+        }
         if !reader.is_done() {
             return Err("unexpected data at the end");
         }
@@ -139,6 +162,8 @@ impl Meta {
             limits,
             configured_limits,
             catalog,
+            growth,
+            time_jumps,
         })
     }
 }
@@ -336,6 +361,8 @@ mod tests {
             limits: Limits::default(),
             configured_limits: ConfiguredLimits::default(),
             catalog: Arc::default(),
+            growth: 0,
+            time_jumps: TimeJumps::default(),
         };
         let decode = |map, databases| Meta::decode(&meta(map).encode(), databases);
         assert_eq!(decode(&[0, 1, 2, 3], 1), Ok(meta(&[0])));
@@ -410,6 +437,8 @@ mod tests {
             limits: Limits::default(),
             configured_limits: std::array::from_fn(|index| (index > 0).then_some(index as i64)),
             catalog: Arc::default(),
+            growth: -5,
+            time_jumps: TimeJumps { skipped_ms: (6, 7), reached_ms: 8, tokens_lost_ms: 9 },
         };
         assert_eq!(Meta::decode(&meta.encode(), 3), Ok(meta.clone()));
         assert!(Meta::decode(&meta.encode(), 1).is_err(), "the second database is in use");

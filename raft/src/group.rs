@@ -6,6 +6,7 @@
 mod barrier;
 mod data_loss;
 mod election_timer;
+mod forming;
 mod leader_silence;
 mod learner_progress;
 mod lease;
@@ -19,6 +20,7 @@ mod start;
 mod starting_over;
 mod transfer;
 mod vote_lease;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -46,6 +48,7 @@ use self::sequencer::Sequencer;
 pub(crate) use self::start::GroupRaft;
 pub(crate) use self::vote_lease::VoteLeases;
 use crate::checkpoint::{Checkpoints, PackMigration, Stores};
+use crate::clocks::Clocks;
 use crate::level::{self, GroupLevel};
 use crate::network::SnapshotTransfers;
 use crate::times::COMMITS;
@@ -87,7 +90,7 @@ pub struct GroupOptions {
     pub node: NodeId,
     /// All members with their peer addresses, this node included.
     pub members: Vec<(NodeId, String)>,
-    /// Whether this node, and no other, may form the group when its disk is empty.
+    /// Whether this node may form the group when its disk is empty, and no other node knows of the group.
     pub bootstrap: bool,
     /// Whether this is a standalone node, whose group never has another member.
     pub standalone: bool,
@@ -231,6 +234,10 @@ struct Inner {
     leadership: watch::Sender<Leadership>,
     failed: watch::Sender<Option<String>>,
     stopping: AtomicBool,
+    /// The wall clocks of the other replicas.
+    clocks: Arc<Clocks>,
+    /// This replica led when its disk began to hang, and sends nothing.
+    is_withdrawn: Arc<AtomicBool>,
     /// This replica must not become the leader any more.
     abstains: AtomicBool,
     /// This replica is about to discard its state and start over.
@@ -306,7 +313,7 @@ impl Group {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
-        self.wait_for_room().await;
+        self.wait_for_room_unless_withdrawn().await?;
         let begun = Instant::now();
         let outcome = self.inner.sequencer.submit(Payload(payload)).await?;
         Ok(async move { outcome.await.inspect(|()| COMMITS.record(begun.elapsed())) })
@@ -345,6 +352,9 @@ impl Group {
             // What was acknowledged is applied.
             return if self.leads() { Ok(()) } else { Err(ReadError::NotLeader { leader: None }) };
         };
+        if self.inner.is_withdrawn.load(Ordering::SeqCst) {
+            return Err(ReadError::NotLeader { leader: self.leader() });
+        }
         let (answer, start) = self.inner.barrier.join();
         if start {
             self.start_barrier(raft.clone());
@@ -374,6 +384,21 @@ impl Group {
     /// The current term.
     pub fn term(&self) -> u64 {
         self.inner.term.load(Ordering::Acquire)
+    }
+
+    /// The time on which the replicas' wall clocks agree, in Unix milliseconds. `own_ms` is what this node's clock shows
+    /// now. `log_ms`, the time of the last entry, helps to decide between two clocks.
+    pub fn agreed_ms(&self, own_ms: u64, log_ms: u64) -> u64 {
+        if self.inner.options.standalone {
+            return own_ms;
+        }
+        self.inner.clocks.agreed_ms(own_ms, log_ms, || {
+            self.inner.metrics.borrow_watched().membership_config.voter_ids().collect()
+        })
+    }
+
+    pub(crate) fn clocks(&self) -> &Clocks {
+        &self.inner.clocks
     }
 
     /// Index of the last entry applied here, as far as is known: it may be higher by now.
@@ -422,9 +447,14 @@ impl Group {
                 *node != metrics.id && at.is_some_and(|at| at.elapsed() < self.recent_max())
             })
             .map(|(node, _)| node);
+        // openraft does not notice that a withdrawn leader was replaced.
+        let Leadership { term, leader } = match self.inner.is_withdrawn.load(Ordering::SeqCst) {
+            true => *self.inner.leadership.borrow(),
+            false => Leadership { term: metrics.current_term, leader: metrics.current_leader },
+        };
         GroupStatus {
-            term: metrics.current_term,
-            leader: metrics.current_leader,
+            term,
+            leader,
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: index(&metrics.local_committed),
             applied: index(&metrics.last_applied),
@@ -567,6 +597,9 @@ impl Group {
     pub(crate) fn may_vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
         if !self.is_filled() {
             return Err(Status::unavailable("this replica lacks entries that it had acknowledged"));
+        }
+        if self.disk_hangs() {
+            return Err(Status::unavailable("this node's disk hangs"));
         }
         if request.leadership_transfer || Instant::now() >= self.inner.no_vote_until {
             return Ok(());

@@ -9,7 +9,7 @@
 //! | 0 | 0.1.0, whose nodes know nothing of levels |
 //! | 1 | 0.2.0: checkpoints in packs, the log's own formats |
 //! | 2 | 0.2.0: commands and options of Redis 7.4 and later |
-//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all |
+//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all; budgets of commands; a time that can go back; the cluster's settings |
 //!
 //! Invariant: a level never falls.
 

@@ -7,7 +7,9 @@
 mod archive;
 mod checkpoint;
 mod checksum;
+mod clocks;
 mod disk;
+mod founding;
 #[cfg(test)]
 mod fuzzed;
 mod group;
@@ -29,10 +31,11 @@ mod types;
 mod wire;
 
 #[cfg(any(test, feature = "sim"))]
-pub use disk::sim::{SimDisk, SkippedSyncs, Survival};
+pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
 pub use checkpoint::{Batch, CheckpointStore, MemoryStore};
+pub use clocks::{CLOCK_TOLERANCE_MS, own_unix_ms};
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,
     ProposeError, ReadError, Timing, TransferError, uptime,

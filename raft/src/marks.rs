@@ -12,6 +12,9 @@
 //! last mark that they received, with every call. If the folder does not contain a returned mark, it is old
 //! or empty: it is *lost* until the leaders of the node's groups have sent what it lacks. Decision 0021.
 //!
+//! Marks are compared only within one founding (`founding`). A node that remembers this one with another founding, or
+//! has another one itself, is a *stranger*: one of the two belongs to a group that was formed anew.
+//!
 //! Invariant: a folder that was never replaced contains every mark that others received from it.
 //!
 //! Left out: if no living node remembers a later mark, the loss is not detected.
@@ -28,7 +31,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::disk::state_file;
-use crate::{GroupId, NodeId, Trouble};
+use crate::founding::{Founding, Foundings, UNDRAWN};
+use crate::{GroupId, NodeId, Trouble, uptime};
 
 const MARKS: &str = "marks";
 const HEARD: &str = "heard";
@@ -45,12 +49,40 @@ const NUMBERS_LOST_MAX: u64 = 1 << 20;
 /// marks: a node that restarts forgets those that it has not saved, and must not trust a copy that is older
 /// than they are.
 const SAVE_INTERVAL: Duration = MARK_INTERVAL;
+/// Longer than the sync of a small file takes.
+const SAVE_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A stranger is forgotten when it has not called for this long. While it runs, it calls every few seconds.
+const STRANGER_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// Identifies a state of a folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub(crate) number: u64,
     pub(crate) chance: u64,
+}
+
+/// A mark as another node remembers it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeardMark {
+    #[serde(flatten)]
+    pub(crate) mark: Mark,
+    /// The founding of the folder's data. `None`: it had none yet, or one of the two nodes is older than 0.3.0.
+    #[serde(default = "undrawn")]
+    pub(crate) founding: Option<Founding>,
+}
+
+fn undrawn() -> Option<Founding> {
+    Some(UNDRAWN)
+}
+
+/// What a returned mark says about the node that returned it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Relation {
+    /// It knows this folder, or a later or earlier state of the same data.
+    Peer,
+    /// It knows this node with the data of another founding.
+    Stranger,
 }
 
 /// The marks of one folder.
@@ -100,7 +132,7 @@ struct OwnState {
 /// The last known state of another node's folder.
 #[derive(Clone, Copy, Debug)]
 struct PeerFolder {
-    mark: Mark,
+    mark: HeardMark,
     /// The process that sent its marks to this one; `None`: none has yet.
     incarnation: Option<u64>,
     is_saved: bool,
@@ -120,6 +152,10 @@ pub(crate) struct Folder {
     is_lost: AtomicBool,
     /// Notified of each mark.
     mark_added: watch::Sender<()>,
+    foundings: Foundings,
+    /// A node that knows an earlier folder of this node, and that this folder has never met: this is the one that was
+    /// formed anew.
+    earlier_known_by: watch::Sender<Option<NodeId>>,
 }
 
 #[derive(Debug, Default)]
@@ -130,17 +166,20 @@ struct State {
     groups: BTreeSet<GroupId>,
     /// The groups that lack something since the folder was found lost.
     unfilled: BTreeSet<GroupId>,
+    /// When each stranger last called or answered, by [`uptime`], and the number of the mark that it returned.
+    strangers: BTreeMap<NodeId, (Duration, u64)>,
 }
 
 impl Folder {
     /// Reads the folder's marks, and adds one for this start.
     pub(crate) fn open(dir: &Path) -> Result<Folder, Trouble> {
         let own: OwnState = state_file::read(&dir.join(MARKS))?.unwrap_or_default();
-        let heard: Option<BTreeMap<NodeId, Mark>> = state_file::read(&dir.join(HEARD))?;
+        let heard: Option<BTreeMap<NodeId, HeardMark>> = state_file::read(&dir.join(HEARD))?;
         let heard = heard.unwrap_or_default().into_iter();
         let heard = heard
             .map(|(node, mark)| (node, PeerFolder { mark, incarnation: None, is_saved: true }));
-        let folder = Folder::new(Some(dir.to_path_buf()));
+        let folder =
+            Folder { foundings: Foundings::open(dir)?, ..Folder::new(Some(dir.to_path_buf())) };
         folder.is_lost.store(own.lost.is_some(), Ordering::SeqCst);
         *folder.state.lock() = State { own, heard: heard.collect(), ..State::default() };
         folder.add_mark()?;
@@ -160,6 +199,8 @@ impl Folder {
             state: Mutex::default(),
             is_lost: AtomicBool::new(false),
             mark_added: watch::Sender::new(()),
+            foundings: Foundings::default(),
+            earlier_known_by: watch::Sender::new(None),
         }
     }
 
@@ -194,13 +235,75 @@ impl Folder {
     }
 
     /// The last mark that was received from another node.
-    pub(crate) fn received_mark(&self, node: NodeId) -> Option<Mark> {
+    pub(crate) fn received_mark(&self, node: NodeId) -> Option<HeardMark> {
         self.state.lock().heard.get(&node).map(|heard| heard.mark)
     }
 
-    /// Checks the last mark that another node received from this one: the folder is lost if it does not
-    /// contain that.
-    pub(crate) fn check_returned_mark(&self, by: NodeId, mark: Mark) -> Result<(), Trouble> {
+    pub(crate) fn foundings(&self) -> &Foundings {
+        &self.foundings
+    }
+
+    /// The founding of this folder's data, if it has any: that of its first group.
+    pub(crate) fn founding(&self) -> Option<Founding> {
+        let first = *self.state.lock().groups.first()?;
+        self.foundings.fixed(first)
+    }
+
+    /// A group has a committed entry, which the other nodes are to learn.
+    pub(crate) fn fix_founding(&self, group: GroupId) {
+        self.foundings.fix(group);
+        self.mark_added.send_replace(());
+    }
+
+    /// Checks the last mark that another node received from this one.
+    pub(crate) fn check_returned_mark(
+        &self,
+        by: NodeId,
+        returned: HeardMark,
+    ) -> Result<Relation, Trouble> {
+        let is_known = self.state.lock().own.marks.knows(returned.mark);
+        if is_known {
+            return Ok(Relation::Peer);
+        }
+        if self.founding().zip(returned.founding).is_none_or(|(own, theirs)| own == theirs) {
+            return self.lose(by, returned.mark).map(|()| Relation::Peer);
+        }
+        self.meet_stranger(by, returned.mark.number);
+        if self.received_mark(by).is_none() {
+            self.earlier_known_by.send_replace(Some(by));
+        }
+        Ok(Relation::Stranger)
+    }
+
+    /// Notes a stranger, which returned the mark with this number, or 0.
+    pub(crate) fn meet_stranger(&self, node: NodeId, number: u64) {
+        let is_new = !self.strangers().contains(&node);
+        let mut state = self.state.lock();
+        let known = state.strangers.entry(node).or_default();
+        *known = (uptime(), known.1.max(number));
+        if is_new {
+            tracing::error!(
+                "this node and node {node} belong to different clusters of the same name: one was \
+                 formed anew on empty data folders. They refuse each other, and both keep their \
+                 data. Give every node its folder of the cluster that is to stay"
+            );
+        }
+    }
+
+    /// The strangers that run.
+    pub(crate) fn strangers(&self) -> Vec<NodeId> {
+        let (state, now) = (self.state.lock(), uptime());
+        let recent = state.strangers.iter().filter(|(_, (at, _))| now < *at + STRANGER_REMEMBERED);
+        recent.map(|(node, _)| *node).collect()
+    }
+
+    /// Tells when this folder's data turns out to be the one that was formed anew, and who knows that.
+    pub(crate) fn watch_earlier(&self) -> watch::Receiver<Option<NodeId>> {
+        self.earlier_known_by.subscribe()
+    }
+
+    /// The folder does not contain a mark that was returned.
+    fn lose(&self, by: NodeId, mark: Mark) -> Result<(), Trouble> {
         {
             let own = &self.state.lock().own;
             if own.marks.knows(mark) || own.lost.is_some_and(|lost| mark.number <= lost) {
@@ -256,19 +359,37 @@ impl Folder {
         let unfilled = self.state.lock().unfilled.clone();
         let is_lost = !unfilled.is_empty();
         unfilled.into_iter().try_for_each(|group| self.filled(group))?;
-        Ok(is_lost)
+        Ok(self.replace_other_founding()? || is_lost)
+    }
+
+    /// Lets this folder take the place of the one that strangers remember. Returns whether there is one.
+    pub(crate) fn replace_other_founding(&self) -> Result<bool, Trouble> {
+        let strangers = std::mem::take(&mut self.state.lock().strangers);
+        let highest = strangers.values().map(|(_, number)| *number).max();
+        let Some(highest) = highest.filter(|number| *number > 0) else { return Ok(false) };
+        self.change(|own| own.marks.replace(highest)).map(|()| true)
     }
 
     /// Takes another node's marks, if they belong to the folder that was last known.
-    pub(crate) fn update_peer(&self, node: NodeId, incarnation: u64, marks: &Marks) {
+    pub(crate) fn update_peer(
+        &self,
+        node: NodeId,
+        incarnation: u64,
+        marks: &Marks,
+        founding: Option<Founding>,
+    ) {
         let mut state = self.state.lock();
         let before = state.heard.get(&node).copied();
-        if before.is_some_and(|before| !marks.knows(before.mark)) {
+        if before.is_some_and(|before| !marks.knows(before.mark.mark)) {
             return;
         }
+        state.strangers.remove(&node);
         let Some(mark) = marks.latest.back().copied() else { return };
+        let mark = HeardMark { mark, founding };
         let is_saved = before.is_some_and(|before| before.is_saved && before.mark == mark);
-        if before.and_then(|before| before.incarnation) != Some(incarnation) {
+        if before.is_none_or(|before| {
+            before.incarnation != Some(incarnation) || before.mark.founding != founding
+        }) {
             state.heard_saved = None;
         }
         state.heard.insert(node, PeerFolder { mark, incarnation: Some(incarnation), is_saved });
@@ -285,7 +406,8 @@ impl Folder {
     /// Saves received marks, if that is due at `now`: this runs where a simulation has no clock.
     pub(crate) fn save_received_marks(&self, now: Instant) -> Result<(), Trouble> {
         let Some(dir) = &self.dir else { return Ok(()) };
-        let _alone = self.writing.lock();
+        // Each call of another node would otherwise cost a thread while the disk hangs. The next check saves them.
+        let Some(_alone) = self.writing.try_lock_for(SAVE_WAIT_MAX) else { return Ok(()) };
         let heard = {
             let mut state = self.state.lock();
             let is_recent =
@@ -296,14 +418,14 @@ impl Folder {
             state.heard_saved = Some(now);
             state.heard.values_mut().for_each(|heard| heard.is_saved = true);
             let heard = state.heard.iter().map(|(node, heard)| (*node, heard.mark));
-            heard.collect::<BTreeMap<NodeId, Mark>>()
+            heard.collect::<BTreeMap<NodeId, HeardMark>>()
         };
         state_file::write(&dir.join(HEARD), &heard)
     }
 }
 
 /// The standard library's hasher is seeded by the operating system, which is random enough for this.
-fn random_number() -> u64 {
+pub(crate) fn random_number() -> u64 {
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
 
@@ -344,8 +466,8 @@ mod tests {
         if let Some(mark) = heard_a {
             a.check_returned_mark(other, mark).unwrap();
         }
-        b.update_peer(one, a.incarnation(), &a.marks());
-        a.update_peer(other, b.incarnation(), &b.marks());
+        b.update_peer(one, a.incarnation(), &a.marks(), a.founding());
+        a.update_peer(other, b.incarnation(), &b.marks(), b.founding());
         a.save_received_marks(Instant::now()).unwrap();
         b.save_received_marks(Instant::now()).unwrap();
     }
@@ -387,14 +509,34 @@ mod tests {
         assert!(!a.lacks(0) && !b.lacks(0));
     }
 
+    fn returned(number: u64, founding: Option<Founding>) -> HeardMark {
+        HeardMark { mark: Mark { number, chance: 1 }, founding }
+    }
+
+    #[test]
+    fn only_a_folder_that_never_met_a_stranger_is_the_one_formed_anew() {
+        let (one, two) = (Node::new(1), Node::new(2));
+        let a = one.start();
+        introduce((1, &a), (2, &two.start()));
+        a.foundings().adopt(0, 7).unwrap();
+        a.fix_founding(0);
+        for (by, known_by) in [(2, None), (3, Some(3))] {
+            let relation = a.check_returned_mark(by, returned(5, Some(UNDRAWN))).unwrap();
+            assert_eq!((relation, *a.watch_earlier().borrow()), (Relation::Stranger, known_by));
+        }
+        assert_eq!((a.strangers(), a.lacks(0)), (vec![2, 3], false));
+        assert!(a.accept().unwrap());
+        assert_eq!(a.check_returned_mark(2, returned(5, Some(UNDRAWN))).unwrap(), Relation::Peer);
+    }
+
     #[test]
     fn later_marks_of_a_lost_folder_do_not_count_after_the_refill() {
         let two = Node::new(2);
         let b = two.start();
-        b.check_returned_mark(1, Mark { number: 5, chance: 1 }).unwrap();
+        b.check_returned_mark(1, returned(5, None)).unwrap();
         assert!(b.lacks(0));
         b.filled(0).unwrap();
-        b.check_returned_mark(3, Mark { number: 9, chance: 2 }).unwrap();
+        b.check_returned_mark(3, returned(9, None)).unwrap();
         assert!(!b.lacks(0));
     }
 }

@@ -22,14 +22,17 @@ mod identity;
 mod in_flight;
 mod limits;
 mod peers;
+mod reversions;
 mod service;
 mod snapshot_transfers;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use client::Network;
-pub(crate) use folders::{introduce, last_entry};
+pub(crate) use folders::{Formation, ask_formation, introduce, last_entry};
+pub(crate) use identity::of_another_founding;
 pub use identity::{Caller, Identity};
 pub use peers::{Peers, peer_server};
+pub(crate) use reversions::Reversions;
 pub use service::{Groups, service};
 pub(crate) use snapshot_transfers::{SnapshotTransfer, SnapshotTransfers};

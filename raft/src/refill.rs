@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! DATA/refill         the reason, the stage, and what each group lacks: JSON
-//! DATA/set-aside/     the old log and checkpoints, until every group has what it lacked
+//! DATA/set-aside/     the old log and checkpoints, until a person deletes them
+//! DATA/set-aside.1/   those of an earlier time, up to [`EARLIER_ASIDE_MAX`]
 //! ```
 //!
 //! ```text
@@ -16,8 +17,8 @@
 //! - After a kill at any moment the node continues from the recorded stage. Moving may be repeated.
 //! - A replica that lacks something votes for nobody: a majority that counts it could elect a leader that
 //!   lacks the same. Its own vote is never forgotten.
-//! - There is at most one set-aside folder: what a node has that starts over before it was refilled is not
-//!   complete, and is removed.
+//! - Nothing that was set aside is ever removed. What a node has that starts over before it was refilled is only a
+//!   part of what its leader has, and is removed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,6 +35,8 @@ use crate::{GroupId, Trouble};
 
 const RECORD: &str = "refill";
 const ASIDE: &str = "set-aside";
+/// With more, a node that starts over again and again would fill its disk; it stops instead.
+const EARLIER_ASIDE_MAX: u32 = 8;
 
 /// Whether a node starts over, and how far that is; shared by its groups.
 #[derive(Debug, Default)]
@@ -106,9 +109,8 @@ impl Refill {
     /// Reads the recorded stage.
     pub(crate) fn open(dir: &Path) -> Result<Refill, Trouble> {
         let record = state_file::read(&dir.join(RECORD))?;
-        if record.is_none() {
-            // The process ended after the last group was refilled, and before this.
-            state_file::remove(&dir.join(ASIDE))?;
+        if record.is_none() && dir.join(ASIDE).exists() {
+            remind_of_aside(dir);
         }
         Ok(Refill { dir: Some(dir.to_path_buf()), record: Mutex::new(record) })
     }
@@ -116,6 +118,9 @@ impl Refill {
     /// Decides that the next start begins with nothing but votes.
     pub(crate) fn request(&self, reason: &str) -> Result<(), Trouble> {
         let mut record = self.record.lock();
+        if let (None, Some(dir)) = (&*record, &self.dir) {
+            keep_earlier_aside(dir)?;
+        }
         let groups = record.take().map(|record| record.groups).unwrap_or_default();
         let asked = Record { reason: reason.to_owned(), stage: Stage::Asked, groups };
         self.write(&mut record, Some(asked))
@@ -170,7 +175,7 @@ impl Refill {
         sync_parent(&aside).map_err(|error| cannot("set aside", dir, error))?;
         tracing::warn!(
             aside = %aside.display(),
-            "starting over: the old data is kept until the leaders have sent everything again"
+            "starting over: the old data is set aside, and the leaders send everything again"
         );
         Ok(())
     }
@@ -187,7 +192,7 @@ impl Refill {
         self.record.lock().as_ref()?.groups.get(&group).copied()
     }
 
-    /// A group has everything again; after the last one, what was set aside is removed.
+    /// A group has everything again.
     pub(crate) fn filled(&self, group: GroupId) -> Result<(), Trouble> {
         let mut record = self.record.lock();
         // If the node is to start over once more, this does not matter.
@@ -199,7 +204,8 @@ impl Refill {
             return self.write(&mut record, Some(next));
         }
         self.write(&mut record, None)?;
-        state_file::remove(&self.dir.as_deref().expect("there was a record").join(ASIDE))
+        remind_of_aside(self.dir.as_deref().expect("there was a record"));
+        Ok(())
     }
 
     fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> Result<(), Trouble> {
@@ -213,6 +219,29 @@ impl Refill {
         *record = next;
         Ok(())
     }
+}
+
+fn remind_of_aside(dir: &Path) {
+    let aside = dir.join(ASIDE);
+    tracing::warn!(
+        "{} has data that this node gave up: delete it if nobody needs it",
+        aside.display()
+    );
+}
+
+/// Renames what was set aside at an earlier time, if anything was.
+fn keep_earlier_aside(dir: &Path) -> Result<(), Trouble> {
+    let aside = dir.join(ASIDE);
+    if !aside.exists() {
+        return Ok(());
+    }
+    let mut names = (1..=EARLIER_ASIDE_MAX).map(|number| dir.join(format!("{ASIDE}.{number}")));
+    let free = names.find(|name| !name.exists()).ok_or_else(|| {
+        let aside = aside.display();
+        Trouble::Refused(format!("this node has to start over once more: delete {aside}* first"))
+    })?;
+    let renamed = fs::rename(&aside, &free).and_then(|()| sync_parent(&free));
+    renamed.map_err(|error| cannot("rename", &aside, error))
 }
 
 /// Whether the node that used this folder ended in order to start over, and has to be started again.
@@ -312,7 +341,9 @@ mod tests {
             assert_eq!(refill.lost_state(0), None);
             assert!(refill.lost_state(9).is_some() && at("set-aside").exists());
             refill.filled(9).unwrap();
-            assert!(!at("set-aside").exists() && !at("refill").exists());
+            assert!(!at("refill").exists());
+            Refill::open(dir.path()).unwrap().request("a third time").unwrap();
+            assert!(at("set-aside.1/log/of before").exists(), "only a person deletes it");
         }
     }
 }

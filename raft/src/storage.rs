@@ -112,6 +112,15 @@ impl Storage {
         self.began_empty
     }
 
+    pub(crate) fn fsync(&self) -> Fsync {
+        self.log.fsync()
+    }
+
+    /// Whether the log has waited for the disk for much longer than any working disk takes.
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.log.disk_hangs()
+    }
+
     pub(crate) fn folder(&self) -> &Arc<Folder> {
         &self.folder
     }

@@ -153,6 +153,7 @@ pub(crate) fn append_request(request: AppendEntriesRequest<TypeConfig>) -> pb::A
         // Set by the sender of the stream.
         group: 0,
         to: 0,
+        clocks: Vec::new(),
     }
 }
 
@@ -283,6 +284,7 @@ pub(crate) fn vote_reply(reply: &VoteResponse<TypeConfig>) -> pb::VoteReply {
         vote: Some(vote(&reply.vote)),
         last: reply.last_log_id.as_ref().map(log_id),
         granted: reply.vote_granted,
+        unix_ms: Some(crate::clocks::own_unix_ms()),
     }
 }
 

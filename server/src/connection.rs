@@ -182,6 +182,7 @@ pub async fn serve(
             owned: true,
             needs_all_slots: false,
             now_ms: 0,
+            shard_ms: 0,
             last: None,
             commands: 0,
             has_hooks: false,

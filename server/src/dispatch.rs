@@ -110,6 +110,8 @@ pub struct Dispatch {
     pub needs_all_slots: bool,
     /// Unix time in milliseconds at the start of the turn.
     pub now_ms: u64,
+    /// The time by which keys expire: the same, unless this node's clock is wrong.
+    pub shard_ms: u64,
     /// The last command, for CLIENT LIST.
     pub last: Option<&'static Spec>,
     /// Commands in this turn.
@@ -148,6 +150,8 @@ impl Dispatch {
     /// Refreshes what may have changed while this connection waited.
     pub fn refresh(&mut self, now_ms: u64) {
         self.now_ms = now_ms;
+        let shard = &self.node.shard;
+        self.shard_ms = shard.group.agreed_ms(now_ms, shard.keyspace.last_now_ms());
         self.refresh_hooks();
         self.check_lease();
     }
@@ -327,7 +331,7 @@ impl Dispatch {
         match command.run.attempt() {
             Run::Read(_) if self.segment.is_empty() && self.may_read_here(shard) => {
                 let untouched = self.has_hooks && self.reads_untouched(command);
-                let Dispatch { node, out, session, now_ms, meter, .. } = self;
+                let Dispatch { node, out, session, shard_ms, meter, .. } = self;
                 let before = out.len();
                 let calls = [Call { command, args, db }];
                 let mut timed = Timed::begin(meter, &calls);
@@ -336,8 +340,8 @@ impl Dispatch {
                     timed.answered(&reply, out.len() - before);
                 };
                 let is_settled = match untouched {
-                    false => node.shard.keyspace.read(&calls, *now_ms, &mut put),
-                    true => node.shard.keyspace.read_untouched(&calls[0], *now_ms, &mut put),
+                    false => node.shard.keyspace.read(&calls, *shard_ms, &mut put),
+                    true => node.shard.keyspace.read_untouched(&calls[0], *shard_ms, &mut put),
                 };
                 let gate = self.node.shard.slots.gate();
                 let since = std::mem::replace(&mut self.admission, gate.admission());

@@ -40,6 +40,7 @@ mod script_server;
 mod sentinel;
 pub mod serve;
 mod session;
+mod shared_settings;
 mod supervisor;
 mod tracking;
 mod transaction;

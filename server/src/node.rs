@@ -14,6 +14,7 @@ use shard::base::clock::unix_ms;
 use shard::base::measure::{self, heat, recent};
 use shard::base::settings::OutputClass;
 use shard::base::stats::Stats;
+use shard::clock_check::ClockCheck;
 use shard::local_clients::{LocalClients, RequestGrouping};
 use shard::local_shard::LocalShard;
 
@@ -28,6 +29,7 @@ use crate::monitor::Monitors;
 use crate::pubsub::{ClusterBroadcast, Kind, PubSub};
 use crate::redirect::redirection;
 use crate::session::Clients;
+use crate::shared_settings::SharedSettingsState;
 use crate::tracking::Tracking;
 
 /// One process: one replica of one shard.
@@ -44,6 +46,8 @@ pub struct Node {
     pub drain: Drain,
     /// Users and their permissions.
     pub acl: Acl,
+    /// Its side of the settings that belong to the cluster.
+    pub shared_settings: SharedSettingsState,
     /// Connected clients.
     pub clients: Clients,
     /// Pub/sub subscriptions.
@@ -87,6 +91,14 @@ impl Node {
         self.shard.psync.set_bytes_max(behind.hard_bytes);
         // A lower `maxmemory` may require evictions.
         self.shard.batcher.wake();
+    }
+
+    /// What an operator has to mend although the node may be ready, as the rest of a sentence about it.
+    pub fn problem(&self) -> Option<String> {
+        let stranger = self.shard.group.strangers().first().map(|node| {
+            format!("belongs to another cluster of this name than node {node}: one of them is on the wrong data folder")
+        });
+        stranger.or_else(|| ClockCheck::of(&self.shard).problem())
     }
 
     /// Whether protected mode refuses clients from this address.

@@ -36,6 +36,8 @@ const VOLUME: &str = "volume";
 const PLACE: &str = "place";
 /// Time for the last answer to leave.
 const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// This node may have got the address of a member, whose peers look its name up again only when they reconnect.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Adds the node's place to the configuration. Waits on the peers' socket for the place if none is stored.
 /// `None`: the node was asked to stop.
@@ -107,6 +109,7 @@ async fn wait(
     let waiting = Waiting { volume, dir, placed: Mutex::new(Some(placed)) };
     let (leave, left) = tokio::sync::oneshot::channel::<()>();
     let server = tonic::transport::Server::builder()
+        .max_connection_age(CONNECTION_AGE_MAX)
         .add_service(UnplacedServer::new(waiting))
         .serve_with_incoming_shutdown(config.wire().incoming(socket, None), async {
             // An error means that the sender was dropped, which requests the same.

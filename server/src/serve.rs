@@ -22,7 +22,7 @@ use shard::forward::service::ForwardService;
 use shard::meta::{self, MetaService};
 use shard::migration::claim;
 use shard::migration::moving::{self, MigrateService, MigrationShard};
-use shard::{databases, expiry, limits, replicas, upgrade};
+use shard::{clock_check, databases, expiry, limits, replicas, upgrade};
 use socket2::Socket;
 use tls::Credentials;
 
@@ -36,7 +36,9 @@ use crate::restart::restart_process;
 use crate::session::{Entrance, TlsNeed};
 #[cfg(unix)]
 use crate::unix_socket;
-use crate::{acl, admin_service, drain, history, http, place, sentinel, supervisor};
+use crate::{
+    acl, admin_service, drain, history, http, place, sentinel, shared_settings, supervisor,
+};
 
 /// Threads for Raft, gRPC and apply. A single one handles all steps of an entry without waking another. During long
 /// work another takes its place: `long_work`.
@@ -255,8 +257,11 @@ pub async fn run_node(
     tokio::spawn(limits::propose_configured(Arc::downgrade(&node.shard)));
     tokio::spawn(claim(Arc::downgrade(&node.shard)));
     tokio::spawn(upgrade::run(Arc::downgrade(&node.shard)));
+    tokio::spawn(clock_check::run(Arc::downgrade(&node.shard)));
     if node.shard.clustered {
         follow_topology(node, bound);
+        tokio::spawn(shared_settings::keep_reporting_file(Arc::downgrade(node)));
+        tokio::spawn(consistency::report_accesses(Arc::downgrade(&node.shard)));
         tokio::spawn(databases::run(Arc::downgrade(&node.shard)));
         tokio::spawn(shard::any_slots::record(Arc::downgrade(&node.shard)));
         tokio::spawn(moving::run(
@@ -281,6 +286,10 @@ pub async fn run_node(
             databases::wait_at_start(&node.shard).await;
         };
         tokio::join!(leaders, acl::sync_before_serving(node));
+        if node.shard.clustered {
+            // A new cluster has reached its feature level only now.
+            let _ = tokio::time::timeout(LEADERS_TIMEOUT, shared_settings::report_file(node)).await;
+        }
         let doors = sockets.clients.into_iter().map(ClientSocket::open);
         let doors = doors.collect::<io::Result<Vec<_>>>()?;
         node.is_open.store(true, Ordering::Relaxed);

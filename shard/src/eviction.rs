@@ -1,10 +1,12 @@
 //! Evicts keys at `maxmemory`. The leader starts a batch with the deletion of the keys that the
 //! policy chooses, so that every replica deletes the same keys at the same place in the log.
 //!
-//! The size of a batch's changes is known only after it has run. So memory may exceed the limit by
-//! what the batches in flight add: a few megabytes, and the effects of scripts.
+//! The size of a batch's changes is known only after it has run. So memory may exceed the limit by the requests of the
+//! batches in flight, a few megabytes. Commands that store more than their requests are counted by apply, which refuses
+//! them once the room is used up ([`growth_max`]).
 
 use keyspace::Keyspace;
+use keyspace::command::BUDGETS;
 use keyspace::entry::EntryWriter;
 
 use crate::base::long_work;
@@ -54,7 +56,7 @@ impl Evictor<'_> {
             return 0;
         }
         let Some(eviction) = self.settings.eviction() else { return 0 };
-        let wanted = (self.keyspace.memory_bytes() + coming) as u64;
+        let wanted = (self.keyspace.data_bytes() + coming) as u64;
         if wanted <= limit {
             return 0;
         }
@@ -85,8 +87,23 @@ impl Evictor<'_> {
 pub fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> bool {
     let limit = settings.maxmemory_bytes();
     limit > 0
-        && (keyspace.memory_bytes() + extra_bytes) as u64 > limit
+        && (keyspace.data_bytes() + extra_bytes) as u64 > limit
         && !settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction))
+}
+
+/// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a limit.
+pub fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
+    let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0)?;
+    match settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction)) {
+        true => Some(limit),
+        false => Some(limit - keyspace.data_bytes() as i64),
+    }
+}
+
+/// The limit of [`Keyspace::growth`] for the next entry.
+pub fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
+    let room = room_bytes(settings, keyspace).filter(|_| keyspace.level() >= BUDGETS)?;
+    Some(keyspace.growth().saturating_add(room))
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use keyspace::Expired;
 
-use crate::base::clock::unix_ms;
 use crate::base::stats::count;
 use crate::local_shard::LocalShard;
 use crate::migration::NEXT_BATCH;
@@ -30,18 +29,21 @@ const ENTRIES_PER_CYCLE: usize = 20;
 
 /// Runs for as long as the node lives.
 pub async fn run(local: Weak<LocalShard>) {
-    let mut cursor = 0;
     let mut ticks = tokio::time::interval(CYCLE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(local) = local.upgrade() else { return };
+        if local.group.leads() && local.slots.sets_time_back(&local.keyspace, local.now_ms()) {
+            // Also without any write, an entry has to do that.
+            local.batcher.wake();
+        }
         let mut count_max = COUNT_PER_COMMAND;
         for _ in 0..ENTRIES_PER_CYCLE {
             if !local.expires.load(Ordering::Relaxed)
                 || !local.group.lease_valid()
                 || local.pause.now() != Paused::None
-                || !delete_some(&local, &mut cursor, count_max).await
+                || !delete_some(&local, count_max).await
             {
                 break;
             }
@@ -51,11 +53,11 @@ pub async fn run(local: Weak<LocalShard>) {
 }
 
 /// Deletes up to `count_max` keys or fields of hashes. Returns whether the cycle should go on, since there may be more.
-async fn delete_some(local: &Arc<LocalShard>, cursor: &mut u32, count_max: usize) -> bool {
+async fn delete_some(local: &Arc<LocalShard>, count_max: usize) -> bool {
     // A key in a slot that is about to move would delay the deletion of all others.
     let may_delete = |slot| local.slots.gate().takes_writes(slot, NEXT_BATCH);
     let mut found = Vec::new();
-    *cursor = local.keyspace.expired(unix_ms(), *cursor, count_max, &may_delete, &mut found);
+    local.keyspace.expired(local.now_ms(), count_max, &may_delete, &mut found);
     if found.is_empty() {
         return false;
     }

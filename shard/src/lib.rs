@@ -13,6 +13,7 @@ pub mod base;
 pub mod batch;
 pub mod blocked;
 pub mod client_events;
+pub mod clock_check;
 pub mod consistency;
 pub mod databases;
 pub mod delivery;

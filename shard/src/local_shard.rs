@@ -14,6 +14,7 @@ use raft::{Group, Identity, NodeId, Peers, ReadError};
 use resp::Reply;
 
 use crate::any_slots::AnySlots;
+use crate::base::clock::{shard_ms, uptime_ms};
 use crate::base::settings::{ReadConsistency, Settings};
 use crate::base::stats::Stats;
 use crate::batch::Batcher;
@@ -86,6 +87,8 @@ pub struct LocalShard {
     pub stats: Arc<Stats>,
     /// Unix time in milliseconds when the process started.
     pub started_at_ms: u64,
+    /// [`uptime_ms`] at that time.
+    pub started_at_uptime_ms: u64,
     /// The node's clients.
     pub clients: Weak<dyn LocalClients>,
 }
@@ -94,6 +97,16 @@ impl LocalShard {
     /// The Raft groups of which this node has a replica: the shard's and, on shard 0, the meta group.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.meta.host.iter().map(|host| &host.group).chain([&self.group])
+    }
+
+    /// The time by which keys expire, in Unix milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        shard_ms(&self.group, &self.keyspace)
+    }
+
+    /// How long the process has run.
+    pub fn uptime_ms(&self) -> u64 {
+        uptime_ms().saturating_sub(self.started_at_uptime_ms)
     }
 
     /// The newest topology that this node has received.
@@ -157,7 +170,7 @@ impl LocalShard {
     /// The error for a write that is refused because memory is full.
     pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
         let full = spec.flags.has(Flags::DENYOOM) && self.is_out_of_memory();
-        full.then(|| Reply::error("OOM command not allowed when used memory > 'maxmemory'."))
+        full.then_some(keyspace::OUT_OF_MEMORY)
     }
 
     /// Whether writes that take memory are refused.

@@ -30,9 +30,12 @@ use crate::watch::Watches;
 mod applying;
 mod drafted;
 mod forwarded;
+mod output;
 mod serving;
+mod skipping;
 
 pub use applying::run_reads;
+pub use skipping::SkippingMachine;
 
 /// Why an entry's records stop the node.
 fn of_entry(bad: BadEntry) -> Unreadable {
@@ -142,6 +145,7 @@ impl ShardMachine {
         let flight = self.batcher.take(origin);
         let is_ours = flight.is_some();
         let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
+        applying.begin(reader.growth_max());
         let listed = match flight {
             None if self.batcher.receipts().any() => {
                 applying.run_forwarded(reader.receipts(), entry.index)?;

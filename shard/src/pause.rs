@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-use crate::base::clock::unix_ms;
+use crate::base::clock::uptime_ms;
 
 /// Which clients wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +22,7 @@ pub enum Paused {
 
 /// See the module's documentation.
 pub struct Pause {
-    /// Unix time in milliseconds; 0: no pause, so that the check is cheap.
+    /// By [`uptime_ms`]; 0: no pause, so that the check is cheap.
     until_ms: AtomicU64,
     state: watch::Sender<(Paused, u64)>,
 }
@@ -62,7 +62,7 @@ impl Pause {
             return Paused::None;
         }
         let (paused, until_ms) = *self.state.borrow();
-        if unix_ms() < until_ms {
+        if uptime_ms() < until_ms {
             return paused;
         }
         self.until_ms.store(0, Ordering::Relaxed);
@@ -73,7 +73,7 @@ impl Pause {
     pub async fn changed(&self) {
         let mut state = self.state.subscribe();
         let until_ms = state.borrow_and_update().1;
-        let left = std::time::Duration::from_millis(until_ms.saturating_sub(unix_ms()));
+        let left = std::time::Duration::from_millis(until_ms.saturating_sub(uptime_ms()));
         // In both cases, the caller checks again.
         let _ = tokio::time::timeout(left, state.changed()).await;
     }
@@ -87,13 +87,13 @@ mod tests {
     fn of_two_pauses_the_stricter_and_the_later_end_apply() {
         let pause = Pause::default();
         assert_eq!(pause.now(), Paused::None);
-        pause.start(Paused::Writes, unix_ms() + 60_000);
-        pause.start(Paused::All, unix_ms() + 1_000);
+        pause.start(Paused::Writes, uptime_ms() + 60_000);
+        pause.start(Paused::All, uptime_ms() + 1_000);
         assert_eq!(pause.now(), Paused::All);
-        assert!(pause.state.borrow().1 > unix_ms() + 50_000);
+        assert!(pause.state.borrow().1 > uptime_ms() + 50_000);
         pause.end();
         assert_eq!(pause.now(), Paused::None);
-        pause.start(Paused::Writes, unix_ms() - 1);
+        pause.start(Paused::Writes, uptime_ms() - 1);
         assert_eq!(pause.now(), Paused::None, "it has ended");
         assert!(!pause.is_on());
     }

@@ -371,7 +371,8 @@ pub async fn lead(
         segment.outcome = Outcome::NotLeader;
         return segment;
     }
-    let (mut segment, outcome) = reading::read(&local.keyspace, &local.slots, segment).await;
+    let (mut segment, outcome) =
+        reading::read(&local.keyspace, &local.slots, segment, local.now_ms()).await;
     segment.outcome = match outcome {
         Ok(Outcome::Pending) => return read_at_new_time(local, sink, segment).await,
         Ok(outcome) => outcome,

@@ -120,15 +120,35 @@ const KEPT_BYTES: usize = 16 * 1024;
 
 /// Once a segment's replies exceed this, its further reads are answered with an error. Otherwise a
 /// few short requests for long values could fill the node's memory.
-const REPLIES_BYTES_MAX: usize = 256 * 1024 * 1024;
+pub const REPLIES_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 const REPLY_OMITTED: Reply<'static> = Reply::error(
     "ERR reply omitted, since the replies before it are too long: send fewer commands at a time",
 );
 
+static EXECUTED_REPLY_OMITTED: Reply<'static> = Reply::error(
+    "ERR the command was executed, but its reply is omitted, since those before it are too long: send fewer commands \
+     at a time",
+);
+
+/// Whether a segment's replies have reached their limit.
+pub fn is_long(out: &BytesMut) -> bool {
+    out.len() > REPLIES_BYTES_MAX
+}
+
+/// What stands for the reply of a write beyond that limit.
+pub fn omit_executed<'r>(reply: &'r Reply<'r>) -> &'r Reply<'r> {
+    match reply {
+        Reply::Status(_) | Reply::Error(_) | Reply::Integer(_) | Reply::Null | Reply::NullArray => {
+            reply
+        }
+        _ => &EXECUTED_REPLY_OMITTED,
+    }
+}
+
 /// Appends the reply of a segment's read.
 pub fn put_read(reply: &Reply<'_>, protocol: Protocol, out: &mut BytesMut) {
-    let reply = if out.len() > REPLIES_BYTES_MAX { &REPLY_OMITTED } else { reply };
+    let reply = if is_long(out) { &REPLY_OMITTED } else { reply };
     long_work::encode(reply, protocol, out);
 }
 

@@ -9,7 +9,6 @@ use cluster::topology::Shard;
 use futures::future::join_all;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
 
-use crate::base::clock::unix_ms;
 use crate::local_shard::LocalShard;
 
 /// A node that has run a version for this long is not likely to be downgraded.
@@ -49,7 +48,7 @@ impl UpgradeStatus {
     pub fn of(local: &LocalShard) -> UpgradeStatus {
         let level = local.groups().map(Group::level).min().unwrap_or_default();
         let has_risen = local.groups().any(|group| group.level() == LEVEL_MAX);
-        let uptime = Duration::from_millis(unix_ms().saturating_sub(local.started_at_ms));
+        let uptime = Duration::from_millis(local.uptime_ms());
         UpgradeStatus {
             level_max: LEVEL_MAX,
             level,
@@ -158,7 +157,11 @@ pub async fn ask_status(local: &LocalShard, id: NodeId) -> Result<StatusResponse
     let answer = tokio::time::timeout(STATUS_TIMEOUT, admin.status(StatusRequest {})).await;
     let answer = answer.map_err(|_| format!("node {id} does not answer"))?;
     let answer = answer.map_err(|status| format!("node {id}: {}", status.message()))?;
-    Ok(answer.into_inner())
+    let status = answer.into_inner();
+    match status.node_id == id {
+        true => Ok(status),
+        false => Err(format!("node {} answers at the address of node {id}", status.node_id)),
+    }
 }
 
 /// Refuses a node whose version is too old for a group.

@@ -18,7 +18,6 @@ use keyspace::slot::slot_of;
 use parking_lot::Mutex;
 use raft::NodeId;
 
-use crate::base::clock::unix_ms;
 use crate::local_shard::LocalShard;
 use crate::segment::Segment;
 
@@ -111,8 +110,9 @@ impl Watch {
 pub fn deletion_of_expired<'k>(
     keyspace: &Keyspace,
     keys: impl IntoIterator<Item = (u8, &'k [u8])>,
+    now_ms: u64,
 ) -> Option<Box<Segment>> {
-    let (now_ms, mut segment) = (unix_ms(), Box::<Segment>::default());
+    let mut segment = Box::<Segment>::default();
     for (db, key) in keys {
         if keyspace.is_over(db, key, now_ms) {
             segment.write(db, &[b"ringfort.expire", key], true);

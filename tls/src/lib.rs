@@ -27,7 +27,7 @@ pub use issue::{Authority, Issued};
 pub use names::Certificate;
 pub use outside::OutsideTrust;
 pub use socket::Socket;
-pub use stream::PeerStream;
+pub use stream::{Hangup, PeerStream};
 pub use wire::{ExpectedPeer, Peer, Wire};
 
 /// A problem with certificates or keys. The message names the file, never its content.

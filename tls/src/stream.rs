@@ -2,7 +2,9 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -11,8 +13,27 @@ use tonic::transport::server::Connected;
 
 use crate::{Certificate, Peer};
 
+/// Time for the answer that says why a connection ends.
+const HANGUP_DELAY: Duration = Duration::from_millis(100);
+
 /// A connection between nodes. Requests over it have a [`Peer`] among their extensions.
-pub struct PeerStream(Inner);
+pub struct PeerStream(Inner, Hangup);
+
+/// Ends the connection over which a request came.
+#[derive(Clone, Debug, Default)]
+pub struct Hangup(Arc<OnceLock<Instant>>);
+
+impl Hangup {
+    /// Lets the connection end with the next thing that its peer sends, once the current answer has had time to
+    /// leave. The peer then connects anew, and resolves the name again.
+    pub fn request(&self) {
+        self.0.get_or_init(|| Instant::now() + HANGUP_DELAY);
+    }
+
+    fn is_due(&self) -> bool {
+        self.0.get().is_some_and(|at| Instant::now() >= *at)
+    }
+}
 
 enum Inner {
     Plain(TcpStream),
@@ -22,13 +43,13 @@ enum Inner {
 
 impl From<TcpStream> for PeerStream {
     fn from(stream: TcpStream) -> PeerStream {
-        PeerStream(Inner::Plain(stream))
+        PeerStream(Inner::Plain(stream), Hangup::default())
     }
 }
 
 impl From<TlsStream<TcpStream>> for PeerStream {
     fn from(stream: TlsStream<TcpStream>) -> PeerStream {
-        PeerStream(Inner::Tls(Box::new(stream)))
+        PeerStream(Inner::Tls(Box::new(stream)), Hangup::default())
     }
 }
 
@@ -49,7 +70,7 @@ impl Connected for PeerStream {
     type ConnectInfo = Peer;
 
     fn connect_info(&self) -> Peer {
-        Peer { certificate: self.certificate() }
+        Peer { certificate: self.certificate(), hangup: self.1.clone() }
     }
 }
 
@@ -75,6 +96,9 @@ impl AsyncRead for PeerStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.1.is_due() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         either!(self, stream => stream.poll_read(cx, buffer))
     }
 }

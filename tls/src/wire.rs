@@ -16,7 +16,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
-use crate::{Certificate, ClientAuth, Credentials, PeerStream};
+use crate::{Certificate, ClientAuth, Credentials, Hangup, PeerStream};
 
 /// Timeout of a handshake, so that silent connections do not occupy [`HANDSHAKES_MAX`] for long. A
 /// handshake takes milliseconds, and seconds on an overloaded machine.
@@ -60,6 +60,8 @@ pub enum ExpectedPeer {
 pub struct Peer {
     /// `None`: the connection does not use TLS.
     pub certificate: Option<Certificate>,
+    /// For a sender that meant to reach somebody else.
+    pub hangup: Hangup,
 }
 
 impl Wire {

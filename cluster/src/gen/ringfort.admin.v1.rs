@@ -405,6 +405,24 @@ pub struct StatusResponse {
     /// Its setting `single-redis`.
     #[prost(bool, tag = "20")]
     pub single_redis: bool,
+    /// What an operator has to mend although the node may be ready, as the rest of a sentence about it; empty: nothing.
+    #[prost(string, tag = "21")]
+    pub problem: ::prost::alloc::string::String,
+    /// The settings that the nodes of a cluster usually have alike. Not before 0.3.0.
+    #[prost(message, repeated, tag = "22")]
+    pub settings: ::prost::alloc::vec::Vec<NodeSetting>,
+    /// Whether its clients have to log in.
+    #[prost(bool, tag = "23")]
+    pub needs_login: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeSetting {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_default: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ArchiveProgress {

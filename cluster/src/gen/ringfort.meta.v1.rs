@@ -44,6 +44,41 @@ pub struct Topology {
     /// The first command in which a client used several slots while one shard owned all; empty: none.
     #[prost(string, tag = "12")]
     pub cross_slot_command: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "13")]
+    pub settings: ::core::option::Option<Settings>,
+}
+/// The settings that belong to the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Settings {
+    /// Increases with every change. In a change: the one that the caller saw.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<Setting>,
+    #[prost(message, repeated, tag = "3")]
+    pub files: ::prost::alloc::vec::Vec<SettingsFile>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setting {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// What a node's file had when the node last started.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettingsFile {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<SettingDigest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettingDigest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub digest: u64,
 }
 /// The address at which clients outside reach a node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -146,7 +181,7 @@ pub struct Span {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub change: ::core::option::Option<change::Change>,
 }
 /// Nested message and enum types in `Change`.
@@ -175,6 +210,9 @@ pub mod change {
         /// A client used several slots in this command. Only from feature level 3 on.
         #[prost(string, tag = "10")]
         NoteCrossSlot(::prost::alloc::string::String),
+        /// Only from feature level 3 on.
+        #[prost(message, tag = "11")]
+        SetSettings(super::Settings),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

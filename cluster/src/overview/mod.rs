@@ -60,6 +60,7 @@ impl SeenNode {
     pub fn health(&self) -> String {
         match &self.status {
             Err(error) => error.to_string(),
+            Ok(status) if !status.problem.is_empty() => status.problem.clone(),
             Ok(status) if !status.ready => status.not_ready.clone(),
             Ok(status) if !status.difference.is_empty() => status.difference.clone(),
             Ok(_) => "ok".into(),

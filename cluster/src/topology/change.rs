@@ -6,7 +6,9 @@
 //! the topology is never ahead of them.
 
 use super::plan::{Migration, MoveState};
-use super::{BadTopology, Replica, Shard, Topology, USERS_BYTES_MAX, UserList, ring};
+use super::{
+    BadTopology, Replica, Shard, SharedSettings, Topology, USERS_BYTES_MAX, UserList, ring,
+};
 use crate::Address;
 use crate::ring::WEIGHT_MAX;
 
@@ -73,6 +75,9 @@ pub enum Change {
         /// The new number.
         databases: u8,
     },
+    /// Replaces the settings; their `version` is the one that the caller saw. Older versions stop at it, so it needs
+    /// feature level 3.
+    SetSettings(SharedSettings),
     /// Replaces the users.
     SetUsers {
         /// The version of the list that the caller saw.
@@ -173,6 +178,9 @@ pub enum Refused {
         /// What it is.
         now: u64,
     },
+    /// The settings have changed since the caller read them.
+    #[error("the settings have changed meanwhile")]
+    Settings,
     /// The users exceed [`USERS_BYTES_MAX`].
     #[error("the users take {0} bytes, and {USERS_BYTES_MAX} is the limit")]
     UsersTooLarge(usize),
@@ -212,6 +220,7 @@ impl Topology {
             }
             Change::Announce { node_id, address } => next.announce(*node_id, address.as_ref())?,
             Change::SetDatabases { epoch, databases } => next.set_databases(*epoch, *databases)?,
+            Change::SetSettings(settings) => next.set_settings(settings)?,
             Change::SetUsers { version, users } => next.set_users(*version, users)?,
         };
         if !changed {
@@ -409,6 +418,17 @@ impl Topology {
         }
         self.expect_epoch(epoch)?;
         self.databases = databases;
+        Ok(true)
+    }
+
+    fn set_settings(&mut self, settings: &SharedSettings) -> Result<bool, Refused> {
+        if self.settings.says(settings) {
+            return Ok(false);
+        }
+        if settings.version != self.settings.version {
+            return Err(Refused::Settings);
+        }
+        self.settings = SharedSettings { version: settings.version + 1, ..settings.clone() };
         Ok(true)
     }
 

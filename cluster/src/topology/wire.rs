@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::plan::{Migration, Move, MoveState};
-use super::{BadTopology, Change, Replica, Shard, Topology, UserList, UserRecord};
+use super::{BadTopology, Change, Replica, Shard, SharedSettings, Topology, UserList, UserRecord};
 use crate::Address;
 use crate::meta::proto;
 use crate::migration::SlotSet;
@@ -12,7 +12,7 @@ use crate::ring::{SLOTS, SlotMap};
 
 /// The newest format that this version understands. An older version would drop parts that it does
 /// not know: users were added with format 2, announced addresses with format 3, databases with
-/// format 4, the use of several slots with format 5.
+/// format 4, the use of several slots and settings with format 5.
 const FORMAT: u32 = 5;
 const FORMAT_WITH_DATABASES: u32 = 4;
 const FORMAT_WITH_ANNOUNCED: u32 = 3;
@@ -43,9 +43,10 @@ impl Topology {
             last: range.last.into(),
             shard: range.shard,
         });
+        let has_settings = self.settings != SharedSettings::default();
         // Write the oldest format that can hold the content, so that older versions can still read
         // it.
-        let format = if self.cross_slot_command.is_some() {
+        let format = if self.cross_slot_command.is_some() || has_settings {
             FORMAT
         } else if self.databases > 1 {
             FORMAT_WITH_DATABASES
@@ -69,6 +70,7 @@ impl Topology {
             announced: self.announced().map(|(node, at)| announced(node, Some(at))).collect(),
             databases: if self.databases > 1 { self.databases.into() } else { 0 },
             cross_slot_command: self.cross_slot_command.clone().unwrap_or_default(),
+            settings: has_settings.then(|| self.settings.to_message()),
         }
     }
 
@@ -101,11 +103,42 @@ impl Topology {
             next_migration: message.next_migration,
             users: message.users.as_ref().map(UserList::of_message).unwrap_or_default(),
             announced: announced.collect::<Result<_, Malformed>>()?,
+            settings: message.settings.as_ref().map(SharedSettings::of_message).unwrap_or_default(),
             databases: databases(message.databases)?,
             cross_slot_command: Some(message.cross_slot_command.clone())
                 .filter(|command| !command.is_empty()),
         };
         Ok(topology.checked()?)
+    }
+}
+
+impl SharedSettings {
+    fn to_message(&self) -> proto::Settings {
+        let values = self.values.iter();
+        let values = values.map(|(name, value)| proto::Setting {
+            name: name.clone(),
+            value: value.to_vec().into(),
+        });
+        let files = self.files.iter().map(|(node_id, digests)| {
+            let digests = digests.iter();
+            let digests = digests
+                .map(|(name, digest)| proto::SettingDigest { name: name.clone(), digest: *digest });
+            proto::SettingsFile { node_id: *node_id, digests: digests.collect() }
+        });
+        proto::Settings { version: self.version, values: values.collect(), files: files.collect() }
+    }
+
+    fn of_message(message: &proto::Settings) -> SharedSettings {
+        let values =
+            message.values.iter().map(|setting| (setting.name.clone(), setting.value[..].into()));
+        let files = message.files.iter().map(|file| {
+            (file.node_id, file.digests.iter().map(|one| (one.name.clone(), one.digest)).collect())
+        });
+        SharedSettings {
+            version: message.version,
+            values: values.collect(),
+            files: files.collect(),
+        }
     }
 }
 
@@ -155,6 +188,7 @@ impl Change {
                 weights: weights.clone(),
                 force: *force,
             }),
+            Change::SetSettings(settings) => Kind::SetSettings(settings.to_message()),
             Change::NoteCrossSlot(command) => Kind::NoteCrossSlot(command.clone()),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
                 migration: *migration,
@@ -198,6 +232,9 @@ impl Change {
                 now_ms: scale.now_ms,
                 force: scale.force,
             },
+            Kind::SetSettings(settings) => {
+                Change::SetSettings(SharedSettings::of_message(settings))
+            }
             Kind::NoteCrossSlot(command) => Change::NoteCrossSlot(command.clone()),
             Kind::Resolve(resolve) => Change::Resolve {
                 migration: resolve.migration,

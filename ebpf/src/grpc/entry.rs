@@ -11,6 +11,8 @@ const HEADER_BYTES: usize = 2 + 4 * 8;
 
 /// A term and a table of receipts follow the header.
 const FLAG_FENCED: u8 = 2;
+/// Header flag: eight bytes follow the records.
+const FLAG_GROWTH_MAX: u8 = 4;
 
 const TAG_COMMAND: u8 = 1;
 const TAG_TRANSACTION: u8 = 2;
@@ -31,6 +33,9 @@ pub fn commands(payload: &[u8], emit: Emit<'_>) -> Option<()> {
     if header[1] & FLAG_FENCED != 0 {
         reader.number()?;
         reader.bytes()?;
+    }
+    if header[1] & FLAG_GROWTH_MAX != 0 {
+        reader.rest = reader.rest.split_last_chunk::<8>()?.0;
     }
     records_of(reader.rest, emit)
 }

@@ -209,6 +209,7 @@ mod tests {
             vote: Some(raft::Vote { term: 3, node: 1, committed: true }),
             previous: Some(raft::LogId { term: 3, index: 7 }),
             committed: Some(raft::LogId { term: 3, index: 6 }),
+            clocks: Vec::new(),
             entries: vec![raft::Entry {
                 id: Some(raft::LogId { term: 3, index: 8 }),
                 checksum: crc32c::crc32c(&payload),
@@ -269,7 +270,7 @@ mod tests {
             forward::ExecuteResponse { id: 4, outcome: 1, as_of: 7, ..Default::default() };
         assert_eq!(response(executed.encode_to_vec()), Some(Method::Execute));
         let matched = raft::append_reply::Outcome::Matched(raft::Matched { upto: id });
-        let reply = raft::AppendReply { outcome: Some(matched), patience_ms: 450 };
+        let reply = raft::AppendReply { outcome: Some(matched), patience_ms: 450, unix_ms: None };
         assert_eq!(response(reply.encode_to_vec()), Some(Method::Append));
         let leader = forward::Leader { term: 3, node: 1, availability_zone: "a".into() };
         assert_eq!(response(leader.encode_to_vec()), Some(Method::FollowLeader));

@@ -7,8 +7,8 @@ use crate::grpc::proto::forward::Outcome;
 use crate::grpc::proto::{migrate, raft};
 use crate::grpc::{PeerMessage, commands, records_of};
 
-/// Commands whose arguments and replies may be secrets; their values are never shown.
-const SECRET: [&str; 5] = ["auth", "hello", "acl", "config", "migrate"];
+/// Commands whose arguments and replies may be secrets; their values are never shown. ONCE can contain any of the others.
+const SECRET: [&str; 6] = ["auth", "hello", "acl", "config", "migrate", "once"];
 
 /// Commands whose first argument is a subcommand.
 const CONTAINERS: [&str; 16] = [

@@ -61,6 +61,26 @@ groups:
           description: >-
             This is a bug in Ringfort or a hardware fault. ringfort admin status shows the difference.
             Please report it with the logs of the shard's pods.
+      - alert: RingfortClockWrong
+        expr: abs(ringfort_clock_offset_seconds) > 0 or ringfort_log_time_ahead_seconds > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A clock of pod {{ $labels.pod }} is wrong by {{ $value }} seconds
+          description: One wrong clock has no effect, but a second one would. ringfort admin status says more.
+      - alert: RingfortDiskHangs
+        expr: ringfort_disk_hangs == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The disk of pod {{ $labels.pod }} hangs
+          description: The shard continues without this replica, and tolerates fewer failures. Check the volume.
+      - alert: RingfortWrongDataFolder
+        expr: ringfort_foreign_nodes > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Pod {{ $labels.pod }} meets nodes of another cluster of the same name
+          description: One of the two was formed anew on empty volumes. Give every pod its own volume back.
       # A backup with a schedule changes the time a few times a day, and a continuous one all the time.
       - alert: RingfortBackupLate
         expr: >-

@@ -12,6 +12,9 @@ pub type Level = u32;
 /// The level of commands and options that Redis has since 7.4.
 pub(crate) const REDIS_8: Level = 2;
 
+/// The level from which writes have a budget, and the log's time can go back.
+pub const BUDGETS: Level = 3;
+
 /// The highest level that a command needs.
 pub(super) const NEEDED_MAX: Level = REDIS_8;
 

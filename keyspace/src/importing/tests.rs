@@ -65,14 +65,14 @@ fn a_key_that_expires_while_its_source_is_behind_can_get_more_time_there() {
     import_at(&keyspace, 1, NOW_MS - 1_000, &[&soon]);
     assert_eq!(get(&keyspace, "get a"), Reply::Null, "clients do not see it");
     let mut found = Vec::new();
-    keyspace.expired(NOW_MS, 0, 10, &|_| true, &mut found);
+    keyspace.expired(NOW_MS, 10, &|_| true, &mut found);
     assert_eq!(found, [], "the leader does not delete it");
     import_at(&keyspace, 2, NOW_MS - 999, &["incr a", "persist a"]);
     assert_eq!(get(&keyspace, "incr a"), Reply::Integer(3));
 
     import_at(&keyspace, 4, NOW_MS - 998, &[&soon]);
     run_at(&keyspace, NOW_MS, 0, &end_import_args(slot_of(b"a")));
-    keyspace.expired(NOW_MS, 0, 10, &|_| true, &mut found);
+    keyspace.expired(NOW_MS, 10, &|_| true, &mut found);
     assert_eq!(found.len(), 1, "after the import it expires as usual");
 }
 

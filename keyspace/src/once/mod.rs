@@ -16,8 +16,10 @@ use resp::Reply;
 use self::store::KeptReply;
 pub(crate) use self::store::{KEPT_REPLIES, record_name, slot_tag};
 pub use self::store::{kept_replies_slot, kept_replies_unit};
+pub(crate) use self::token::KEPT_MS;
 use self::token::Token;
 use crate::argument::{Answer, into_reply};
+use crate::budget::OUT_OF_MEMORY;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
     lookup,
@@ -27,6 +29,10 @@ use crate::script::Engine;
 
 /// The index of the inner command's name.
 const INNER: usize = 3;
+
+const NO_ROOM: Reply<'static> = Reply::error(
+    "OOM the replies that ONCE keeps have reached 'once-maxmemory': raise it, or try again when they have expired",
+);
 
 /// Its row.
 pub(crate) static COMMANDS: &[Command] = &[Command {
@@ -40,11 +46,8 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
         // Not those of the inner command: clients would have to ask for them. Dispatch checks that they are in the same
         // slot.
         keys: Keys::FIRST,
-        flags: Flags::WRITE
-            .and(Flags::DENYOOM)
-            .and(Flags::NOSCRIPT)
-            .and(Flags::NO_MULTI)
-            .and(Flags::RUNS_COMMAND),
+        // Without DENYOOM: a command that has run gets its reply however full the memory is.
+        flags: Flags::WRITE.and(Flags::NOSCRIPT).and(Flags::NO_MULTI).and(Flags::RUNS_COMMAND),
         args: &[
             Arg::key("key"),
             Arg::new("token", ArgKind::String),
@@ -53,6 +56,11 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
         ],
         // What the inner command does to its keys is checked with its own row.
         access: AccessRule::All(KeyAccess::ReadsMetadata),
+        // It refuses the server's own commands, such as AUTH, but they are shown all the same.
+        secrets: Some(|args| match args.get(INNER..).filter(|inner| !inner.is_empty()) {
+            Some(inner) if lookup(inner).is_none() => INNER + 1..args.len(),
+            _ => 0..0,
+        }),
         needs_level: level::NEW,
         ..Spec::BASE
     },
@@ -77,6 +85,15 @@ fn once(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
             true => Ok(kept.reply),
             false => Err(Reply::error("ERR the token was used for another command")),
         };
+    }
+    if token.time_ms() <= engine.tokens_lost_ms() {
+        return Err(token::EXPIRED);
+    }
+    if command.spec.flags.has(Flags::DENYOOM) && engine.is_out_of_memory() {
+        return Err(OUT_OF_MEMORY);
+    }
+    if !engine.may_keep_reply() {
+        return Err(NO_ROOM);
     }
     let (mut reply, before) = (Reply::Null, engine.effects_bytes());
     let call = Call { command, args: inner, db: engine.db() };

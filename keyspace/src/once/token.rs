@@ -9,10 +9,14 @@ use resp::Reply;
 use crate::number::parse_i64;
 
 /// How long a reply is kept, from the token's time on. Clients try again for seconds, at most for minutes.
-const KEPT_MS: u64 = 5 * 60 * 1000;
+pub(crate) const KEPT_MS: u64 = 5 * 60 * 1000;
 
 /// The longest token: ten times a UUID and its time.
 const BYTES_MAX: usize = 512;
+
+/// The reply for a token whose first reply may be gone.
+pub(super) const EXPIRED: Reply<'static> =
+    Reply::error("UNKNOWN the token has expired: the command may or may not have been executed");
 
 /// A token that is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +36,13 @@ impl Token {
         let expires_at_ms = time_ms.saturating_add(KEPT_MS);
         match now_ms < expires_at_ms {
             true => Ok(Token { expires_at_ms }),
-            false => Err(Reply::error(
-                "UNKNOWN the token has expired: the command may or may not have been executed",
-            )),
+            false => Err(EXPIRED),
         }
+    }
+
+    /// The time that the client gave it.
+    pub(super) fn time_ms(self) -> u64 {
+        self.expires_at_ms - KEPT_MS
     }
 }
 

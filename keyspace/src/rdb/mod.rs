@@ -281,7 +281,7 @@ fn value<'p>(
             hash::read_of_valkey(reader, limits)?.into_object()
         }
         kind::VALKEY_HASH_PATHS if dialect == Dialect::Valkey => return Err(UNSUPPORTED),
-        kind::STRING => return reader.string().map(Loaded::String),
+        kind::STRING => return reader.whole_value().map(Loaded::String),
         kind::LIST | kind::LIST_ZIPLIST | kind::LIST_QUICKLIST | kind::LIST_QUICKLIST_2 => {
             list::read(kind, reader, limits)?.into_object()
         }

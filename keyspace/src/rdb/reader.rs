@@ -43,11 +43,12 @@ pub(super) struct Reader<'p> {
     /// `None` in a file, which an operator has chosen.
     budget: Option<&'p Budget>,
     exceeded: Option<BudgetExceeded>,
+    spent_bytes: usize,
 }
 
 impl<'p> Reader<'p> {
     pub(super) fn new(bytes: &'p [u8]) -> Reader<'p> {
-        Reader { rest: bytes, lacks_bytes: false, budget: None, exceeded: None }
+        Reader { rest: bytes, lacks_bytes: false, budget: None, exceeded: None, spent_bytes: 0 }
     }
 
     /// A reader of a command's payload.
@@ -81,10 +82,16 @@ impl<'p> Reader<'p> {
 
     /// Spends bytes that the payload does not have, and the work to make them.
     pub(super) fn spend_bytes(&mut self, bytes: usize) -> Result<(), Fault> {
+        self.spent_bytes = self.spent_bytes.saturating_add(bytes);
         self.spend(|budget| {
             budget.spend_bytes(bytes)?;
             budget.spend_work((bytes / BYTES_PER_STEP) as u64)
         })
+    }
+
+    /// The sum of [`Reader::spend_bytes`], also without a budget.
+    pub(super) fn spent_bytes(&self) -> usize {
+        self.spent_bytes
     }
 
     /// Whether everything was read.
@@ -147,6 +154,11 @@ impl<'p> Reader<'p> {
     /// A string, borrowed unless it was stored as a number or compressed.
     pub(super) fn string(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
         self.string_times(1)
+    }
+
+    /// The value of a string. It is free: like SETRANGE, it makes at most one of the longest strings.
+    pub(super) fn whole_value(&mut self) -> Result<Cow<'p, [u8]>, Fault> {
+        self.string_times(0)
     }
 
     /// A string whose elements are each given a place of their own, which takes far more memory.

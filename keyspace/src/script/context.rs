@@ -56,6 +56,16 @@ pub trait ScriptHost: Send + Sync {
     /// Whether memory is full, so that commands with DENYOOM are refused.
     fn is_out_of_memory(&self) -> bool;
 
+    /// How many bytes the data may grow by; `None`: there is no limit.
+    fn room_bytes(&self) -> Option<i64> {
+        None
+    }
+
+    /// How many bytes the replies that ONCE keeps may take.
+    fn kept_replies_bytes_max(&self) -> usize {
+        usize::MAX
+    }
+
     /// Writes to the log (`redis.log`). The levels are Redis': from 0, debug, to 3, warning.
     fn log(&self, level: u8, text: &str);
 }

@@ -43,6 +43,8 @@ pub(crate) struct Draft {
     databases_changed: bool,
     /// The replies that ONCE kept on this draft, by their names.
     kept_replies: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Their size.
+    new_replies_bytes: usize,
     /// Whether the last draft had effects.
     had_effects: bool,
     now_ms: u64,
@@ -71,6 +73,7 @@ impl Draft {
             copied_keys: vec![BTreeSet::new(); databases.into()],
             databases_changed: false,
             kept_replies: BTreeMap::new(),
+            new_replies_bytes: 0,
             had_effects: false,
             now_ms: 0,
             effects: Effects::default(),
@@ -80,13 +83,13 @@ impl Draft {
 
     /// Starts again from the base's current state, whatever happened to the previous draft. Until
     /// the effects are applied, nothing else may write to the base.
-    pub(crate) fn begin(&mut self, clock: Clock) {
+    pub(crate) fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
         // If there are effects here, the previous draft was abandoned.
         let unchanged = !self.had_effects && self.effects.is_empty();
         let valid = self.base.copy_cache().take_effects_applied() || unchanged;
         self.had_effects = false;
         self.clear(valid);
-        self.overlay.begin_like(&self.base, clock);
+        self.overlay.begin_like(&self.base, clock, room_bytes);
         self.now_ms = clock.now_ms.max(self.base.last_now_ms());
         self.effects = Effects::after(self.base.last_seed());
     }
@@ -119,6 +122,7 @@ impl Draft {
         }
         self.changed.0.clear();
         self.kept_replies.clear();
+        self.new_replies_bytes = 0;
     }
 
     /// Size of the effects so far.
@@ -160,10 +164,16 @@ impl Draft {
         kept
     }
 
+    /// Bytes of the replies that ONCE keeps, in the base and on this draft.
+    pub(crate) fn kept_replies_bytes(&self) -> usize {
+        self.base.database(KEPT_REPLIES).content_bytes() + self.new_replies_bytes
+    }
+
     /// Keeps a reply for ONCE until this time.
     pub(crate) fn keep_reply(&mut self, name: Vec<u8>, reply: Vec<u8>, expires_at_ms: u64) {
         let time = expires_at_ms.to_string();
         self.effects.push(KEPT_REPLIES, &[b"set", &name, &reply, b"pxat", time.as_bytes()]);
+        self.new_replies_bytes += name.len() + reply.len();
         self.kept_replies.insert(name, reply);
     }
 
@@ -218,10 +228,13 @@ impl Draft {
         let before = writer.random;
         let clock = Clock { now_ms: self.now_ms, seed: before };
         let calls = std::slice::from_ref(call);
-        self.overlay.run(&mut writer, calls, clock, &mut self.changed, reply, &mut |_, _| {});
+        let mut has_run = false;
+        self.overlay
+            .run(&mut writer, calls, clock, &mut self.changed, reply, &mut |_, _| has_run = true);
         let drew = writer.random != before;
         drop(writer);
-        if !call.command.run.writes() {
+        // Effects have no budget, so a command that was refused here would run there.
+        if !call.command.run.writes() || !has_run {
             return;
         }
         if drew {
@@ -293,10 +306,15 @@ impl Draft {
                 Reply::Integer(count as i64)
             }
             Coverage::Database(DatabaseCommand::Keys) => {
-                let mut names = items(self.read_one(&self.base, base_db, call.args));
-                names.retain(is_in_base);
-                names.extend(items(self.read_one(&self.overlay, call.db, call.args)));
-                Reply::Array(names)
+                let base = self.read_one(&self.base, base_db, call.args);
+                match (base, self.read_one(&self.overlay, call.db, call.args)) {
+                    (Reply::Array(mut names), Reply::Array(more)) => {
+                        names.retain(is_in_base);
+                        names.extend(more);
+                        Reply::Array(names)
+                    }
+                    (Reply::Array(_), error) | (error, _) => error,
+                }
             }
             Coverage::Database(DatabaseCommand::RandomKey) => {
                 // Any key will do: one of the base, if a few tries find one that was not copied.
@@ -328,9 +346,9 @@ impl Draft {
             let mut all: Vec<&[u8]> = call.args.to_vec();
             all[1] = b"0";
             all.extend([&b"COUNT"[..], b"1000000000"]);
-            if let Reply::Array(parts) = self.read_one(&self.overlay, call.db, &all) {
-                names.extend(parts.into_iter().nth(1).map(items).unwrap_or_default());
-            }
+            let more = self.read_one(&self.overlay, call.db, &all);
+            let Reply::Array(parts) = more else { return more };
+            names.extend(parts.into_iter().nth(1).map(items).unwrap_or_default());
         }
         Reply::Array(vec![cursor, Reply::Array(names)])
     }

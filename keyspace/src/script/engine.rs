@@ -83,7 +83,8 @@ impl Engine {
             (self.redis_version, self.scripts, self.functions) = (redis_version, None, None);
         }
         let mut context = self.context.borrow_mut();
-        context.draft.begin(clock);
+        let room_bytes = context.host.room_bytes();
+        context.draft.begin(clock, room_bytes);
         context.published.clear();
         context.published_bytes = 0;
         // Any seed will do: scripts that need a certain one call `math.randomseed`.
@@ -130,6 +131,22 @@ impl Engine {
     /// A reply that ONCE kept, in the keyspace or on this draft.
     pub(crate) fn kept_reply(&self, name: &[u8]) -> Option<Vec<u8>> {
         self.context.borrow_mut().draft.kept_reply(name)
+    }
+
+    /// Whether ONCE may keep another reply.
+    pub(crate) fn may_keep_reply(&self) -> bool {
+        let context = self.context.borrow();
+        context.draft.kept_replies_bytes() < context.host.kept_replies_bytes_max()
+    }
+
+    /// Whether commands that take memory are refused.
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.context.borrow().host.is_out_of_memory()
+    }
+
+    /// See [`Keyspace::tokens_lost_ms`].
+    pub(crate) fn tokens_lost_ms(&self) -> u64 {
+        self.keyspace.tokens_lost_ms()
     }
 
     /// Keeps a reply for ONCE, as one of the effects.

@@ -170,12 +170,13 @@ fn a_script_cannot_list_more_keys_for_sort_than_its_budget_allows() {
 #[test]
 fn a_payload_that_decompresses_too_far_is_refused() {
     const STRING: u8 = 0;
+    const SET_INTSET: u8 = 11;
     const ZSET_LISTPACK: u8 = 17;
     let restore = |kind, copies| {
         World::new(1).run(&[b"RESTORE", b"k", b"0", &compressed_payload(kind, copies)])
     };
-    assert_eq!(restore(STRING, 20_000), Reply::OK);
-    for reply in [restore(STRING, 600_000), restore(ZSET_LISTPACK, 20_000)] {
+    assert_eq!(restore(STRING, 600_000), Reply::OK);
+    for reply in [restore(SET_INTSET, 600_000), restore(ZSET_LISTPACK, 20_000)] {
         assert!(error(&reply).is_some_and(|text| text.starts_with(TOO_LARGE)), "{reply:?}");
     }
 }

@@ -1,6 +1,8 @@
 //! Tests of the keyspace's public interface: its commands, and its guarantees about time, pins and
 //! replicas.
 
+mod budget_of_basic_types;
+mod budget_of_other_types;
 mod counts;
 mod discards;
 mod drafts;

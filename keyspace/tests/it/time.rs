@@ -135,16 +135,22 @@ fn the_expiry_cycle_checks_a_large_slot_in_parts() {
     }
     world.now_ms += 2;
     let mut found = Vec::new();
-    let mut cursor = 0;
-    let mut calls = 0;
-    loop {
-        cursor = world.keyspace.expired(world.now_ms, cursor, 1_000, &|_| true, &mut found);
-        calls += 1;
-        if cursor == 0 {
-            break;
-        }
-    }
-    assert_eq!((found.len(), calls), (300, 2));
+    let search = |world: &World, found: &mut _| {
+        world.keyspace.expired(world.now_ms, 1_000, &|_| true, found)
+    };
+    assert!(!search(&world, &mut found));
+    world.words("set other 1 px 1");
+    world.words("set {t}later 1 px 50");
+    world.now_ms += 2;
+    let before = found.len();
+    assert!(search(&world, &mut found));
+    assert_eq!((found.len(), &found[before].key[..]), (301, &b"other"[..]), "others do not wait");
+
+    assert_eq!(world.sweep(1_000).len(), 301);
+    world.sweep(1_000);
+    assert!(search(&world, &mut Vec::new()), "the slot is not searched for ever");
+    world.now_ms += 50;
+    assert_eq!(world.sweep(1_000).len(), 1, "a key that came during a pass is not forgotten");
 }
 
 #[test]

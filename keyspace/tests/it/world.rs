@@ -210,16 +210,15 @@ impl World {
     /// The leader's expiry cycle: finds expired keys and fields, and deletes them.
     pub(crate) fn sweep(&mut self, limit: usize) -> Vec<Expired> {
         let (before, mut all) = (self.db, Vec::new());
-        let mut cursor = 0;
         loop {
             let mut found = Vec::new();
-            cursor = self.keyspace.expired(self.now_ms, cursor, limit, &|_| true, &mut found);
+            let is_round = self.keyspace.expired(self.now_ms, limit, &|_| true, &mut found);
             for Expired { db, key, .. } in &found {
                 self.db = *db;
                 self.run(&[b"ringfort.expire", key]);
             }
             all.append(&mut found);
-            if cursor == 0 {
+            if is_round {
                 break;
             }
         }

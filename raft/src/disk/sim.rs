@@ -73,6 +73,19 @@ struct State {
     lie: SkippedSyncs,
     sync_time_max: Duration,
     sync_times: Random,
+    hang: Hang,
+}
+
+/// Whether the task that writes the log has to wait for the disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Hang {
+    /// No.
+    #[default]
+    None,
+    /// Yes.
+    Timed,
+    /// Yes, and the log does not measure that: a planted bug.
+    Untimed,
 }
 
 #[derive(Debug, Default)]
@@ -135,6 +148,19 @@ impl SimDisk {
     pub fn behave(&self, seed: u64, sync_time_max: Duration, lie: SkippedSyncs) {
         let mut state = self.state.lock();
         (state.sync_times, state.sync_time_max, state.lie) = (Random(seed), sync_time_max, lie);
+    }
+
+    /// Lets the log's writes and syncs hang, or go on.
+    pub fn hang(&self, hang: Hang) {
+        self.state.lock().hang = hang;
+    }
+
+    /// Waits while the disk hangs in this way.
+    #[cfg(feature = "sim")]
+    pub(crate) async fn wait_while(&self, hang: Hang) {
+        while self.state.lock().hang == hang {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     /// How long the next sync takes.

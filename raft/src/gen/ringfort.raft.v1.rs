@@ -15,6 +15,22 @@ pub struct Introduction {
     /// The last mark that the sender received from the receiver before this.
     #[prost(message, optional, tag = "4")]
     pub heard: ::core::option::Option<Mark>,
+    /// Not before 0.3.0.
+    #[prost(message, optional, tag = "5")]
+    pub foundings: ::core::option::Option<Foundings>,
+}
+/// Which formation of a group a folder's data belongs to; see founding.rs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Foundings {
+    /// Of each group that has committed something in the sender's folder.
+    #[prost(map = "uint32, fixed64", tag = "1")]
+    pub of_groups: ::std::collections::HashMap<u32, u64>,
+    /// Of the sender's folder as a whole, once it has data.
+    #[prost(fixed64, optional, tag = "2")]
+    pub of_folder: ::core::option::Option<u64>,
+    /// Of the receiver's folder, when `heard` was received.
+    #[prost(fixed64, optional, tag = "3")]
+    pub heard: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Mark {
@@ -114,12 +130,25 @@ pub struct AppendRequest {
     /// Likewise the receiver.
     #[prost(uint64, tag = "6")]
     pub to: u64,
+    /// In a heartbeat: the wall clocks of the leader and of the replicas that answered it; see clocks.rs.
+    #[prost(message, repeated, tag = "7")]
+    pub clocks: ::prost::alloc::vec::Vec<WallClock>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WallClock {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub unix_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendReply {
     /// The replica's vote lease: for this long after the request it votes for no other node.
     #[prost(uint64, tag = "4")]
     pub patience_ms: u64,
+    /// For a heartbeat: the replica's wall clock. Not before 0.3.0.
+    #[prost(uint64, optional, tag = "5")]
+    pub unix_ms: ::core::option::Option<u64>,
     #[prost(oneof = "append_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<append_reply::Outcome>,
 }
@@ -161,6 +190,9 @@ pub struct VoteReply {
     pub last: ::core::option::Option<LogId>,
     #[prost(bool, tag = "3")]
     pub granted: bool,
+    /// As in an append's reply.
+    #[prost(uint64, optional, tag = "4")]
+    pub unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferRequest {

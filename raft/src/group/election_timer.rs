@@ -100,8 +100,8 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
         let due = match turn {
             _ if group.abstains() => None,
             ElectionTurn::Leads | ElectionTurn::NotVoter => None,
-            // Checked again later: no event tells when the replica has what it lacked.
-            _ if group.has_unknown_loss() || !group.is_filled() => {
+            // Checked again later: no event tells when the replica has what it lacked, or its disk answers.
+            _ if group.has_unknown_loss() || !group.is_filled() || group.disk_hangs() => {
                 Some(Instant::now() + timing.candidacy_timeout())
             }
             ElectionTurn::OnlyVoter => {

@@ -1,19 +1,19 @@
 //! Starts a group and its background tasks.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
-use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
+use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
 use super::election_timer::run_election_timer;
+use super::forming::{form, form_unless_formed, keep_founding};
 use super::leader_silence::LeaderSilence;
 use super::lease::{Clock, Lease};
 use super::packing::move_to_packs;
@@ -22,10 +22,13 @@ use super::sequencer::Sequencer;
 use super::standalone::Standalone;
 use super::starting_over::await_refill;
 use super::vote_lease::{self, VoteLeases};
+use super::withdrawal::withdraw_while_disk_hangs;
 use super::{Group, GroupLease, GroupOptions, Inner, Leadership, NO_LEADER, Timing};
 use crate::archive::kept_at_start;
 use crate::checkpoint;
+use crate::clocks::Clocks;
 use crate::log::{GroupLog, GroupReader};
+use crate::marks::random_number;
 use crate::network::{Network, SnapshotTransfers, introduce};
 use crate::refill::LostState;
 use crate::state_machine::{LogGrowth, StateMachine};
@@ -116,11 +119,13 @@ pub(super) async fn start(
     let clock = Clock::new();
     let vote_leases = Arc::new(VoteLeases::default());
     let snapshot_transfers = Arc::new(SnapshotTransfers::default());
-    exchange_marks(&options, storage, peers);
+    let (clocks, is_withdrawn) = (Arc::new(Clocks::new(options.node)), Arc::default());
     let lost_state = storage.refill().lost_state(options.group);
     let mut log = with_old_vote(storage.group_log(options.group), lost_state).await?;
     let caught_up = state_machine.catch_up(&mut log).await;
     caught_up.map_err(|error| Trouble::Stopped(stop_reason(&trouble, &error)))?;
+    let has_commits = state_machine.applied().is_some_and(|id| id.index() > 0);
+    exchange_marks(&options, storage, peers, has_commits || lost_state.is_some());
     let reader = log.reader();
     let network = Network {
         group: options.group,
@@ -129,6 +134,9 @@ pub(super) async fn start(
         snapshot_transfers: Arc::clone(&snapshot_transfers),
         growth: Arc::clone(&growth),
         log: reader.clone(),
+        clocks: Arc::clone(&clocks),
+        reversions: Arc::default(),
+        is_withdrawn: Arc::clone(&is_withdrawn),
     };
     let (sequencer, pristine, may_have_voted) = if options.standalone {
         let started = Standalone::start(&options, log, state_machine, Arc::clone(&trouble));
@@ -177,6 +185,8 @@ pub(super) async fn start(
         leader_silence: Mutex::new(LeaderSilence::new(Instant::now())),
         kept_for_archive: Mutex::new(kept_for_archive),
         runtime: tokio::runtime::Handle::current(),
+        clocks,
+        is_withdrawn,
         checkpoints,
         level,
         sequencer,
@@ -187,8 +197,12 @@ pub(super) async fn start(
     spawn_tasks(&group, reader, growth, trouble);
     if let Some(lost_state) = lost_state {
         tokio::spawn(await_refill(group.clone(), lost_state));
-    } else if pristine && group.inner.options.bootstrap && !group.has_unknown_loss() {
-        bootstrap(&group).await?;
+    } else if pristine && group.inner.options.bootstrap {
+        if group.inner.options.members.len() > 1 || group.has_unknown_loss() {
+            tokio::spawn(form_unless_formed(group.clone()));
+        } else {
+            form(&group, random_number()).await?;
+        }
     }
     Ok(group)
 }
@@ -208,6 +222,8 @@ fn spawn_tasks(
     tokio::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
     if let Some(raft) = group.inner.sequencer.raft() {
         tokio::spawn(run_election_timer(group.clone(), raft.clone()));
+        tokio::spawn(keep_founding(group.clone()));
+        tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     }
     tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
     tokio::spawn(move_to_packs(Arc::downgrade(&group.inner)));
@@ -227,9 +243,12 @@ async fn silent_until(
 }
 
 /// Exchanges the data folder's marks with other nodes.
-fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers) {
+fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers, had_commits: bool) {
     let folder = storage.folder();
     folder.add_group(options.group);
+    if had_commits {
+        folder.fix_founding(options.group);
+    }
     if peers.identity().set_folder(folder) {
         tokio::spawn(introduce(Arc::downgrade(folder), peers.clone(), storage.persistent_states()));
     }
@@ -266,15 +285,6 @@ async fn restored(
     .await
 }
 
-async fn bootstrap(group: &Group) -> Result<(), Trouble> {
-    let members = group.inner.options.members.iter();
-    let members: BTreeMap<u64, BasicNode> =
-        members.map(|(node, address)| (*node, BasicNode::new(address))).collect();
-    let refused = |why: String| Trouble::Refused(format!("the group cannot be formed: {why}"));
-    let raft = group.raft().map_err(|status| refused(status.message().into()))?;
-    raft.initialize(members).await.map_err(|error| refused(error.to_string()))
-}
-
 /// Why the group stopped: the first failure that this crate recorded, or else openraft's error.
 fn stop_reason(trouble: &OnceLock<String>, otherwise: &dyn std::fmt::Display) -> String {
     trouble.get().cloned().unwrap_or_else(|| otherwise.to_string())
@@ -288,7 +298,7 @@ async fn publish_leadership(group: Group, trouble: Arc<OnceLock<String>>) {
             let metrics = server.borrow_watched();
             (metrics.vote.leader_id.term, metrics.current_leader)
         };
-        group.inner.publish(Leadership { term, leader });
+        group.inner.publish_from_raft(Leadership { term, leader });
         if server.changed().await.is_err() {
             break;
         }

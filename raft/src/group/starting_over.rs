@@ -4,7 +4,8 @@
 //! Applied entries cannot be undone, and openraft assumes that they never have to be. But with
 //! [`Fsync::EverySec`](crate::Fsync) a power cut may take entries from a quorum that a replica which was
 //! suspended meanwhile has already applied. So each message of a leader is compared with what is committed
-//! here before openraft sees it.
+//! here before openraft sees it. With [`Fsync::Always`] no power cut explains a contradiction, and this replica may be
+//! the last that has acknowledged writes: it stops, and a person decides.
 
 use std::sync::atomic::Ordering;
 
@@ -14,7 +15,7 @@ use super::Group;
 use crate::checkpoint;
 use crate::refill::LostState;
 use crate::types::{LogId, Vote};
-use crate::{GroupId, Trouble};
+use crate::{Fsync, GroupId, Trouble};
 
 impl Group {
     /// Discards this node's log and checkpoints, including those of its other groups; the leaders send
@@ -22,7 +23,7 @@ impl Group {
     ///
     /// When this returns, the decision is on disk, and [`Group::failed`] says why the process has to exit.
     /// It has to be started again if [`starts_over`](crate::starts_over) says so. The replica votes for
-    /// nobody until it has what it lacks, and its old data is kept until then. A kill at any moment changes
+    /// nobody until it has what it lacks, and its old data is set aside. A kill at any moment changes
     /// nothing of that.
     ///
     /// Refused if this replica is its group's only voter: no other replica has its data.
@@ -46,7 +47,24 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this replica is about to start over; it accepts no messages any more.
+    /// Reacts to a [`Group::contradiction`]. The process has to exit in either case.
+    pub(crate) async fn resolve_contradiction(&self, what: &str) -> Result<(), Trouble> {
+        if self.inner.storage.fsync() != Fsync::Always {
+            let cause =
+                "a majority lost acknowledged writes, as after a power cut without fsync = always";
+            return self.start_over(&format!("{what}: {cause}")).await;
+        }
+        if !self.inner.is_starting_over.swap(true, Ordering::SeqCst) {
+            self.inner.fail(format!(
+                "{what}: the others run on empty or old data folders. This node keeps its data and \
+                 stops. Give them their folders back or, to give up this node's data, start it on \
+                 an empty folder"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether this replica is about to start over or to stop; it accepts no messages any more.
     pub(crate) fn is_starting_over(&self) -> bool {
         self.inner.is_starting_over.load(Ordering::SeqCst)
     }
@@ -90,8 +108,7 @@ fn describe_contradiction(
 ) -> String {
     format!(
         "group {group}: the leader, node {}, has a different entry {} than this node, which had \
-         applied entries up to {}: a majority lost acknowledged writes, as after a power cut \
-         without fsync = always",
+         applied entries up to {}",
         leader.leader_id.voted_for,
         theirs.index(),
         committed.index()

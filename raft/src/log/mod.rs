@@ -37,6 +37,7 @@
 //! Left out: removing a group (its few entries are copied forward for ever), compression,
 //! encryption.
 
+mod disk_wait;
 mod group_log;
 mod queue;
 mod record;
@@ -256,6 +257,15 @@ impl Log {
     /// task would wait with them.
     pub(crate) async fn wait_for_room(&self) {
         self.shared.wait_for_room().await;
+    }
+
+    pub(crate) fn fsync(&self) -> Fsync {
+        self.shared.options.fsync
+    }
+
+    /// Whether what is being written or synced is long overdue.
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.shared.disk_wait.is_overdue()
     }
 
     /// The feature level that decides the log's format; groups raise it.

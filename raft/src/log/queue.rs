@@ -18,6 +18,7 @@ use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use super::disk_wait::DiskWait;
 use super::writer::{Item, Op, Writer};
 use super::{Files, Fsync, Groups, LogOptions, TICK, record, state};
 use crate::disk::Disk;
@@ -39,6 +40,7 @@ pub(super) struct Shared {
     pub(super) files: Files,
     pub(super) groups: Groups,
     pub(super) level: Arc<NodeLevel>,
+    pub(super) disk_wait: DiskWait,
     queue: Mutex<Queue>,
     /// Wakes the thread.
     wake: Condvar,
@@ -93,6 +95,7 @@ impl Shared {
             files,
             groups,
             level: Arc::clone(&writer.level),
+            disk_wait: DiskWait::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
             #[cfg(feature = "sim")]
@@ -359,6 +362,7 @@ fn run(shared: &Shared) {
         }
         if queue.urgent {
             queue.busy = true;
+            let _waiting = shared.disk_wait.begin(queue.bytes);
             let items = take(&mut queue);
             drop(queue);
             shared.work(items);
@@ -378,7 +382,9 @@ fn run(shared: &Shared) {
         let now = Instant::now();
         if now >= next_tick {
             next_tick = now + TICK;
+            let waiting = shared.disk_wait.begin(0);
             shared.tick();
+            drop(waiting);
             let mut queue = shared.queue.lock();
             queue.dormant = !queue.urgent && (shared.is_idle(&queue) || shared.is_poisoned());
         }
@@ -394,6 +400,8 @@ pub(super) async fn run_as_task(shared: Arc<Shared>, disk: crate::SimDisk) {
             biased;
             () = shared.task_wake.notified() => {}
             _ = ticks.tick() => {
+                let _waiting = shared.disk_wait.begin(0);
+                disk.wait_while(crate::Hang::Timed).await;
                 shared.tick();
                 continue;
             }
@@ -410,7 +418,10 @@ pub(super) async fn run_as_task(shared: Arc<Shared>, disk: crate::SimDisk) {
                 }
                 take(&mut queue)
             };
+            disk.wait_while(crate::Hang::Untimed).await;
+            let _waiting = shared.disk_wait.begin(0);
             tokio::time::sleep(disk.sync_time()).await;
+            disk.wait_while(crate::Hang::Timed).await;
             shared.work(items);
         }
     }

@@ -3,6 +3,7 @@
 //! openraft itself gives up heartbeats and votes that are not answered in time.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, StorageError};
 use parking_lot::Mutex;
@@ -34,9 +35,10 @@ use super::commit_piggyback::CommitPiggyback;
 use super::follower_backlog::FollowerBacklog;
 use super::in_flight::InFlight;
 use super::limits;
-use super::{Peers, SnapshotTransfers};
+use super::{Peers, Reversions, SnapshotTransfers};
 use crate::checkpoint::{self, Checkpoint, Unit};
 use crate::checksum::crc32c;
+use crate::clocks::Clocks;
 use crate::group::VoteLeases;
 use crate::large::off_thread;
 use crate::log::GroupReader;
@@ -44,14 +46,15 @@ use crate::pb::raft_client::RaftClient;
 use crate::state_machine::{LogGrowth, Snapshot};
 use crate::types::{TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{GroupId, NodeId, Trouble, UnitId, pb};
+use crate::{GroupId, NodeId, Trouble, UnitId, pb, uptime};
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Interval between checks whether a peer still answers, and keeps up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Makes the links of one group.
+/// Makes the links of one group, and has what they share.
+#[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) group: GroupId,
     pub(crate) peers: Peers,
@@ -59,6 +62,10 @@ pub(crate) struct Network {
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) growth: Arc<LogGrowth>,
     pub(crate) log: GroupReader,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) reversions: Arc<Reversions>,
+    /// Nothing is sent while this is set; see `group::withdrawal`.
+    pub(crate) is_withdrawn: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -82,23 +89,14 @@ impl Network {
         {
             tracing::error!(group = self.group, node = target, "{trouble}");
         }
-        let (peers, vote_leases) = (self.peers.clone(), Arc::clone(&self.vote_leases));
-        let (snapshot_transfers, growth) =
-            (Arc::clone(&self.snapshot_transfers), Arc::clone(&self.growth));
-        let (group, log) = (self.group, self.log.clone());
-        Link { group, target, peers, vote_leases, snapshot_transfers, growth, log, heartbeat }
+        Link { network: self.clone(), target, heartbeat }
     }
 }
 
 /// One group's connection to one peer.
 pub(crate) struct Link {
-    group: GroupId,
+    network: Network,
     target: NodeId,
-    peers: Peers,
-    vote_leases: Arc<VoteLeases>,
-    snapshot_transfers: Arc<SnapshotTransfers>,
-    growth: Arc<LogGrowth>,
-    log: GroupReader,
     /// Heartbeats are calls of their own, so that they never wait behind entries.
     heartbeat: bool,
 }
@@ -106,7 +104,9 @@ pub(crate) struct Link {
 impl Link {
     /// For heartbeats, votes and transfers of leadership.
     fn urgent_client(&self) -> RpcResult<RaftClient<Channel>> {
-        let channel = self.peers.urgent_channel(self.target).ok_or_else(|| self.no_address())?;
+        self.check_not_withdrawn()?;
+        let channel =
+            self.network.peers.urgent_channel(self.target).ok_or_else(|| self.no_address())?;
         Ok(RaftClient::new(channel)
             .max_encoding_message_size(limits::SMALL_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX))
@@ -114,7 +114,24 @@ impl Link {
 
     /// For entries and snapshots.
     fn bulk_channel(&self) -> RpcResult<Channel> {
-        self.peers.bulk_channel(self.target).ok_or_else(|| self.no_address())
+        self.check_not_withdrawn()?;
+        self.network.peers.bulk_channel(self.target).ok_or_else(|| self.no_address())
+    }
+
+    fn check_not_withdrawn(&self) -> RpcResult<()> {
+        match self.network.is_withdrawn.load(Ordering::Relaxed) {
+            true => Err(unreachable("this node's disk hangs")),
+            false => Ok(()),
+        }
+    }
+
+    fn read_vote_reply(
+        &self,
+        reply: pb::VoteReply,
+        asked_at: Duration,
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
+        self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
+        wire::read_vote_reply(reply).map_err(malformed_reply)
     }
 
     fn no_address(&self) -> RPCError<TypeConfig> {
@@ -123,8 +140,8 @@ impl Link {
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let identity = self.peers.identity();
-        identity.stamp(request.metadata_mut(), self.target, Some(self.group));
+        let identity = self.network.peers.identity();
+        identity.stamp(request.metadata_mut(), self.target, Some(self.network.group));
         request
     }
 
@@ -138,11 +155,17 @@ impl Link {
         let Some(request) = input.next().await else {
             return Ok(stream::empty().boxed());
         };
-        let request = self.request(wire::append_request(request));
-        let mut client = self.urgent_client()?;
+        let clocks = self.network.clocks.to_pass_on();
+        let request = self.request(pb::AppendRequest { clocks, ..wire::append_request(request) });
+        let (mut client, asked_at) = (self.urgent_client()?, uptime());
         let reply = client.heartbeat(request).await.map_err(|status| failed(&status))?.into_inner();
-        self.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
+        self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
+        self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
+        // A heartbeat names the last entry that the follower has acknowledged.
+        if matches!(result, Ok(Err(StreamAppendError::Conflict(_)))) {
+            self.network.reversions.count(self.target);
+        }
         Ok(stream::once(async { result }).boxed())
     }
 
@@ -174,11 +197,16 @@ impl Link {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let (group, to) = (self.group, self.target);
+        let (group, to) = (self.network.group, self.target);
         let answers = Arc::new(Mutex::new(InFlight::default()));
         let in_flight = Arc::clone(&answers);
-        let mut piggyback = CommitPiggyback::new(self.log.clone());
+        let mut piggyback = CommitPiggyback::new(self.network.log.clone());
+        let is_withdrawn = Arc::clone(&self.network.is_withdrawn);
+        let has_reverted = self.network.reversions.since_now(to);
         let requests = stream::poll_fn(move |context| {
+            if is_withdrawn.load(Ordering::Relaxed) {
+                return Poll::Ready(None);
+            }
             // Locked while openraft makes the request, since openraft counts it as in flight from then on.
             let mut in_flight = in_flight.lock();
             ready!(in_flight.poll_send(context));
@@ -201,12 +229,13 @@ impl Link {
         });
         let body = Body::new(AppendBody::new(appends.boxed()));
         let replies = self.open_append(body, option.soft_ttl()).await?;
-        let (target, vote_leases) = (self.target, Arc::clone(&self.vote_leases));
+        let (target, vote_leases) = (self.target, Arc::clone(&self.network.vote_leases));
         let mut last_reported_ms = None;
         let consumer = AnswerConsumer(Arc::clone(&answers));
         // Ends when the service ends it, which it does cleanly after the input's end.
-        let mut results = replies.filter_map(move |reply| {
+        let results = replies.filter_map(move |reply| {
             let result = match reply {
+                Ok(_) if has_reverted() => Err(failed(&reverted())),
                 Ok(reply) => {
                     if last_reported_ms.replace(reply.patience_ms) != Some(reply.patience_ms) {
                         vote_leases.replace(target, Duration::from_millis(reply.patience_ms));
@@ -221,26 +250,34 @@ impl Link {
             };
             future::ready(counts.then_some(result))
         });
-        let mut checks = tokio::time::interval(CHECK_INTERVAL);
-        let mut backlog = FollowerBacklog::new(Arc::clone(&self.growth));
-        let asking = stream::poll_fn(move |context| {
-            consumer.0.lock().answer_processed();
-            while checks.poll_tick(context).is_ready() {
-                if consumer.0.lock().is_overdue(Instant::now()) {
-                    return Poll::Ready(Some(Err(unreachable("the peer acknowledges no entries"))));
-                }
-                if backlog.is_too_much() {
-                    return Poll::Ready(Some(Err(unreachable("the peer is too far behind"))));
-                }
-            }
-            let result = ready!(results.poll_next_unpin(context));
-            if let Some(Ok(Ok(Some(matched)))) = &result {
-                backlog.matched(matched.index());
-            }
-            Poll::Ready(result)
-        });
-        Ok(asking.boxed())
+        Ok(supervised(results, consumer, FollowerBacklog::new(Arc::clone(&self.network.growth))))
     }
+}
+
+/// Ends a stream of answers with an error when its peer acknowledges nothing, or falls too far behind.
+fn supervised(
+    mut results: impl Stream<Item = RpcResult<StreamAppendResult<TypeConfig>>> + Send + Unpin + 'static,
+    consumer: AnswerConsumer,
+    mut backlog: FollowerBacklog,
+) -> BoxStream<'static, RpcResult<StreamAppendResult<TypeConfig>>> {
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    let asking = stream::poll_fn(move |context| {
+        consumer.0.lock().answer_processed();
+        while checks.poll_tick(context).is_ready() {
+            if consumer.0.lock().is_overdue(Instant::now()) {
+                return Poll::Ready(Some(Err(unreachable("the peer acknowledges no entries"))));
+            }
+            if backlog.is_too_much() {
+                return Poll::Ready(Some(Err(unreachable("the peer is too far behind"))));
+            }
+        }
+        let result = ready!(results.poll_next_unpin(context));
+        if let Some(Ok(Ok(Some(matched)))) = &result {
+            backlog.matched(matched.index());
+        }
+        Poll::Ready(result)
+    });
+    asking.boxed()
 }
 
 /// openraft's side of the answers. When openraft drops it, the stream of requests may end.
@@ -250,6 +287,10 @@ impl Drop for AnswerConsumer {
     fn drop(&mut self) {
         self.0.lock().answer_processed();
     }
+}
+
+fn reverted() -> Status {
+    Status::aborted("the peer has lost entries since the call began")
 }
 
 fn unreachable(what: &str) -> RPCError<TypeConfig> {
@@ -297,9 +338,9 @@ impl NetVote<TypeConfig> for Link {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = self.request(wire::vote_request(&request));
-        let mut client = self.urgent_client()?;
+        let (mut client, asked_at) = (self.urgent_client()?, uptime());
         let reply = client.vote(request).await.map_err(|status| failed(&status))?;
-        wire::read_vote_reply(reply.into_inner()).map_err(malformed_reply)
+        self.read_vote_reply(reply.into_inner(), asked_at)
     }
 
     async fn pre_vote(
@@ -308,9 +349,9 @@ impl NetVote<TypeConfig> for Link {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = self.request(wire::vote_request(&request));
-        let mut client = self.urgent_client()?;
+        let (mut client, asked_at) = (self.urgent_client()?, uptime());
         let reply = client.pre_vote(request).await.map_err(|status| failed(&status))?;
-        wire::read_vote_reply(reply.into_inner()).map_err(malformed_reply)
+        self.read_vote_reply(reply.into_inner(), asked_at)
     }
 }
 
@@ -331,7 +372,7 @@ impl NetTransferLeader<TypeConfig> for Link {
         if reply.refusal.is_empty() {
             return Ok(Ok(()));
         }
-        tracing::info!(group = self.group, node = self.target, "{}", reply.refusal);
+        tracing::info!(group = self.network.group, node = self.target, "{}", reply.refusal);
         let expected = request.last_log_id().cloned();
         Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual: None }))
     }
@@ -356,7 +397,7 @@ impl NetSnapshot<TypeConfig> for Link {
         let (parts, received) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
         let chunks = snapshot.snapshot.manifest().units.values().map(|unit| u64::from(unit.chunks));
         // Includes the head. Held until the answer arrives, or the call has failed.
-        let transfer = self.snapshot_transfers.begin(self.target, 1 + chunks.sum::<u64>());
+        let transfer = self.network.snapshot_transfers.begin(self.target, 1 + chunks.sum::<u64>());
         let reader = tokio::spawn(send_parts(vote, snapshot.snapshot, parts));
         let mut client = RaftClient::new(self.bulk_channel()?)
             .max_encoding_message_size(limits::SNAPSHOT_PART_BYTES_MAX)
@@ -367,6 +408,7 @@ impl NetSnapshot<TypeConfig> for Link {
                 transfer.took_one();
             }
         });
+        let has_reverted = self.network.reversions.since_now(self.target);
         let call = client.snapshot(self.request(received));
         pin_mut!(cancel);
         let reply = tokio::select! {
@@ -378,8 +420,9 @@ impl NetSnapshot<TypeConfig> for Link {
             let source = BoxedErrorSource::from_string(trouble);
             return Err(StorageError::read_snapshot(None, source).into());
         }
+        let reply = if has_reverted() { Err(reverted()) } else { reply };
         let reply = reply.map_err(|status| failed(&status))?.into_inner();
-        self.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
+        self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         let vote = wire::read_vote(reply.vote).map_err(malformed_reply)?;
         Ok(SnapshotResponse::new(vote))
     }

@@ -12,9 +12,10 @@ use tonic::{Code, Request, Response, Status};
 use super::identity::Caller;
 use super::{Groups, Peers};
 use crate::log::PersistentState;
-use crate::marks::{Folder, MARK_INTERVAL, Mark, Marks};
+use crate::marks::{Folder, HeardMark, MARK_INTERVAL, Mark, Marks, Relation};
 use crate::pb::folders_client::FoldersClient;
 use crate::pb::folders_server::Folders;
+use crate::pb::raft_client::RaftClient;
 use crate::types::LogId;
 use crate::{GroupId, NodeId, checkpoint, pb, wire};
 
@@ -46,6 +47,7 @@ impl Folders for FoldersService {
         let folder =
             folder.ok_or_else(|| Status::unavailable("this node's data folder is not open yet"))?;
         let answer = introduction(&folder, caller.node);
+        // A stranger gets the answer too: that is how it learns what it is.
         process_introduction(&folder, caller.node, request.into_inner());
         save_received_marks(folder).await;
         Ok(Response::new(answer))
@@ -77,24 +79,42 @@ async fn save_received_marks(folder: Arc<Folder>) {
 fn introduction(folder: &Folder, to: NodeId) -> pb::Introduction {
     let marks = folder.marks();
     let message = |mark: Mark| pb::Mark { number: mark.number, chance: mark.chance };
+    let heard = folder.received_mark(to);
+    let foundings = pb::Foundings {
+        of_groups: folder.foundings().all_fixed().into_iter().collect(),
+        of_folder: folder.founding(),
+        heard: heard.and_then(|heard| heard.founding),
+    };
     pb::Introduction {
         life: folder.incarnation(),
         known_upto: marks.known_upto,
         marks: marks.latest.into_iter().map(message).collect(),
-        heard: folder.received_mark(to).map(message),
+        heard: heard.map(|heard| message(heard.mark)),
+        foundings: Some(foundings),
     }
 }
 
-fn process_introduction(folder: &Folder, node: NodeId, introduction: pb::Introduction) {
+fn process_introduction(folder: &Folder, node: NodeId, introduction: pb::Introduction) -> Relation {
     let read = |mark: pb::Mark| Mark { number: mark.number, chance: mark.chance };
-    if let Some(heard) = introduction.heard
-        && let Err(trouble) = folder.check_returned_mark(node, read(heard))
-    {
-        tracing::error!("cannot record that the data folder was lost: {trouble}");
+    let foundings = introduction.foundings.unwrap_or_default();
+    if let Some(mark) = introduction.heard.map(read) {
+        match folder.check_returned_mark(node, HeardMark { mark, founding: foundings.heard }) {
+            Ok(Relation::Peer) => {}
+            Ok(Relation::Stranger) => return Relation::Stranger,
+            Err(trouble) => {
+                tracing::error!("cannot record that the data folder was lost: {trouble}")
+            }
+        }
+    }
+    let differs = |(group, own)| foundings.of_groups.get(&group).is_some_and(|other| *other != own);
+    if folder.foundings().all_fixed().into_iter().any(differs) {
+        folder.meet_stranger(node, 0);
+        return Relation::Stranger;
     }
     let latest: VecDeque<Mark> = introduction.marks.into_iter().map(read).collect();
     let marks = Marks { known_upto: introduction.known_upto, latest };
-    folder.update_peer(node, introduction.life, &marks);
+    folder.update_peer(node, introduction.life, &marks, foundings.of_folder);
+    Relation::Peer
 }
 
 /// Exchanges marks with all other nodes for as long as the data folder is open.
@@ -144,7 +164,7 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
         marks.mark_unchanged();
         let asked = introduce_once(node, &folder, &peers);
         match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
-            Ok(Ok(())) => {
+            Ok(Ok((Relation::Peer, _))) => {
                 pause = RETRY_DELAY_MIN;
                 if marks.changed().await.is_err() {
                     return;
@@ -153,7 +173,7 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 tokio::time::sleep(OLD_VERSION_RETRY_DELAY).await;
             }
-            Ok(Err(_)) | Err(_) => {
+            Ok(Ok((Relation::Stranger, _)) | Err(_)) | Err(_) => {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(RETRY_DELAY_MAX);
             }
@@ -161,16 +181,69 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
     }
 }
 
-async fn introduce_once(node: NodeId, folder: &Weak<Folder>, peers: &Peers) -> Result<(), Status> {
+/// Exchanges marks with a node, and returns its foundings if its version has any.
+async fn introduce_once(
+    node: NodeId,
+    folder: &Weak<Folder>,
+    peers: &Peers,
+) -> Result<(Relation, Option<pb::Foundings>), Status> {
     let gone = || Status::unavailable("the node stops");
     let mut request = Request::new(introduction(&*folder.upgrade().ok_or_else(gone)?, node));
     peers.identity().stamp(request.metadata_mut(), node, None);
     let channel = peers.urgent_channel(node).ok_or_else(gone)?;
     let answer = FoldersClient::new(channel).introduce(request).await?.into_inner();
     let folder = folder.upgrade().ok_or_else(gone)?;
-    process_introduction(&folder, node, answer);
+    let foundings = answer.foundings.clone();
+    let relation = process_introduction(&folder, node, answer);
     save_received_marks(folder).await;
-    Ok(())
+    Ok((relation, foundings))
+}
+
+/// What another node knows of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Formation {
+    /// It has committed entries of the group.
+    Formed,
+    /// It has none.
+    Unformed,
+    /// Its version cannot say.
+    OlderVersion,
+    /// It does not answer.
+    Unknown,
+}
+
+/// Asks a node whether a group was formed. That also shows whether it remembers an earlier folder of this node.
+pub(crate) async fn ask_formation(
+    node: NodeId,
+    group: GroupId,
+    folder: Weak<Folder>,
+    peers: &Peers,
+) -> Formation {
+    match tokio::time::timeout(ANSWER_TIMEOUT, introduce_once(node, &folder, peers)).await {
+        Ok(Ok((_, Some(foundings)))) if foundings.of_groups.contains_key(&group) => {
+            Formation::Formed
+        }
+        Ok(Ok((_, Some(_)))) => Formation::Unformed,
+        Ok(Ok((_, None))) => Formation::OlderVersion,
+        // A node that waits for its place does not know the call either.
+        Ok(Err(status))
+            if status.code() == Code::Unimplemented && is_member(node, group, peers).await =>
+        {
+            Formation::OlderVersion
+        }
+        Ok(Err(_)) | Err(_) => Formation::Unknown,
+    }
+}
+
+/// Whether a node has the service of Raft, which every version has.
+async fn is_member(node: NodeId, group: GroupId, peers: &Peers) -> bool {
+    let Some(channel) = peers.urgent_channel(node) else { return false };
+    // Malformed, so that it has no effect.
+    let mut request = Request::new(pb::VoteRequest::default());
+    peers.identity().stamp(request.metadata_mut(), node, Some(group));
+    let mut client = RaftClient::new(channel);
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.pre_vote(request)).await;
+    matches!(answer, Ok(Err(status)) if status.code() == Code::InvalidArgument)
 }
 
 /// Asks a group's leader for the last entry of its log.

@@ -5,6 +5,9 @@
 //! ours, must not take part in a vote. Values are marked sensitive, which keeps them literal in
 //! the HTTP/2 headers: a tracer that joins late can read them.
 //!
+//! A refusal ends the connection: its sender may have resolved a name to an address that has changed hands, as those of
+//! pods do, and resolves it again only when it reconnects.
+//!
 //! A call also returns the last mark that its sender received from the receiver; see `marks`.
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -15,7 +18,8 @@ use tls::Certificate;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
-use crate::marks::{Folder, Mark};
+use crate::founding::Founding;
+use crate::marks::{Folder, HeardMark, Mark, Relation};
 use crate::{GroupId, NodeId, Trouble};
 
 const CLUSTER_KEY: &str = "ringfort-cluster";
@@ -26,6 +30,10 @@ const TO_KEY: &str = "ringfort-to";
 const LIFE_KEY: &str = "ringfort-life";
 /// The last mark that the sender received from the receiver, as NUMBER-CHANCE.
 const HEARD_KEY: &str = "ringfort-heard";
+/// The founding of the receiver's folder at that mark.
+const HEARD_FOUNDING_KEY: &str = "ringfort-heard-founding";
+/// The founding of the group that the call is about.
+const FOUNDING_KEY: &str = "ringfort-founding";
 
 /// A stranger that retries must not fill the disk with log lines.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,6 +69,8 @@ pub struct Caller {
     /// Distinguishes the node's process from earlier ones; `None`: an older version, whose folder has no
     /// marks.
     pub incarnation: Option<u64>,
+    /// The founding of the caller's group; `None`: an older version.
+    pub(crate) founding: Option<Founding>,
 }
 
 impl Identity {
@@ -109,9 +119,15 @@ impl Identity {
         }
         let Some(folder) = self.folder() else { return };
         metadata.insert(LIFE_KEY, number(folder.incarnation()));
-        let heard = folder.received_mark(to).map(|mark| format!("{}-{}", mark.number, mark.chance));
-        if let Some(heard) = heard.and_then(|heard| sensitive(&heard)) {
+        if let Some(group) = group {
+            metadata.insert(FOUNDING_KEY, number(folder.foundings().of(group)));
+        }
+        let Some(HeardMark { mark, founding }) = folder.received_mark(to) else { return };
+        if let Some(heard) = sensitive(&format!("{}-{}", mark.number, mark.chance)) {
             metadata.insert(HEARD_KEY, heard);
+        }
+        if let Some(founding) = founding {
+            metadata.insert(HEARD_FOUNDING_KEY, number(founding));
         }
     }
 
@@ -121,14 +137,18 @@ impl Identity {
         let certificate = peer.and_then(|peer| peer.certificate.as_ref());
         let caller = self.check(request.metadata(), certificate).map_err(|what| {
             self.log_refusal(&what);
+            peer.inspect(|peer| peer.hangup.request());
             Status::permission_denied(what)
         })?;
         if let Some(mark) = returned_mark(request.metadata())
             && let Some(folder) = self.folder()
         {
-            folder
+            let relation = folder
                 .check_returned_mark(caller.node, mark)
                 .map_err(|trouble| Status::unavailable(format!("its data folder: {trouble}")))?;
+            if relation == Relation::Stranger {
+                return Err(of_another_founding());
+            }
         }
         Ok(caller)
     }
@@ -168,7 +188,7 @@ impl Identity {
             None => None,
             Some(group) => Some(group.parse().map_err(|_| "a call with a malformed group")?),
         };
-        Ok(Caller { node: from, group, incarnation: read(LIFE_KEY) })
+        Ok(Caller { node: from, group, incarnation: read(LIFE_KEY), founding: read(FOUNDING_KEY) })
     }
 
     fn log_refusal(&self, what: &str) {
@@ -184,9 +204,16 @@ impl Identity {
 }
 
 /// The last mark that a caller received from this node.
-fn returned_mark(metadata: &MetadataMap) -> Option<Mark> {
-    let (number, chance) = metadata.get(HEARD_KEY)?.to_str().ok()?.split_once('-')?;
-    Some(Mark { number: number.parse().ok()?, chance: chance.parse().ok()? })
+fn returned_mark(metadata: &MetadataMap) -> Option<HeardMark> {
+    let text = |key| metadata.get(key)?.to_str().ok();
+    let (number, chance) = text(HEARD_KEY)?.split_once('-')?;
+    let mark = Mark { number: number.parse().ok()?, chance: chance.parse().ok()? };
+    Some(HeardMark { mark, founding: text(HEARD_FOUNDING_KEY).and_then(|text| text.parse().ok()) })
+}
+
+/// The refusal of a stranger.
+pub(crate) fn of_another_founding() -> Status {
+    Status::permission_denied("the two nodes belong to different clusters of the same name")
 }
 
 fn sensitive(text: &str) -> Option<AsciiMetadataValue> {
@@ -218,7 +245,7 @@ mod tests {
         peer.stamp(request.metadata_mut(), 1, Some(4));
         assert_eq!(
             here.admit(&request).unwrap(),
-            Caller { node: 2, group: Some(4), incarnation: None }
+            Caller { node: 2, group: Some(4), incarnation: None, founding: None }
         );
 
         let stranger = Identity::new("c2", 2).unwrap();

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures::stream::{self, Stream, StreamExt};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
 };
 use parking_lot::RwLock;
 use prost::Message;
@@ -16,7 +16,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::folders::FoldersService;
-use super::identity::{Caller, Identity};
+use super::identity::{Caller, Identity, of_another_founding};
 use super::{heartbeat, limits};
 use crate::checkpoint::{self, Checkpoint, Checkpoints, Draft, Manifest};
 use crate::checksum::crc32c;
@@ -27,7 +27,7 @@ use crate::pb::snapshot_part::Part;
 use crate::state_machine::{Snapshot, SnapshotMeta};
 use crate::types::{LogId, TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{Group, GroupId, NodeId, Trouble, pb};
+use crate::{Group, GroupId, NodeId, Trouble, own_unix_ms, pb};
 
 /// The groups a node hosts, by id; cheap to clone.
 #[derive(Clone)]
@@ -85,9 +85,9 @@ struct Receiver {
 }
 
 impl Receiver {
-    fn admitted<T>(&self, request: &Request<T>) -> Result<(NodeId, Group), Status> {
+    fn admitted<T>(&self, request: &Request<T>) -> Result<(Caller, Group), Status> {
         let caller = request.extensions().get::<Caller>();
-        let caller = caller.ok_or_else(|| Status::internal("the caller was not checked"))?;
+        let caller = *caller.ok_or_else(|| Status::internal("the caller was not checked"))?;
         let id = caller.group.ok_or_else(|| Status::invalid_argument("no group named"))?;
         let group = self.groups.get(id);
         // A node that starts serves its peers before its groups are restored.
@@ -96,29 +96,44 @@ impl Receiver {
         if group.is_starting_over() {
             return Err(Status::unavailable("this replica is about to start over"));
         }
-        Ok((caller.node, group))
+        group.check_founding(caller.founding)?;
+        Ok((caller, group))
     }
 
-    /// The same for a candidate, which must have shown that it has the latest data folder.
-    fn admitted_candidate<T>(&self, request: &Request<T>) -> Result<(NodeId, Group), Status> {
-        let (from, group) = self.admitted(request)?;
-        let incarnation =
-            request.extensions().get::<Caller>().and_then(|caller| caller.incarnation);
-        if self.groups.identity.folder().is_none_or(|folder| folder.trusts(from, incarnation)) {
-            return Ok((from, group));
+    /// Reads the request of a candidate, which must have shown that it has the latest data folder.
+    fn candidacy(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<(VoteRequest<TypeConfig>, Group), Status> {
+        let (Caller { node, incarnation, .. }, group) = self.admitted(&request)?;
+        if self.groups.identity.folder().is_some_and(|folder| !folder.trusts(node, incarnation)) {
+            // It soon will, unless the folder is an old one.
+            return Err(Status::unavailable(format!(
+                "node {node} has not shown that its data folder is the latest"
+            )));
         }
-        // It soon will, unless the folder is an old one.
-        Err(Status::unavailable(format!(
-            "node {from} has not shown that its data folder is the latest"
-        )))
+        let mut request = wire::read_vote_request(request.into_inner()).map_err(malformed)?;
+        check_sender(&request.vote, node).map_err(malformed)?;
+        // Only the leader that this replica follows can release it from its lease, and its successor stands for the next
+        // term. openraft 0.10.0-alpha.37 takes the word of any candidate.
+        request.leadership_transfer &= request.vote.leader_id.term == group.term() + 1;
+        group.may_vote(&request)?;
+        Ok((request, group))
     }
 
-    /// The same for a leader, which sends the log or a part of it.
-    fn admitted_leader<T>(&self, request: &Request<T>) -> Result<(NodeId, Group), Status> {
-        let (from, group) = self.admitted(request)?;
-        group.accepts_log_from(from)?;
-        Ok((from, group))
+    /// Admits a leader, which sends the log or a part of it.
+    async fn admitted_leader(&self, caller: Request<()>) -> Result<(Caller, Group), Status> {
+        let (caller, group) = self.admitted(&caller)?;
+        group.accepts_log_from(caller.node)?;
+        group.adopt_founding(caller.founding).await?;
+        Ok((caller, group))
     }
+}
+
+/// Separates who calls from the message.
+fn split<T>(request: Request<T>) -> (Request<()>, T) {
+    let (metadata, extensions, message) = request.into_parts();
+    (Request::from_parts(metadata, extensions, ()), message)
 }
 
 fn malformed(malformed: Malformed) -> Status {
@@ -134,15 +149,14 @@ fn check_sender(vote: &Vote, from: NodeId) -> Result<(), Malformed> {
     if vote.leader_id.voted_for == from { Ok(()) } else { Err(Malformed("another node's vote")) }
 }
 
-/// Starts over if the leader's log contradicts what is committed here: openraft would assume that both are
-/// the same.
+/// Refuses a leader whose log contradicts what is committed here: openraft would assume that both are the same.
 async fn check_history(
     group: &Group,
     vote: &Vote,
     ids: impl Iterator<Item = LogId>,
 ) -> Result<(), Status> {
     let Some(reason) = group.contradiction(vote, ids) else { return Ok(()) };
-    match group.start_over(&reason).await {
+    match group.resolve_contradiction(&reason).await {
         Ok(()) => Err(Status::unavailable(reason)),
         Err(trouble) => Err(Status::unavailable(format!("{reason}; {trouble}"))),
     }
@@ -174,32 +188,34 @@ impl Raft for Receiver {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<AppendReplies>, Status> {
-        let (from, group) = self.admitted_leader(&request)?;
-        Ok(Response::new(append_stream(from, &group, request.into_inner())?))
+        let (caller, requests) = split(request);
+        let (caller, group) = self.admitted_leader(caller).await?;
+        Ok(Response::new(append_stream(caller, &group, requests)?))
     }
 
     async fn heartbeat(
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendReply>, Status> {
-        let (from, group) = self.admitted_leader(&request)?;
-        let request = wire::read_append_request(request.into_inner(), group.level());
-        let request = request.map_err(malformed)?;
-        check_sender(&request.vote, from).map_err(malformed)?;
+        let (caller, mut request) = split(request);
+        let (caller, group) = self.admitted_leader(caller).await?;
+        let clocks = std::mem::take(&mut request.clocks);
+        let request = wire::read_append_request(request, group.level()).map_err(malformed)?;
+        check_sender(&request.vote, caller.node).map_err(malformed)?;
+        group.check_not_withdrawn(&request.vote)?;
         check_history(&group, &request.vote, ids(&request)).await?;
         let result = heartbeat::append(&group, request).await?;
         note_leader(&group, &result);
-        Ok(Response::new(append_reply(&group, result)))
+        group.clocks().passed_on(&clocks);
+        let unix_ms = Some(own_unix_ms());
+        Ok(Response::new(pb::AppendReply { unix_ms, ..append_reply(&group, result) }))
     }
 
     async fn vote(
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        let (from, group) = self.admitted_candidate(&request)?;
-        let request = wire::read_vote_request(request.into_inner()).map_err(malformed)?;
-        check_sender(&request.vote, from).map_err(malformed)?;
-        group.may_vote(&request)?;
+        let (request, group) = self.candidacy(request)?;
         let term = request.vote.leader_id.term;
         let reply = group.raft()?.vote(request).await.map_err(stopped)?;
         if reply.vote_granted {
@@ -212,10 +228,7 @@ impl Raft for Receiver {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        let (from, group) = self.admitted_candidate(&request)?;
-        let request = wire::read_vote_request(request.into_inner()).map_err(malformed)?;
-        check_sender(&request.vote, from).map_err(malformed)?;
-        group.may_vote(&request)?;
+        let (request, group) = self.candidacy(request)?;
         let reply = group.raft()?.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(wire::vote_reply(&reply)))
     }
@@ -224,13 +237,14 @@ impl Raft for Receiver {
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferReply>, Status> {
-        let (from, group) = self.admitted(&request)?;
+        let (Caller { node: from, .. }, group) = self.admitted(&request)?;
         let request = request.into_inner();
         let vote = wire::read_vote(request.from).map_err(malformed)?;
         check_sender(&vote, from).map_err(malformed)?;
-        if request.to == group.node() && (group.abstains() || !group.is_filled()) {
+        let is_unfit = group.abstains() || !group.is_filled() || group.disk_hangs();
+        if request.to == group.node() && is_unfit {
             let refusal = format!(
-                "node {} is about to stop or to be removed, or still lacks entries",
+                "node {} is about to stop or to be removed, lacks entries, or its disk hangs",
                 group.node()
             );
             return Ok(Response::new(pb::TransferReply { refusal }));
@@ -246,8 +260,9 @@ impl Raft for Receiver {
         &self,
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
-        let (from, group) = self.admitted_leader(&request)?;
-        let reply = receive_snapshot(from, &group, request.into_inner()).await?;
+        let (caller, parts) = split(request);
+        let (caller, group) = self.admitted_leader(caller).await?;
+        let reply = receive_snapshot(caller, &group, parts).await?;
         Ok(Response::new(reply))
     }
 }
@@ -257,7 +272,7 @@ impl Raft for Receiver {
 /// After an error that follows the last reply the leader would assume that entries were lost, and open the stream
 /// again: two replicas can repeat that for ever.
 fn append_stream(
-    from: NodeId,
+    Caller { node: from, founding, .. }: Caller,
     group: &Group,
     requests: Streaming<pb::AppendRequest>,
 ) -> Result<AppendReplies, Status> {
@@ -289,6 +304,8 @@ fn append_stream(
                     // The stream ends as if there were no more appends: a refusal would have to be one of
                     // openraft's results.
                     group.accepts_log_from(from).ok()?;
+                    group.has_founding(founding).then_some(())?;
+                    group.check_not_withdrawn(&request.vote).ok()?;
                     check_history(&group, &request.vote, ids(&request)).await.ok()?;
                     Some((request, (requests, group)))
                 }
@@ -314,7 +331,7 @@ fn append_stream(
 
 /// Stores a checkpoint beside the current one, and passes it to openraft when it is complete.
 async fn receive_snapshot(
-    from: NodeId,
+    Caller { node: from, founding, .. }: Caller,
     group: &Group,
     mut parts: Streaming<pb::SnapshotPart>,
 ) -> Result<pb::SnapshotReply, Status> {
@@ -359,12 +376,31 @@ async fn receive_snapshot(
         last_log_id: checkpoint.manifest().last,
         last_membership: checkpoint.manifest().membership.clone(),
     };
+    if !group.has_founding(founding) {
+        return Err(of_another_founding());
+    }
+    let last = meta.last_log_id;
     let snapshot = Snapshot { meta, snapshot: checkpoint };
     let reply = group.raft()?.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+    if reply.vote == vote {
+        await_durable(group, last).await?;
+    }
     Ok(pb::SnapshotReply {
         vote: Some(wire::vote(&reply.vote)),
         patience_ms: group.vote_lease_ms(),
     })
+}
+
+/// Waits until everything up to this entry is on disk. openraft 0.10.0-alpha.37 acknowledges a snapshot at once if
+/// it knows its entries to be committed, also while they are still being written to the log.
+async fn await_durable(group: &Group, last: Option<LogId>) -> Result<(), Status> {
+    let is_in_checkpoint =
+        || group.checkpoints().current().is_some_and(|now| now.manifest().last >= last);
+    let mut progress = group.raft()?.watch_log_progress();
+    while !is_in_checkpoint() && progress.get().is_none_or(|flushed| flushed.last_log_id < last) {
+        progress.changed().await.map_err(stopped)?;
+    }
+    Ok(())
 }
 
 /// Writes chunks into a draft of their own until everything is there that the manifest lists.

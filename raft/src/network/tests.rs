@@ -105,6 +105,7 @@ fn append(previous: Option<pb::LogId>, entries: &[pb::LogId]) -> pb::AppendReque
         vote: Some(pb::Vote { term: 1, node: 1, committed: true }),
         previous,
         committed: None,
+        clocks: Vec::new(),
         entries: entries
             .iter()
             .map(|id| pb::Entry { id: Some(*id), checksum: 0, body: None })
@@ -420,6 +421,9 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
         snapshot_transfers: snapshot_transfers.clone(),
         growth,
         log,
+        clocks: Arc::new(crate::clocks::Clocks::new(1)),
+        reversions: Arc::default(),
+        is_withdrawn: Arc::default(),
     };
     let mut link = network.new_client(2, &openraft::BasicNode::new(address)).await;
     let option = RPCOption::new(Duration::from_secs(1));

@@ -126,7 +126,7 @@ async fn a_replica_that_a_power_cut_left_ahead_of_a_majority_holds_the_same_in_t
     let all = cluster.converged().await;
     assert_eq!(all.keys().collect::<Vec<_>>(), ["converged", "early", "late"]);
     eventually("it votes again", || cluster.group(0).is_filled().then_some(())).await;
-    assert!(!cluster.dir(0).join("set-aside").exists());
+    assert!(cluster.dir(0).join("set-aside/log").exists(), "only a person deletes it");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,6 +20,7 @@ use super::configured::digest_of_password;
 use super::{Acl, Configured, User};
 use crate::config::Config;
 use crate::node::Node;
+use crate::shared_settings;
 
 /// The file with a standalone node's users, in its data folder.
 const FILE: &str = "users";
@@ -144,8 +145,7 @@ async fn make_change<T>(
         let wanted = Change::SetUsers { version: seen.version, users: draft.list };
         match node.shard.meta.change(&wanted).await {
             Ok(epoch) => {
-                node.acl.wait_until_applied(epoch).await;
-                wait_for_other_nodes(&node, epoch).await;
+                wait_for_all_nodes(&node, epoch).await;
                 return Ok(answer);
             }
             Err(ChangeError::Unavailable) => {
@@ -180,7 +180,7 @@ async fn save_and_apply(node: &Node, seen: u64, users: UserList) -> Result<(), S
         let written = written.map_err(|error| error.to_string())?;
         written.map_err(|error| format!("ERR cannot save the users: {error}"))?;
     }
-    node.acl.apply(&list, &node.clients, &node.pubsub);
+    node.acl.apply(&list, None, &node.clients, &node.pubsub);
     Ok(())
 }
 
@@ -204,14 +204,18 @@ pub fn start(config: &Config, known: &TopologyCache) -> Result<Acl, String> {
     Ok(Acl::new(configured, UserList::of_message(&saved), Some(file)))
 }
 
-/// Waits until every other node has applied the users of this epoch, or is found to be unreachable.
-async fn wait_for_other_nodes(node: &Node, epoch: u64) {
+/// Waits until every node has applied the users and settings of this epoch, or is found to be unreachable.
+pub async fn wait_for_all_nodes(node: &Node, epoch: u64) {
+    node.acl.wait_until_applied(epoch).await;
     let topology = node.shard.topology();
     let others = topology.replicas().map(|(_, replica)| replica.node_id);
     let others = others.filter(|id| *id != node.shard.node_id);
     let asked = others.map(|id| async move {
         if let Err(why) = request_apply(node, id, epoch).await {
-            tracing::warn!(node = id, "a node has not applied the changed users yet: {why}");
+            tracing::warn!(
+                node = id,
+                "a node has not applied a change of users or settings yet: {why}"
+            );
         }
     });
     futures::future::join_all(asked).await;
@@ -241,7 +245,7 @@ impl Acl {
     }
 }
 
-/// Applies the users that the meta group sends, as long as the node lives.
+/// Applies the users and settings that the meta group sends, as long as the node lives.
 pub async fn follow(node: Weak<Node>) {
     let Some(mut changes) = node.upgrade().map(|node| node.shard.meta.topology.changes()) else {
         return;
@@ -250,7 +254,7 @@ pub async fn follow(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let topology = changes.borrow_and_update().clone();
         if node.shard.meta.topology.is_confirmed() {
-            node.acl.apply(topology.users(), &node.clients, &node.pubsub);
+            shared_settings::apply(&node, &topology);
             node.acl.applied_epoch.send_replace(topology.epoch());
         }
         drop(node);
@@ -263,10 +267,7 @@ pub async fn follow(node: Weak<Node>) {
 /// Called before a node accepts clients: fetches the newest users, and imports this node's
 /// configuration if it was not imported before.
 pub async fn sync_before_serving(node: &Arc<Node>) {
-    if node.shard.clustered
-        && tokio::time::timeout(START_TIMEOUT, fetch_newest(node)).await.is_err()
-    {
-        tracing::warn!("the meta group does not answer: using the users that this node saved last");
+    if node.shard.clustered && !fetch_before_serving(node).await {
         return;
     }
     let configured = node.acl.configured.clone();
@@ -291,6 +292,27 @@ pub async fn sync_before_serving(node: &Arc<Node>) {
         Ok(()) => tracing::info!("imported the users of this node's configuration"),
         Err(why) => tracing::error!("cannot import the users of this node's configuration: {why}"),
     }
+}
+
+/// Fetches the cluster's users and settings; returns whether the meta group has answered.
+async fn fetch_before_serving(node: &Node) -> bool {
+    let joins = node.config.cluster.as_ref().is_some_and(|cluster| !cluster.join.is_empty());
+    while tokio::time::timeout(START_TIMEOUT, fetch_newest(node)).await.is_err() {
+        // The file of a node that joins need not have the password.
+        if !joins || node.shard.meta.topology.is_from_cluster() {
+            tracing::warn!(
+                "the meta group does not answer: using the users that this node saved last"
+            );
+            return false;
+        }
+        tracing::warn!(
+            "this node accepts no clients until it has the cluster's users and settings"
+        );
+    }
+    if joins && node.shard.group.began_empty() {
+        shared_settings::wait_for_password(node).await;
+    }
+    true
 }
 
 /// Whether the current users match this configuration.

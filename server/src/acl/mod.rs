@@ -27,7 +27,9 @@ use shard::user_name::{DEFAULT, UserName};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-pub use self::change::{UsersDraft, change, follow, set_password, start, sync_before_serving};
+pub use self::change::{
+    UsersDraft, change, follow, set_password, start, sync_before_serving, wait_for_all_nodes,
+};
 use self::configured::Configured;
 pub use self::configured::{check_configured_user, load, save};
 pub use self::gate::{
@@ -104,7 +106,7 @@ pub struct Acl {
     /// ACL LOG.
     pub log: Mutex<Log>,
     /// The runtime for changes, so that they complete even if the client disconnects.
-    runtime: Handle,
+    pub runtime: Handle,
 }
 
 impl Acl {
@@ -125,6 +127,11 @@ impl Acl {
         }
     }
 
+    /// The users in this node's configuration.
+    pub fn configured(&self) -> &UserList {
+        &self.configured.list
+    }
+
     /// Raised with every change of the users.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
@@ -136,9 +143,17 @@ impl Acl {
     }
 
     /// Applies a list, and closes the connections of users who were deleted, or who subscribed to
-    /// channels that they may no longer use.
-    fn apply(&self, list: &UserList, clients: &Clients, pubsub: &PubSub) {
-        let list = if list.version == 0 { &self.configured.list } else { list };
+    /// channels that they may no longer use. Until users are changed, those that were `configured` in the cluster are in
+    /// force, or else this node's.
+    pub fn apply(
+        &self,
+        list: &UserList,
+        configured: Option<&UserList>,
+        clients: &Clients,
+        pubsub: &PubSub,
+    ) {
+        let list =
+            if list.version == 0 { configured.unwrap_or(&self.configured.list) } else { list };
         let before = self.users();
         if before.list == *list {
             return;

@@ -52,7 +52,7 @@ pub(super) async fn log(node: &Arc<Node>, request: ArchiveLogRequest) -> Result<
     let group = node.shard.group.clone();
     let leads = node.shard.read_barrier().await;
     leads.map_err(|_| Status::failed_precondition("the node does not lead its shard"))?;
-    let now_ms = unix_ms();
+    let now_ms = node.shard.now_ms();
     let end = group.status().last_log;
     wait_applied(node, end).await?;
     node.archives.record(&request.archive, request.archived_until_ms);

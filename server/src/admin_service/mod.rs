@@ -326,7 +326,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         keys: keys(node),
         memory_bytes: node.shard.keyspace.memory_bytes() as u64,
         clients: node.clients.len() as u64,
-        uptime_ms: unix_ms().saturating_sub(node.shard.started_at_ms),
+        uptime_ms: node.shard.uptime_ms(),
         ready: not_ready.is_none(),
         not_ready: not_ready.unwrap_or_default(),
         supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),
@@ -338,7 +338,21 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         databases_in_use: need.in_use.into(),
         archives: node.archives().into_iter().map(archive).collect(),
         single_redis: node.config.settings.is_single_redis(),
+        problem: node.problem().unwrap_or_default(),
+        settings: settings(node),
+        needs_login: !node.acl.users().default.is_open(),
     }
+}
+
+fn settings(node: &Node) -> Vec<proto::NodeSetting> {
+    let comparable = node.config.settings.comparable().into_iter();
+    comparable
+        .map(|(name, value, is_default)| proto::NodeSetting {
+            name: name.into(),
+            value,
+            is_default,
+        })
+        .collect()
 }
 
 fn archive((address, until_ms): (String, u64)) -> proto::ArchiveProgress {

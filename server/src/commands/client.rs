@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::base::clock::unix_ms;
+use shard::base::clock::uptime_ms;
 use shard::blocked::Ending;
 use shard::pause::Paused;
 
@@ -336,7 +336,7 @@ fn pause(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let Ok(timeout_ms) = u64::try_from(timeout_ms) else {
         return Reply::error("ERR timeout is negative");
     };
-    scope.node.shard.pause.start(paused, unix_ms().saturating_add(timeout_ms));
+    scope.node.shard.pause.start(paused, uptime_ms().saturating_add(timeout_ms));
     Reply::OK
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Leaves out which settings exist and which values they take (`settings`).
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
@@ -11,15 +12,16 @@ use keyspace::limits::{LIMITS, Limit, Limits};
 use keyspace::{Args, Spec};
 use resp::Reply;
 use shard::base::measure;
-use shard::base::settings::{CheckedValues, Settings, limits as names};
+use shard::base::settings::{CheckedValues, Settings, limits as names, shared};
 use shard::forward::configure_others;
 use shard::forward::proto::ConfigureRequest;
 use shard::limits;
+use tokio::task::JoinHandle;
 
 use super::server::BASE;
 use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
 use crate::node::Node;
-use crate::{acl, log};
+use crate::{acl, log, shared_settings};
 
 /// The container.
 pub(super) const CONFIG: ServerCommand = ServerCommand {
@@ -170,8 +172,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
     let node = scope.node.clone();
     let client = scope.session.client.id;
     // Only the names are logged: a value may be a secret.
-    let shown: Vec<_> =
-        args[2..].iter().step_by(2).map(|name| errors::word(name).into_owned()).collect();
+    let shown = names_in(&args[2..]);
     let change = change(&node.config.settings, &args[2..]);
     let shared = for_other_nodes(&args[2..]);
     async move {
@@ -196,6 +197,11 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
         }
         apply(&node, own);
         tracing::info!(client, settings = %shown.join(" "), "CONFIG SET");
+        if let Some(sharing) = share(&node, &shown)
+            && let Ok(Err(text)) = sharing.await
+        {
+            return Reply::Error(text.into());
+        }
         if shared.settings.is_empty() {
             return Reply::OK;
         }
@@ -206,12 +212,25 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
     .boxed()
 }
 
+/// Begins to give the whole cluster this node's values of those of these settings that belong to it, if there are any.
+fn share(node: &Arc<Node>, names: &[String]) -> Option<JoinHandle<Result<(), String>>> {
+    let values = shared_settings::present_values(&node.config.settings, names);
+    let is_needed = !values.is_empty() && shared_settings::is_possible(node);
+    is_needed.then(|| node.acl.runtime.spawn(shared_settings::set(node.clone(), values)))
+}
+
+fn names_in(args: Args<'_>) -> Vec<String> {
+    args.iter().step_by(2).map(|name| errors::word(name).into_owned()).collect()
+}
+
 /// The settings that the other nodes of a single Redis get: not those that are replicated anyway, and not those that
 /// describe this node.
 fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
     let is_shared = |pair: &&[&[u8]]| {
         let name = String::from_utf8_lossy(pair[0]).to_ascii_lowercase();
-        names::find(&name).is_none() && !NOT_SHARED.iter().any(|start| name.starts_with(start))
+        names::find(&name).is_none()
+            && !shared::is_shared(&name)
+            && !NOT_SHARED.iter().any(|start| name.starts_with(start))
     };
     let words = args.chunks_exact(2).filter(is_shared).flatten();
     ConfigureRequest {
@@ -238,6 +257,7 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     match change(settings, &args[2..]) {
         Ok(Change { own, sizes }) if sizes.is_empty() && own.password().is_none() => {
             apply(scope.node, own);
+            share(scope.node, &names_in(&args[2..]));
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.config.settings.is_single_redis() {
                 tokio::spawn(async move {

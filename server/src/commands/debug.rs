@@ -127,7 +127,7 @@ fn object(scope: &Scope<'_>, key: &[u8]) -> Reply<'static> {
             .node
             .shard
             .keyspace
-            .read(&[call], scope.now_ms, &mut |reply| answer = reply.into_owned());
+            .read(&[call], scope.node.shard.now_ms(), &mut |reply| answer = reply.into_owned());
         answer
     };
     let Reply::Bulk(dump) = about(b"dump", b"") else { return Reply::error("ERR no such key") };

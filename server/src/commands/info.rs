@@ -87,8 +87,8 @@ fn modules(node: &Node, _: u64, lines: &mut String) {
     }
 }
 
-fn server_section(node: &Node, now_ms: u64, lines: &mut String) {
-    let uptime_seconds = now_ms.saturating_sub(node.shard.started_at_ms) / 1000;
+fn server_section(node: &Node, _: u64, lines: &mut String) {
+    let uptime_seconds = node.shard.uptime_ms() / 1000;
     // A clock before 1970 is wrong; it is reported as 1970.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     field(lines, "redis_version", node.shard.keyspace.redis_version());
@@ -166,6 +166,7 @@ fn memory(node: &Node, _: u64, lines: &mut String) {
     let ratio = process.resident_bytes as f64 / used.max(1) as f64;
     field(lines, "mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(used));
+    field(lines, "mem_not_counted_for_evict", node.shard.keyspace.kept_replies_bytes());
     field(lines, "mem_clients_normal", client_bytes(node));
     field(lines, "mem_allocator", "mimalloc");
     field(lines, "lazyfree_pending_objects", node.stats.discarded.load(Ordering::Acquire));

@@ -131,7 +131,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             tips: &["nondeterministic_output"],
             ..BASE
         },
-        run: ServerRun::Node(|_, _| time()),
+        run: ServerRun::Node(|node, _| time(node)),
     },
     ServerCommand {
         spec: Spec {
@@ -191,10 +191,13 @@ const SAVING: Flags = Flags::ADMIN.and(Flags::NOSCRIPT);
 /// Set while a background checkpoint is running, so that clients cannot start more.
 static SAVE_IN_PROGRESS: AtomicBool = AtomicBool::new(false);
 
-/// The reply of TIME.
-fn time() -> Reply<'static> {
+/// The reply of TIME: the time by which keys expire, since programs compute times of expiry from it.
+fn time(node: &crate::node::Node) -> Reply<'static> {
     // A clock before 1970 is wrong; it is reported as 1970.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let own = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let own_ms = u64::try_from(own.as_millis()).unwrap_or(u64::MAX);
+    let agreed_ms = node.shard.group.agreed_ms(own_ms, node.shard.keyspace.last_now_ms());
+    let now = if agreed_ms == own_ms { own } else { std::time::Duration::from_millis(agreed_ms) };
     let digits = |number: String| Reply::Bulk(number.into_bytes().into());
     Reply::Array(vec![digits(now.as_secs().to_string()), digits(now.subsec_micros().to_string())])
 }

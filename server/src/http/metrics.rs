@@ -6,9 +6,9 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::topology::Migration;
-use shard::base::clock::unix_ms;
 use shard::base::measure::errors;
 use shard::base::settings::files;
+use shard::clock_check::ClockCheck;
 use shard::migration::MoveProgress;
 
 use super::ready;
@@ -46,6 +46,7 @@ pub(super) struct Sample {
 pub(super) fn sample(node: &Node) -> Sample {
     let mut metrics = counters(node);
     metrics.extend(gauges(node));
+    metrics.extend(accidents(node));
     metrics.extend(certificate(node));
     metrics.extend(process());
     if node.shard.clustered {
@@ -150,7 +151,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         (0..node.shard.keyspace.databases()).map(|db| count(db) as u64).sum()
     };
     let keyspace = &node.shard.keyspace;
-    let uptime_ms = unix_ms().saturating_sub(node.shard.started_at_ms);
+    let uptime_ms = node.shard.uptime_ms();
     let leads = u64::from(group.leader == Some(node.shard.node_id));
     vec![
         gauge("ringfort_connected_clients", "Clients connected.", node.clients.len() as u64),
@@ -168,12 +169,17 @@ fn gauges(node: &Node) -> Vec<Metric> {
         gauge(
             "ringfort_memory_used_bytes",
             "Bytes of data, as compared with maxmemory.",
-            keyspace.memory_bytes() as u64,
+            keyspace.data_bytes() as u64,
         ),
         gauge(
             "ringfort_memory_max_bytes",
             "The setting maxmemory; 0 is no limit.",
             node.config.settings.maxmemory_bytes(),
+        ),
+        gauge(
+            "ringfort_once_replies_bytes",
+            "Bytes of the replies that ONCE keeps.",
+            keyspace.kept_replies_bytes() as u64,
         ),
         gauge("ringfort_raft_term", "The current term.", group.term),
         gauge("ringfort_raft_is_leader", "Whether this replica leads.", leads),
@@ -198,6 +204,34 @@ fn gauges(node: &Node) -> Vec<Metric> {
         gauge("ringfort_raft_purged_index", "The last entry purged from the log.", group.purged),
         gauge("ringfort_uptime_seconds", "Seconds since the start.", uptime_ms / 1000),
         loading(false),
+    ]
+}
+
+/// What shows an accident: a wrong clock, a disk that hangs, a wrong data folder.
+fn accidents(node: &Node) -> [Metric; 4] {
+    let gauge = |name, help, value: f64| Metric { name, kind: Kind::Gauge, help, value };
+    let (clocks, group) = (ClockCheck::of(&node.shard), &node.shard.group);
+    [
+        gauge(
+            "ringfort_clock_offset_seconds",
+            "How far this node's clock is ahead of its shard's; 0 within a second.",
+            clocks.own_ahead_ms as f64 / 1000.0,
+        ),
+        gauge(
+            "ringfort_log_time_ahead_seconds",
+            "How far the time of the log is ahead of the shard's clocks, so that no key expires.",
+            clocks.log_ahead_ms as f64 / 1000.0,
+        ),
+        gauge(
+            "ringfort_disk_hangs",
+            "Whether the log has waited for the disk for seconds.",
+            u8::from(group.disk_hangs()).into(),
+        ),
+        gauge(
+            "ringfort_foreign_nodes",
+            "Running nodes that belong to another cluster of this name.",
+            group.strangers().len() as f64,
+        ),
     ]
 }
 

@@ -19,6 +19,9 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the node is ready; the error is the reason why not.
 pub(crate) async fn check(node: &Node) -> Result<(), String> {
+    if node.shard.group.disk_hangs() {
+        return Err("has a disk that hangs".into());
+    }
     if !node.is_open.load(Ordering::Relaxed) {
         return Err("is starting".into());
     }

@@ -11,7 +11,7 @@ use raft::{
     Fsync, Group, GroupOptions, Groups, Identity, NodeId, Peers, Storage, StorageOptions, Timing,
 };
 use shard::any_slots::AnySlots;
-use shard::base::clock::unix_ms;
+use shard::base::clock::{unix_ms, uptime_ms};
 use shard::base::random::random_u64;
 use shard::base::stats::Stats;
 use shard::base::{free, long_work, settings};
@@ -22,7 +22,7 @@ use shard::consistency::Consistency;
 use shard::forward::link::Links;
 use shard::leaders::Leaders;
 use shard::local_shard::LocalShard;
-use shard::machine::ShardMachine;
+use shard::machine::{ShardMachine, SkippingMachine};
 use shard::meta::{META_GROUP, META_SHARD, Meta, MetaHost, MetaMachine, TopologyCache};
 use shard::migration::Slots;
 use shard::pause::Pause;
@@ -41,6 +41,7 @@ use crate::node::{LastCheckpoint, Node, Throughput};
 use crate::pubsub::{ClusterBroadcast, PubSub};
 use crate::script_server::NodeScriptServer;
 use crate::session::Clients;
+use crate::shared_settings::{self, SharedSettingsState};
 use crate::tracking::Tracking;
 use crate::{acl, tracking};
 
@@ -88,6 +89,7 @@ pub async fn start(
         let shard = local_shard(&config, &assignment, &machine, group, meta, &peers, clients);
         Node {
             shard: Arc::new(shard),
+            shared_settings: SharedSettingsState::new(&config.settings, acl.configured()),
             acl,
             bound,
             pubsub,
@@ -109,6 +111,9 @@ pub async fn start(
         }
     });
     node.settings_changed();
+    if node.shard.clustered {
+        shared_settings::apply(&node, &node.shard.topology());
+    }
     node.notices.attach(&node);
     tokio::spawn(tracking::watch(Arc::downgrade(&node)));
     let scripts = Scripts::start(&node.shard, Arc::new(NodeScriptServer::new(&node)));
@@ -164,6 +169,9 @@ async fn start_groups(
     let describe = |trouble: raft::Trouble| trouble.to_string();
     let clustered = config.cluster.is_some();
     let options = group_options(config, assignment);
+    let machine = SkippingMachine::open(machine, &config.data_dir, config.settings.skip_entry());
+    let machine =
+        Arc::new(machine.map_err(|error| format!("{}: {error}", config.data_dir.display()))?);
     let group = Group::start(options.clone(), storage, machine, peers).await.map_err(describe)?;
     let groups = Groups::new(peers.identity().clone());
     groups.insert(&group);
@@ -204,7 +212,11 @@ fn local_shard(
     tokio::spawn(machine.blocked.clone().follow_leadership(group.clone(), assignment.id));
     tokio::spawn(machine.blocked.clone().run_timeouts());
     let due_checks = machine.blocked.clone();
-    tokio::spawn(due_checks.run_due_checks(machine.keyspace.clone(), machine.batcher.clone()));
+    tokio::spawn(due_checks.run_due_checks(
+        machine.keyspace.clone(),
+        machine.batcher.clone(),
+        group.clone(),
+    ));
     let known_leaders = (leaders.clone(), group.clone());
     let replica_lag = ReplicaLag::new(config.settings.clone(), group.clone(), Handle::current());
     let any_slots =
@@ -235,6 +247,7 @@ fn local_shard(
         expires: AtomicBool::new(true),
         stats: machine.stats.clone(),
         started_at_ms: unix_ms(),
+        started_at_uptime_ms: uptime_ms(),
         clients,
     }
 }

@@ -7,7 +7,7 @@ use keyspace::slot::slot_of;
 
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
 use crate::blocked::Listed;
-use crate::eviction::Evictor;
+use crate::eviction::{Evictor, growth_max};
 use crate::receipts::Receipt;
 use crate::segment::Segment;
 
@@ -52,12 +52,15 @@ impl Batcher {
             Preamble::None => 0,
             Preamble::WithRoomFor(more) => evictor.make_room(bytes + more, &is_open, &mut before),
         };
-        if segments.is_empty() && evictions == 0 && !self.blocked.has_ready_keys() {
+        let sets_time_back =
+            preamble != Preamble::None && self.slots.sets_time_back(&self.keyspace, now_ms);
+        let is_needed = !segments.is_empty() || evictions > 0 || sets_time_back;
+        if !is_needed && !self.blocked.has_ready_keys() {
             return None;
         }
         let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
         let listed = self.blocked.list_waiters(number, &segments, &is_closed, &mut before);
-        if segments.is_empty() && evictions == 0 && listed.is_empty() {
+        if !is_needed && listed.is_empty() {
             return None;
         }
         let receipts = Table::of(&listed, before.records(), &segments);
@@ -76,8 +79,9 @@ impl Batcher {
                 false
             }
         };
+        let (origin, clock) = (Origin { boot: self.boot, batch: number }, Clock { now_ms, seed });
         let payload =
-            writer.finish(Origin { boot: self.boot, batch: number }, Clock { now_ms, seed });
+            writer.finish_limited(origin, clock, growth_max(&self.settings, &self.keyspace));
         let moved_into = moves.then(|| payload.clone());
         self.in_flight.lock().push((number, InFlight { evictions, segments, listed, moved_into }));
         Some(payload)

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::taking::Selection;
 use super::{Batch, Batcher, Preamble, seed};
-use crate::base::clock::unix_ms;
+use crate::base::clock::shard_ms;
 use crate::base::settings::ReadConsistency;
 use crate::delivery::Deliveries;
 use crate::scripts::{Drafted, Job, Scripts};
@@ -84,7 +84,9 @@ impl Batcher {
                 now_ms,
                 Preamble::None,
             ),
-            None => self.close(batch, plain, unix_ms(), Preamble::WithRoomFor(0)),
+            None => {
+                self.close(batch, plain, shard_ms(group, &self.keyspace), Preamble::WithRoomFor(0))
+            }
         };
         DraftedEntry { payload, segments, published }
     }
@@ -105,7 +107,9 @@ impl Batcher {
             deliver(segments, Outcome::NotLeader);
             return None;
         };
-        let clock = Clock { now_ms: unix_ms(), seed: seed(self.boot, batch.number) };
+        // An entry that set the time back would change the data that the scripts saw.
+        let now_ms = shard_ms(group, &self.keyspace).max(self.keyspace.last_now_ms());
+        let clock = Clock { now_ms, seed: seed(self.boot, batch.number) };
         let job = Job { segments, clock, term, batch: batch.number };
         let drafted = self.wait_for_scripts(scripts.run(job), group).await?;
         let Drafted { segments, killed, deferred, effects, published } = drafted;

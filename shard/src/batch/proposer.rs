@@ -15,7 +15,7 @@ use super::drafting::DraftedEntry;
 use super::linger::Linger;
 use super::taking::{Selection, must_run_alone};
 use super::{Batch, Batcher, Preamble};
-use crate::base::clock::unix_ms;
+use crate::base::clock::shard_ms;
 use crate::delivery::Deliveries;
 use crate::receipts;
 use crate::segment::Segment;
@@ -251,6 +251,10 @@ impl Proposer {
         })
     }
 
+    fn now_ms(&self) -> u64 {
+        shard_ms(&self.group, &self.batcher.keyspace)
+    }
+
     /// Takes the segments that a batch begins with; `None`: there is nothing to propose.
     fn content(&mut self, batch: Batch, nothing_in_flight: bool) -> Option<Content> {
         if nothing_in_flight && self.batcher.queue.lock().has_scripts() {
@@ -265,11 +269,11 @@ impl Proposer {
         self.runs_alone |= segments.iter().any(|segment| must_run_alone(segment));
         let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
         let count = segments.len();
-        Some(Content::Entry(self.batcher.close(batch, segments, unix_ms(), preamble)?, count))
+        Some(Content::Entry(self.batcher.close(batch, segments, self.now_ms(), preamble)?, count))
     }
 
-    /// Encodes the entry that has to precede scripts, if there is one; the scripts wait meanwhile. Evictions and
-    /// served waiters change the data that scripts see. In the same entry they would invalidate the scripts' effects,
+    /// Encodes the entry that has to precede scripts, if there is one; the scripts wait meanwhile. Evictions,
+    /// served waiters and setting the time back change the data that scripts see. In the same entry they would invalidate the scripts' effects,
     /// each time anew.
     fn precede_scripts(&mut self, batch: Batch, scripts: Vec<Box<Segment>>) -> Content {
         let may_wait = self.before_scripts < BEFORE_SCRIPTS_MAX && self.group.leads();
@@ -278,7 +282,7 @@ impl Proposer {
             let waiting_bytes = self.batcher.queue.lock().bytes();
             let room =
                 Preamble::WithRoomFor(waiting_bytes.min(self.batcher.settings.batch_bytes_max()));
-            self.batcher.close(batch, Vec::new(), unix_ms(), room)
+            self.batcher.close(batch, Vec::new(), self.now_ms(), room)
         };
         let Some(before) = may_wait.then(close).flatten() else {
             self.before_scripts = 0;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use keyspace::Call;
 use keyspace::entry::{EntryWriter, Record};
+use raft::Group;
 
 use super::{Blocked, Keyspace, Registry};
-use crate::base::clock::unix_ms;
+use crate::base::clock::shard_ms;
 use crate::batch::Batcher;
 
 /// Interval of the check, and so how late a command may be served: as late as Redis ends the wait of one.
@@ -25,6 +26,7 @@ impl Blocked {
         self: Arc<Blocked>,
         keyspace: Arc<Keyspace>,
         batcher: Arc<Batcher>,
+        group: Group,
     ) {
         let mut last_checked = 0;
         loop {
@@ -32,7 +34,8 @@ impl Blocked {
                 self.due_time_arrived.notified().await;
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
-            last_checked = self.mark_due(&keyspace, last_checked, unix_ms());
+            let now_ms = shard_ms(&group, &keyspace);
+            last_checked = self.mark_due(&keyspace, last_checked, now_ms);
             if self.has_ready_keys() {
                 batcher.wake();
             }

@@ -11,6 +11,7 @@
 //!
 //! Leaves out: slots that are being imported from another shard, until they are served.
 
+mod access_reports;
 mod comparison;
 mod digester;
 mod driver;
@@ -27,6 +28,7 @@ use keyspace::Keyspace;
 use parking_lot::Mutex;
 use raft::{Group, Identity, Peers};
 
+pub use self::access_reports::report_accesses;
 use self::digester::Digester;
 pub use self::driver::run;
 pub use self::service::ConsistencyService;
@@ -97,6 +99,7 @@ pub struct ComparedReplica {
     identity: Identity,
     peers: Peers,
     group: Group,
+    keyspace: Arc<Keyspace>,
     batcher: Arc<Batcher>,
     consistency: Arc<Consistency>,
 }
@@ -108,6 +111,7 @@ impl ComparedReplica {
             identity: local.identity.clone(),
             peers: local.peers.clone(),
             group: local.group.clone(),
+            keyspace: local.keyspace.clone(),
             batcher: local.batcher.clone(),
             consistency: local.consistency.clone(),
         }

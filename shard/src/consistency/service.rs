@@ -3,12 +3,16 @@
 use keyspace::{DIGEST_VERSION, UnitId};
 use tonic::{Request, Response, Status};
 
-use super::ComparedReplica;
 use super::digester::{Digests, UNITS};
 use super::pin_point::PinError;
 use super::proto::consistency_server::{Consistency, ConsistencyServer};
 use super::proto::digest_response::Answer;
-use super::proto::{self, DigestRequest, DigestResponse, ReportRequest, ReportResponse};
+use super::proto::{
+    self, AccessedRequest, AccessedResponse, DigestRequest, DigestResponse, ReportRequest,
+    ReportResponse,
+};
+use super::{ComparedReplica, access_reports};
+use crate::base::clock::shard_ms;
 
 /// The service on one replica.
 pub struct ConsistencyService(ComparedReplica);
@@ -63,6 +67,21 @@ impl Consistency for ConsistencyService {
         }
         here.consistency.note(difference);
         Ok(Response::new(ReportResponse {}))
+    }
+
+    async fn accessed(
+        &self,
+        request: Request<AccessedRequest>,
+    ) -> Result<Response<AccessedResponse>, Status> {
+        let here = &self.0;
+        here.identity.admit(&request)?;
+        let request = request.into_inner();
+        if request.shard != here.group.id() {
+            return Err(other_shard(here, request.shard));
+        }
+        let now_ms = shard_ms(&here.group, &here.keyspace);
+        here.keyspace.add_access_reports(access_reports::reports(request), now_ms);
+        Ok(Response::new(AccessedResponse {}))
     }
 }
 

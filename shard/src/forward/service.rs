@@ -326,7 +326,9 @@ impl Sessions {
         }
         let keys = request.watch.iter();
         let keys = keys.map(|watched| (u8::try_from(watched.db).unwrap_or(0), &watched.key[..]));
-        if let Some(deletion) = deletion_of_expired(&self.local.keyspace, keys.clone()) {
+        if let Some(deletion) =
+            deletion_of_expired(&self.local.keyspace, keys.clone(), self.local.now_ms())
+        {
             return Watched::After(deletion);
         }
         let fresh = || {

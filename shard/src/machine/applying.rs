@@ -7,21 +7,24 @@ use bytes::BytesMut;
 use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::events::Event;
 use keyspace::{
-    Call, Clock, Command, CommandStream, KeyRef, Keyspace, Observer, PREFETCH_KEYS_MAX, Run,
+    Allowance, Call, Clock, Command, CommandStream, KeyRef, Keyspace, Observer, PREFETCH_KEYS_MAX,
+    Run,
 };
 use parking_lot::MutexGuard;
 use raft::Unreadable;
-use resp::{ArgVec, Reply, encode_array_header};
+use resp::{ArgVec, Reply};
 use smallvec::SmallVec;
 
+use super::output::Output;
 use super::serving::{AttemptResult, Serving, Waiter};
 use super::{ShardMachine, of_entry};
+use crate::base::long_work;
 use crate::base::measure::{self, Meter, Timed, report};
 use crate::base::stats::count;
 use crate::blocked::Blocked;
 use crate::client_events::{ClientEvents, KeyspaceEvent, TrackingProgress};
 use crate::delivery::Deliveries;
-use crate::segment::{OpKind, Outcome, Segment, put_read};
+use crate::segment::{OpKind, Outcome, Segment};
 use crate::watch::Watches;
 
 /// Runs the reads of a segment without writes on this thread, after a read barrier. Returns whether
@@ -60,40 +63,6 @@ pub fn run_reads(
     meter.pause();
     *logged = meter.take_logged();
     Ok(is_settled)
-}
-
-/// The buffer for a segment's replies.
-struct Output<'a> {
-    protocol: resp::Protocol,
-    out: &'a mut bytes::BytesMut,
-    ends: &'a mut Vec<u32>,
-}
-
-impl Output<'_> {
-    /// Appends a reply, and returns its length.
-    fn put(&mut self, reply: &Reply<'_>) -> usize {
-        let before = self.out.len();
-        reply.encode(self.protocol, self.out);
-        self.out.len() - before
-    }
-
-    /// The same for a read.
-    fn put_read(&mut self, reply: &Reply<'_>) -> usize {
-        let before = self.out.len();
-        put_read(reply, self.protocol, self.out);
-        self.out.len() - before
-    }
-
-    /// Starts a transaction's array of `count` replies.
-    fn open_array(&mut self, count: usize) {
-        encode_array_header(count, self.protocol, self.out);
-        self.ends.clear();
-    }
-
-    /// Marks the end of one of the transaction's replies.
-    fn end_reply(&mut self) {
-        self.ends.push(u32::try_from(self.out.len()).unwrap_or(u32::MAX));
-    }
 }
 
 /// Collects an entry's changes for watches, waiters and tracking clients. While the entry has
@@ -192,6 +161,8 @@ pub(super) struct Applying<'a> {
     prefetched: usize,
     /// Records begun so far.
     position: usize,
+    /// See [`Output::put_write`].
+    data_bytes: usize,
     /// Whether the entry has effects of scripts, and they were applied.
     pub(super) has_applied_effects: bool,
     /// The client of this node whose scripts alone made the effects in another leader's entry, or 0.
@@ -235,11 +206,30 @@ impl<'a> Applying<'a> {
             meter: Meter::default(),
             prefetched: 0,
             position: 0,
+            data_bytes: 0,
             has_applied_effects: false,
             effects_writer: 0,
             forwarded_waiters: BTreeMap::new(),
             forwarded_served: Vec::new(),
         }
+    }
+
+    /// Sets the time back if the entry is far behind it, and gives the entry's commands their allowance.
+    pub(super) fn begin(&mut self, growth_max: Option<i64>) {
+        let Applying { machine, term, clock, changes, .. } = self;
+        let keyspace = &machine.keyspace;
+        if machine.slots.sets_time_back(keyspace, clock.now_ms) {
+            let seconds = (keyspace.last_now_ms() - clock.now_ms) / 1000;
+            tracing::warn!("the shard's time goes back by {seconds} s, as its clocks did");
+            keyspace.replace_allowance(Allowance::UNLIMITED);
+            let mut write = |call: &Call<'_>| {
+                machine.write(*term, &[*call], *clock, changes, &mut |_| {});
+            };
+            long_work::run(|| keyspace.set_time_back(clock.now_ms, &mut write));
+        } else {
+            keyspace.pass_time(clock.now_ms);
+        }
+        keyspace.begin_entry(growth_max);
     }
 
     /// Ends the entry. Fails if a record was not run.
@@ -576,7 +566,7 @@ impl<'a> Applying<'a> {
         let calls = [call];
         let mut timed = Timed::begin(&mut self.meter, &calls);
         self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |reply| {
-            let bytes = output.put(&reply);
+            let bytes = output.put_write(&reply, &self.machine.keyspace, &mut self.data_bytes);
             timed.answered(&reply, bytes);
         });
         Ok(())
@@ -606,7 +596,7 @@ impl<'a> Applying<'a> {
         self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |reply| {
             let bytes = match answered.next().map(|call| call.command.run) {
                 Some(Run::Read(_)) => output.put_read(&reply),
-                _ => output.put(&reply),
+                _ => output.put_write(&reply, &self.machine.keyspace, &mut self.data_bytes),
             };
             timed.answered(&reply, bytes);
             output.end_reply();

@@ -1,5 +1,6 @@
 //! Applies the effects of scripts, which ran on the leader before their entry existed.
 
+use keyspace::Allowance;
 use keyspace::entry::Record;
 use raft::Unreadable;
 use resp::ArgVec;
@@ -51,7 +52,10 @@ impl<'a> Applying<'a> {
         }
         let calls = calls(commands)?;
         self.commands += calls.len() as u64;
-        Ok(self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |_| {}))
+        let allowance = self.machine.keyspace.replace_allowance(Allowance::UNLIMITED);
+        let ran = self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |_| {});
+        self.machine.keyspace.replace_allowance(allowance);
+        Ok(ran)
     }
 }
 

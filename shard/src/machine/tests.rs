@@ -198,9 +198,10 @@ fn a_watched_transaction_aborts_when_its_key_has_expired() {
 fn an_expired_key_is_deleted_before_it_is_watched() {
     let machine = machine_with_expired_key();
     let keys = [(0, &b"k"[..]), (0, b"none")];
-    let deletion = deletion_of_expired(&machine.keyspace, keys).expect("there is one");
+    let deletion = deletion_of_expired(&machine.keyspace, keys, crate::base::clock::unix_ms())
+        .expect("there is one");
     follow(&machine, TERM, &deletion.writes);
-    assert!(deletion_of_expired(&machine.keyspace, keys).is_none());
+    assert!(deletion_of_expired(&machine.keyspace, keys, crate::base::clock::unix_ms()).is_none());
     let (mut exec, _) = watched_transaction(&machine, b"k");
     assert_eq!(lead(&machine, &mut exec), "*1\r\n+OK\r\n");
 }

@@ -36,6 +36,9 @@ pub const META_GROUP: GroupId = GroupId::MAX;
 /// The shard whose replicas host the meta group.
 pub const META_SHARD: u32 = 0;
 
+/// The refusal of a change that some node may not understand.
+pub const UPGRADE_UNFINISHED: &str = "the upgrade is not finished yet";
+
 /// How long a change may search for a leader that makes it.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -97,8 +100,9 @@ impl MetaHost {
                 "a node does not understand several databases yet".into(),
             );
         }
-        if matches!(change, Change::NoteCrossSlot(_)) && self.group.level() < any_slots::LEVEL {
-            return ChangeAnswer::Refused("the upgrade is not finished yet".into());
+        let is_new = matches!(change, Change::NoteCrossSlot(_) | Change::SetSettings(_));
+        if is_new && self.group.level() < any_slots::LEVEL {
+            return ChangeAnswer::Refused(UPGRADE_UNFINISHED.into());
         }
         let _one = self.changes.lock().await;
         let (token, payload) = self.machine.proposal(change);

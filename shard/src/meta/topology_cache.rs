@@ -28,6 +28,8 @@ pub struct TopologyCache {
     changed_at: Mutex<Option<Instant>>,
     /// Whether a topology from the meta group was received since the start.
     confirmed: AtomicBool,
+    /// Whether the data folder had one.
+    was_stored: bool,
     peers: Peers,
     file: Option<PathBuf>,
 }
@@ -58,8 +60,10 @@ impl TopologyCache {
             }
         };
         let same = |topology: &Topology| topology.cluster_id() == configured.cluster_id();
-        let topology = stored.filter(same).unwrap_or(configured);
-        let known = TopologyCache::of(topology, peers, Some(file));
+        let stored = stored.filter(same);
+        let was_stored = stored.is_some();
+        let known = TopologyCache::of(stored.unwrap_or(configured), peers, Some(file));
+        let known = TopologyCache { was_stored, ..known };
         known.register_peers();
         Ok(known)
     }
@@ -67,7 +71,14 @@ impl TopologyCache {
     fn of(topology: Topology, peers: Peers, file: Option<PathBuf>) -> TopologyCache {
         let now = watch::Sender::new(Arc::new(topology));
         let changed_at = Mutex::default();
-        TopologyCache { now, changed_at, confirmed: AtomicBool::new(false), peers, file }
+        TopologyCache {
+            now,
+            changed_at,
+            confirmed: AtomicBool::new(false),
+            was_stored: false,
+            peers,
+            file,
+        }
     }
 
     /// The topology.
@@ -88,6 +99,11 @@ impl TopologyCache {
     /// Whether a topology from the meta group was received since the start.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::Acquire)
+    }
+
+    /// Whether one was ever received, also before the start.
+    pub fn is_from_cluster(&self) -> bool {
+        self.was_stored || self.is_confirmed()
     }
 
     /// Takes a topology from the meta group; older ones are ignored.

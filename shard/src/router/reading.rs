@@ -13,7 +13,6 @@ use keyspace::command::Flags;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
-use crate::base::clock::unix_ms;
 use crate::base::measure::report;
 use crate::machine::run_reads;
 use crate::migration::{SlotGate, SlotState, Slots};
@@ -43,9 +42,8 @@ pub(super) async fn read(
     keyspace: &Arc<Keyspace>,
     slots: &Arc<Slots>,
     mut segment: Box<Segment>,
+    now_ms: u64,
 ) -> (Box<Segment>, Result<Outcome, String>) {
-    // Taken here, since the read may have to wait for a thread.
-    let now_ms = unix_ms();
     let is_shared = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
     if !(is_shared && may_take_long(&segment)) {
         let outcome = run(keyspace, slots.gate(), &mut segment, now_ms);
@@ -132,7 +130,7 @@ mod tests {
     async fn long_reads_run_on_threads_of_their_own() {
         let (keyspace, slots) = (Arc::new(Keyspace::new(1)), Arc::new(Slots::standalone()));
         for line in ["get k", "smembers s"] {
-            let (segment, outcome) = read(&keyspace, &slots, reads(&[line])).await;
+            let (segment, outcome) = read(&keyspace, &slots, reads(&[line]), 1).await;
             assert_eq!(outcome, Ok(Outcome::Done));
             assert!(!segment.out.is_empty(), "{line}");
         }

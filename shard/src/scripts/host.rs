@@ -14,7 +14,7 @@ use crate::across::covers_all_shards;
 use crate::any_slots::AnySlots;
 use crate::base::measure::report;
 use crate::base::settings::Settings;
-use crate::eviction::is_full;
+use crate::eviction::{is_full, room_bytes};
 use crate::local_shard::LocalShard;
 use crate::meta::TopologyCache;
 use crate::migration::{SlotState, Slots};
@@ -160,6 +160,14 @@ impl ScriptHost for ShardScriptHost {
 
     fn is_out_of_memory(&self) -> bool {
         is_full(&self.settings, &self.keyspace, 0)
+    }
+
+    fn room_bytes(&self) -> Option<i64> {
+        room_bytes(&self.settings, &self.keyspace)
+    }
+
+    fn kept_replies_bytes_max(&self) -> usize {
+        usize::try_from(self.settings.once_maxmemory_bytes()).unwrap_or(usize::MAX)
     }
 
     fn log(&self, level: u8, text: &str) {

@@ -64,6 +64,9 @@ pub struct Scripts {
     server: Arc<dyn ScriptServer>,
     /// Number of segments that have started.
     started: Arc<AtomicU64>,
+    /// Whether [`Scripts::run`] waits for the job.
+    #[cfg(feature = "sim")]
+    in_lockstep: std::sync::atomic::AtomicBool,
 }
 
 impl Scripts {
@@ -87,7 +90,14 @@ impl Scripts {
             }
         };
         std::thread::Builder::new().name("scripts".into()).stack_size(STACK_BYTES).spawn(work)?;
-        Ok(Scripts { jobs, keyspace: local.keyspace.clone(), server, started })
+        Ok(Scripts {
+            jobs,
+            keyspace: local.keyspace.clone(),
+            server,
+            started,
+            #[cfg(feature = "sim")]
+            in_lockstep: false.into(),
+        })
     }
 
     /// Queues a job. Jobs run one after the other.
@@ -95,7 +105,17 @@ impl Scripts {
         let (done, drafted) = oneshot::channel();
         // If the thread has ended, the receiver gets an error.
         let _ = self.jobs.send((job, done));
+        #[cfg(feature = "sim")]
+        while self.in_lockstep.load(Ordering::Relaxed) && drafted.is_empty() {
+            std::thread::yield_now();
+        }
         drafted
+    }
+
+    /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.
+    #[cfg(feature = "sim")]
+    pub fn run_in_lockstep(&self) {
+        self.in_lockstep.store(true, Ordering::Relaxed);
     }
 
     /// Number of segments that have started. While it does not change, the same segment is running.

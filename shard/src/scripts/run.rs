@@ -11,7 +11,7 @@ use resp::{Protocol, Reply, encode_array_header};
 use super::host::ShardScriptHost;
 use super::{Drafted, Job};
 use crate::base::measure::{Meter, Timed, report};
-use crate::segment::{OpKind, Segment, put_read};
+use crate::segment::{OpKind, REPLIES_BYTES_MAX, Segment, omit_executed, put_read};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
 const KILLED: Reply<'static> = Reply::error(
@@ -158,6 +158,8 @@ fn call(
         let before = out.len();
         match command.run {
             Run::Read(_) => put_read(&reply, *protocol, out),
+            // Later than in apply, which can tell whether a reply has what was taken out of the data.
+            _ if before / 2 > REPLIES_BYTES_MAX => omit_executed(&reply).encode(*protocol, out),
             _ => reply.encode(*protocol, out),
         }
         timed.answered(&reply, out.len() - before);

@@ -117,7 +117,7 @@ impl LocalShard {
         let term = self.group.term();
         self.batcher.quorum().confirm(&self.group).await.ok()?;
         let places = keys.iter().map(|(db, key)| (*db, &key[..]));
-        if let Some(deletion) = deletion_of_expired(&self.keyspace, places)
+        if let Some(deletion) = deletion_of_expired(&self.keyspace, places, self.now_ms())
             && lead(self, &TaskReplySink, deletion).await.outcome != Outcome::Done
         {
             return None;

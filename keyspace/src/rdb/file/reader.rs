@@ -8,6 +8,7 @@ use super::super::hash_template::Templates;
 use super::super::reader::Reader;
 use super::super::{Dialect, EMPTY, Loaded, dump_loaded, kind, skip, stream, value, with_footer};
 use super::{FileFault, HEADER_BYTES, Header, ReadFault, name_of, opcode};
+use crate::budget::BYTES_MAX;
 use crate::limits::Limits;
 use crate::object::Data;
 use crate::slot::slot_of;
@@ -180,29 +181,26 @@ fn payload(
     templates: &Templates,
     reader: &mut Reader<'_>,
 ) -> Result<Vec<u8>, Fault> {
-    let start = reader.rest();
+    let (start, spent_before) = (reader.rest(), reader.spent_bytes());
     let limits = Limits::default();
-    let loaded = match kind {
+    let (loaded, is_usable) = match kind {
         kind::STREAM_LISTPACKS | kind::STREAM_LISTPACKS_2 | kind::STREAM_LISTPACKS_3 => {
             let (stream, is_right) = stream::read_any(kind, reader)?;
-            if !is_right {
-                return Ok(dump_loaded(&Loaded::Object(stream.into_object())));
-            }
-            None
+            (Loaded::Object(stream.into_object()), is_right)
         }
         kind::HASH_TEMPLATE_LISTPACK_REF | kind::HASH_TEMPLATE_FIELDS_REF => {
-            let hash = templates.hash(kind, reader, &limits)?;
-            Some(Loaded::Object(hash.into_object()))
+            (Loaded::Object(templates.hash(kind, reader, &limits)?.into_object()), false)
         }
-        _ => Some(value(kind, dialect, reader, &limits)?),
-    };
-    match loaded {
-        Some(loaded) if !kind::is_common(kind) && kind != kind::MODULE => Ok(dump_loaded(&loaded)),
         _ => {
-            let body = &start[..start.len() - reader.left()];
-            Ok(with_footer([&[kind][..], body].concat()))
+            (value(kind, dialect, reader, &limits)?, kind::is_common(kind) || kind == kind::MODULE)
         }
+    };
+    // RESTORE refuses what is compressed too well, and takes the same value without compression.
+    if !is_usable || reader.spent_bytes() - spent_before > BYTES_MAX {
+        return Ok(dump_loaded(&loaded));
     }
+    let body = &start[..start.len() - reader.left()];
+    Ok(with_footer([&[kind][..], body].concat()))
 }
 
 /// Skips a value that cannot be loaded because of `fault`.

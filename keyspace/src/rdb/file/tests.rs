@@ -180,6 +180,22 @@ fn a_stream_with_a_wrong_length_is_loaded_with_the_right_one() {
 }
 
 #[test]
+fn a_value_that_is_compressed_beyond_the_budget_of_restore_is_loaded() {
+    const COPIES: u32 = 600_000;
+    // A list of one element: a literal, and copies of 264 bytes.
+    let mut list = b"REDIS0004\x01\x01k\x01\xc3\x80".to_vec();
+    list.extend((2 + 3 * COPIES).to_be_bytes());
+    list.push(0x80);
+    list.extend((1 + 264 * COPIES).to_be_bytes());
+    list.extend([&b"\x00x"[..], &b"\xe0\xff\x00".repeat(COPIES as usize), b"\xff"].concat());
+    let Ok(Some((_, Record::Key { payload, .. }))) = RdbReader::default().next(&list) else {
+        panic!("no key");
+    };
+    let loaded = crate::rdb::load(&payload, &Limits::default(), &crate::budget::Budget::new());
+    assert!(matches!(loaded, Ok(Ok(_))));
+}
+
+#[test]
 fn a_file_from_before_there_were_checksums_is_whole() {
     let mut check = RdbChecksum::default();
     b"REDIS0003\xfe\x00\x00\x01a\x011\xff".chunks(4).for_each(|piece| check.add(piece));

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use mlua::{Lua, Result, Table, Value};
 use resp::{Protocol, Reply};
 
-use super::COPIED_BYTES_MAX;
+use super::Room;
 
 /// How deep the tables of a script's result may be nested; deeper ones become an error. In Redis
 /// its stack is the limit, at some 2,000.
@@ -133,18 +133,18 @@ fn bulk_text(reply: &Reply<'_>) -> BytesMut {
 
 /// Converts a script's result; `protocol` is the one that the script chose.
 pub(super) fn to_reply(value: &Value, protocol: Protocol) -> Result<Reply<'static>> {
-    to_reply_within(value, protocol, 0, &mut { COPIED_BYTES_MAX })
+    to_reply_within(value, protocol, 0, &mut Room::default())
 }
 
-/// Subtracts the size of the value from `bytes_left`.
+/// Takes the size of the value from the room.
 fn to_reply_within(
     value: &Value,
     protocol: Protocol,
     depth: usize,
-    bytes_left: &mut usize,
+    room: &mut Room,
 ) -> Result<Reply<'static>> {
     let text = if let Value::String(text) = value { text.as_bytes().len() } else { 0 };
-    subtract(bytes_left, size_of::<Reply<'_>>() + text)?;
+    take(room, size_of::<Reply<'_>>() + text)?;
     Ok(match value {
         Value::String(text) => Reply::Bulk(Cow::Owned(text.as_bytes().to_vec())),
         Value::Integer(number) => Reply::Integer(*number),
@@ -152,7 +152,7 @@ fn to_reply_within(
         Value::Boolean(value) if protocol == Protocol::Resp3 => Reply::Boolean(*value),
         Value::Boolean(true) => Reply::Integer(1),
         Value::Table(_) if depth >= DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
-        Value::Table(table) => table_to_reply(table, protocol, depth + 1, bytes_left)?,
+        Value::Table(table) => table_to_reply(table, protocol, depth + 1, room)?,
         _ => Reply::Null,
     })
 }
@@ -161,20 +161,20 @@ fn table_to_reply(
     table: &Table,
     protocol: Protocol,
     depth: usize,
-    bytes_left: &mut usize,
+    room: &mut Room,
 ) -> Result<Reply<'static>> {
     let field = |name: &str| table.raw_get::<Value>(name);
     if let Value::String(text) = field("err")? {
-        return Ok(Reply::Error(Cow::Owned(text_within(&text, bytes_left)?)));
+        return Ok(Reply::Error(Cow::Owned(text_within(&text, room)?)));
     }
     if let Value::String(text) = field("ok")? {
-        return Ok(Reply::Status(Cow::Owned(text_within(&text, bytes_left)?)));
+        return Ok(Reply::Status(Cow::Owned(text_within(&text, room)?)));
     }
     if let Some(number) = number_of(&field("double")?) {
         return Ok(Reply::Double(number));
     }
     if let Value::String(text) = field("big_number")? {
-        let digits = text_within(&text, bytes_left)?.replace(['\r', '\n'], " ");
+        let digits = text_within(&text, room)?.replace(['\r', '\n'], " ");
         return Ok(Reply::BigNumber(Cow::Owned(digits)));
     }
     if let Value::Table(verbatim) = field("verbatim_string")?
@@ -182,13 +182,13 @@ fn table_to_reply(
         && let Value::String(text) = verbatim.raw_get("string")?
     {
         let format = if *format.as_bytes() == *b"mkd" { "mkd" } else { "txt" };
-        return Ok(Reply::Verbatim(format, Cow::Owned(text_within(&text, bytes_left)?)));
+        return Ok(Reply::Verbatim(format, Cow::Owned(text_within(&text, room)?)));
     }
     if let Value::Table(map) = field("map")? {
         let mut pairs = Vec::new();
         map.for_each(|key: Value, value: Value| {
-            let key = to_reply_within(&key, protocol, depth, bytes_left)?;
-            pairs.push((key, to_reply_within(&value, protocol, depth, bytes_left)?));
+            let key = to_reply_within(&key, protocol, depth, room)?;
+            pairs.push((key, to_reply_within(&value, protocol, depth, room)?));
             Ok(())
         })?;
         return Ok(Reply::Map(fitted(pairs)));
@@ -196,7 +196,7 @@ fn table_to_reply(
     if let Value::Table(set) = field("set")? {
         let mut items = Vec::new();
         set.for_each(|item: Value, _: Value| {
-            items.push(to_reply_within(&item, protocol, depth, bytes_left)?);
+            items.push(to_reply_within(&item, protocol, depth, room)?);
             Ok(())
         })?;
         return Ok(Reply::Set(fitted(items)));
@@ -206,22 +206,21 @@ fn table_to_reply(
     loop {
         match table.raw_get(items.len() + 1)? {
             Value::Nil => return Ok(Reply::Array(fitted(items))),
-            item => items.push(to_reply_within(&item, protocol, depth, bytes_left)?),
+            item => items.push(to_reply_within(&item, protocol, depth, room)?),
         }
     }
 }
 
-/// Subtracts the size of a text, in which each invalid byte may become three.
-fn text_within(text: &mlua::LuaString, bytes_left: &mut usize) -> Result<String> {
+/// Takes the size of a text, in which each invalid byte may become three.
+fn text_within(text: &mlua::LuaString, room: &mut Room) -> Result<String> {
     let bytes = text.as_bytes();
-    subtract(bytes_left, bytes.len() * if str::from_utf8(&bytes).is_ok() { 1 } else { 3 })?;
+    take(room, bytes.len() * if str::from_utf8(&bytes).is_ok() { 1 } else { 3 })?;
     Ok(text.to_string_lossy())
 }
 
-fn subtract(bytes_left: &mut usize, bytes: usize) -> Result<()> {
-    let rest = bytes_left.checked_sub(bytes);
-    *bytes_left = rest.ok_or_else(|| mlua::Error::runtime("the script's reply is too long"))?;
-    Ok(())
+fn take(room: &mut Room, bytes: usize) -> Result<()> {
+    let fits = room.take(bytes);
+    fits.then_some(()).ok_or_else(|| mlua::Error::runtime("the script's reply is too long"))
 }
 
 /// Frees the spare room, which is not counted, and in a short list is most of it.

@@ -35,6 +35,22 @@ const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// may refer to one string many times, so the memory of the state does not limit these. It is the budget of a command.
 const COPIED_BYTES_MAX: usize = crate::budget::BYTES_MAX;
 
+/// What is left of [`COPIED_BYTES_MAX`] for the arguments of a call or for a reply. One string that does not fit is
+/// free, so that scripts can handle the longest values.
+#[derive(Default)]
+struct Room {
+    used_bytes: usize,
+    has_long_string: bool,
+}
+
+impl Room {
+    fn take(&mut self, bytes: usize) -> bool {
+        let fits = self.used_bytes + bytes <= COPIED_BYTES_MAX;
+        self.used_bytes += if fits { bytes } else { 0 };
+        fits || !std::mem::replace(&mut self.has_long_string, true)
+    }
+}
+
 /// Length at which the text of an error or a line of the log is cut. Far more than anyone reads.
 const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 

@@ -12,7 +12,7 @@ use std::ffi::{CStr, c_int};
 use mlua::{Function, Lua, Result, ffi};
 use resp::DoubleText;
 
-use super::COPIED_BYTES_MAX;
+use super::Room;
 
 /// Longer patterns could overflow the stack, since the matching function recurses for each part of
 /// a pattern: a part takes some 100 bytes, and the stack has [`STACK_BYTES`].
@@ -40,9 +40,10 @@ const BYTECODE: u8 = 0x1B;
 pub(crate) struct Arguments {
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    room: Room,
     /// One is neither a string nor a number.
     pub(crate) has_invalid: bool,
-    /// Some are missing, since all together are longer than [`COPIED_BYTES_MAX`].
+    /// Some are missing, since there was no room for them.
     pub(crate) is_too_long: bool,
 }
 
@@ -72,7 +73,7 @@ impl Arguments {
     }
 
     fn push(&mut self, bytes: &[u8]) {
-        if self.bytes.len() + bytes.len() > COPIED_BYTES_MAX {
+        if !self.room.take(bytes.len()) {
             self.is_too_long = true;
             return;
         }
@@ -153,6 +154,7 @@ unsafe extern "C-unwind" fn take_arguments(state: *mut ffi::lua_State) -> c_int 
         ARGUMENTS.with_borrow_mut(|arguments| {
             arguments.bytes.clear();
             arguments.ends.clear();
+            arguments.room = Room::default();
             arguments.has_invalid = false;
             arguments.is_too_long = false;
             for index in 1..=ffi::lua_gettop(state) {

@@ -1,5 +1,7 @@
 //! Who may see the names of keys: users of the store who may read the slow log and all keys.
 
+use std::sync::atomic::Ordering;
+
 use keyspace::Args;
 
 use super::super::Request;
@@ -18,6 +20,10 @@ const SHOWN: Args<'static> = &[b"slowlog", b"get"];
 
 /// Whether the request may see names. An error is the reason for the user.
 pub(super) fn check(node: &Node, request: &Request<'_>) -> Result<(), &'static str> {
+    if !node.is_open.load(Ordering::Relaxed) {
+        // It may not have the cluster's users yet.
+        return Err("the node is starting\n");
+    }
     let users = node.acl.users();
     let user = match credentials(request) {
         None if users.default.is_open() => users.default.clone(),

@@ -180,6 +180,10 @@ fn is_secret(args: Args<'_>, index: usize) -> bool {
     let is = |at: usize, word: &str| {
         args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
     };
+    let secrets = keyspace::lookup(args).and_then(|command| command.spec.secrets);
+    if let Some(secrets) = secrets {
+        return secrets(args).contains(&index);
+    }
     if is(0, "auth") {
         return index > 0;
     }
@@ -211,6 +215,8 @@ mod tests {
         let set = "config set timeout 1 RequirePass secret";
         assert_eq!(kept(set), "config set timeout 1 RequirePass (redacted)");
         assert_eq!(kept("acl setuser u on >p"), "acl setuser (redacted) (redacted) (redacted)");
+        assert_eq!(kept("once k 1-t auth me secret"), "once k 1-t auth (redacted) (redacted)");
+        assert_eq!(kept("once k 1-t incr k"), "once k 1-t incr k");
         assert_eq!(kept("config get requirepass"), "config get requirepass");
     }
 

@@ -15,6 +15,7 @@ pub mod inert;
 pub mod limits;
 #[cfg(test)]
 mod page;
+pub mod shared;
 mod single_redis;
 pub mod startup;
 mod table;
@@ -596,6 +597,20 @@ impl Settings {
     /// Memory limit for data in bytes; 0: no limit.
     pub fn maxmemory_bytes(&self) -> u64 {
         self.number(Id::Maxmemory)
+    }
+
+    /// The limit for the replies that ONCE keeps.
+    pub fn once_maxmemory_bytes(&self) -> u64 {
+        match (self.number(Id::OnceMaxmemory), self.maxmemory_bytes()) {
+            (0, 0) => u64::MAX,
+            (0, maxmemory) => (maxmemory / 8).max(1 << 20),
+            (bytes, _) => bytes,
+        }
+    }
+
+    /// The log entry that is not executed.
+    pub fn skip_entry(&self) -> Option<u64> {
+        Some(self.number(Id::SkipEntry)).filter(|number| *number > 0)
     }
 
     /// Which keys are evicted at that limit; `None`: none, and commands that may add data are

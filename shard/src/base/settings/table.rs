@@ -21,6 +21,7 @@ pub enum Id {
     NotifyKeyspaceEventsFrom,
     Maxmemory,
     MaxmemoryPolicy,
+    OnceMaxmemory,
     Fsync,
     Appendfsync,
     Databases,
@@ -64,6 +65,7 @@ pub enum Id {
     LatencyTracking,
     LatencyTrackingInfoPercentiles,
     EnableDebugCommand,
+    SkipEntry,
 }
 
 /// What a value may be.
@@ -298,6 +300,15 @@ pub const ROWS: &[Row] = &[
                 volatile only those with a time to live; lru evicts the least recently used, lfu \
                 the least frequently used, ttl those that expire soonest. With noeviction, \
                 commands that may add data are refused instead.",
+    },
+    Row {
+        id: Id::OnceMaxmemory,
+        name: "once-maxmemory",
+        kind: Kind::Bytes { min: 0, max: i64::MAX as u64 },
+        default: "0",
+        change: Change::Live,
+        about: "Memory limit for the replies that ONCE keeps, beside maxmemory; at it, ONCE with a new token is \
+                refused. 0: an eighth of maxmemory and at least 1mb, or no limit without maxmemory.",
     },
     Row {
         id: Id::Fsync,
@@ -682,6 +693,15 @@ pub const ROWS: &[Row] = &[
         about: "Who may use DEBUG, which only tests need: no one, everyone, or clients on the same \
                 machine (local).",
     },
+    Row {
+        id: Id::SkipEntry,
+        name: "skip-entry",
+        kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
+        default: "0",
+        change: Change::AtStart,
+        about: "The number of a log entry that is not executed, from the message of a node that cannot start because \
+                of it; 0: none. Every replica of the shard needs it.",
+    },
 ];
 
 /// How many settings there are.
@@ -693,7 +713,7 @@ const _: () = {
         assert!(ROWS[index].id as usize == index, "rows stand in the order of Id");
         index += 1;
     }
-    assert!(Id::EnableDebugCommand as usize + 1 == ROWS.len(), "every Id has a row");
+    assert!(Id::SkipEntry as usize + 1 == ROWS.len(), "every Id has a row");
 };
 
 impl Id {

@@ -73,8 +73,10 @@ async fn lead(local: &MigrationShard, host: &dyn MigrationHost, moving: &MoveTra
         // Shards that may be down for long: only the moves to them wait.
         let unresponsive = moving.unresponsive(now);
         let is_active = host.is_active(migration);
+        // The time goes back only between moves, and a move would carry it to the other shard.
+        let is_ahead = local.keyspace.is_ahead_of(local.now_ms());
         for planned in plan.moves {
-            let has_room = in_flight.len() < MOVES_IN_FLIGHT_MAX + unresponsive.len();
+            let has_room = !is_ahead && in_flight.len() < MOVES_IN_FLIGHT_MAX + unresponsive.len();
             let is_unresponsive = is_active && unresponsive.contains(&planned.to);
             // An earlier leader began the move. Continue at once, since its slots may be frozen.
             let (_, standing) = local.slots.look(|group| last_attempt(group, migration, &planned));

@@ -42,7 +42,7 @@ pub use self::driver::run;
 pub use self::host::{MigrationHost, migration_host};
 pub use self::progress::{MoveProgress, MoveTracker, Stage};
 pub use self::service::MigrateService;
-use crate::base::clock::unix_ms;
+use crate::base::clock::shard_ms;
 use crate::base::settings::Settings;
 use crate::local_shard::LocalShard;
 use crate::migration::Slots;
@@ -111,7 +111,11 @@ impl MigrationShard {
     /// A step as this group's log takes it now.
     fn payload(&self, step: Bytes) -> Bytes {
         let is_timed = self.group.level() >= TIMED_STEPS_LEVEL;
-        if is_timed { Step::timed(&step, unix_ms()).into() } else { step }
+        if is_timed { Step::timed(&step, self.now_ms()).into() } else { step }
+    }
+
+    fn now_ms(&self) -> u64 {
+        shard_ms(&self.group, &self.keyspace)
     }
 }
 

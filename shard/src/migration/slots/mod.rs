@@ -141,6 +141,12 @@ impl Slots {
         self.look(|group| group.standing(id))
     }
 
+    /// Whether an entry with this time sets the log's time back. None does while slots go to another shard, where the
+    /// writes to them are repeated at a time that only rises.
+    pub fn sets_time_back(&self, keyspace: &Keyspace, now_ms: u64) -> bool {
+        keyspace.is_ahead_of(now_ms) && self.look(|group| group.outgoing().is_empty())
+    }
+
     /// Bytes of incoming slots, which are not served yet.
     pub fn staging_bytes(&self) -> usize {
         self.inner.lock().staging.values().map(Staging::bytes).sum()

@@ -1,0 +1,245 @@
+//! What one command may cost beyond the size of its arguments and of the data that it names. Decision 0035.
+//!
+//! Redis executes a command and then replicates it, so one that exhausts the memory ends one process once. Here it is in
+//! the log first, and would end every replica at every start. So a handler whose output or work *multiplies*, by a
+//! repeated argument, a pattern, a count or a depth, spends that from its [`Budget`] first, and fails if it cannot.
+//!
+//! Invariants:
+//! - A handler spends before it changes anything: a command that exceeds its budget has no effect.
+//! - What it spends follows from its arguments and the content of its keys, never from capacities, sizes of types or
+//!   clocks. Every replica and every later version has to refuse the same commands, so the constants here and the
+//!   charges of writes are a format, of feature level 3.
+//! - Writes that have run before are repeated without a budget: those of earlier levels, the effects of scripts, those of
+//!   a slot that moves, and imported ones.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use resp::Reply;
+
+use crate::command::level::BUDGETS;
+use crate::keyspace::Keyspace;
+
+/// Bytes that a command may make out of nothing. It may hold them three times: as a value, as a reply, and encoded.
+pub(crate) const BYTES_MAX: usize = 128 << 20;
+
+/// Steps of a command, each of a few nanoseconds: a second or two.
+pub(crate) const WORK_MAX: u64 = 1 << 28;
+
+/// Steps of all commands of an entry, so that a pipeline or a transaction does not multiply them again.
+const ENTRY_WORK_MAX: u64 = 2 * WORK_MAX;
+
+/// Steps that a command always has, so that other clients in the same entry are not refused for ordinary commands.
+const WORK_MIN: u64 = 1 << 16;
+
+/// The reply to a command that would take memory beyond `maxmemory`.
+pub const OUT_OF_MEMORY: Reply<'static> =
+    Reply::error("OOM command not allowed when used memory > 'maxmemory'.");
+
+/// A command would cost too much.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BudgetExceeded {
+    Bytes,
+    Work,
+}
+
+impl From<BudgetExceeded> for Reply<'static> {
+    fn from(exceeded: BudgetExceeded) -> Reply<'static> {
+        Reply::error(match exceeded {
+            BudgetExceeded::Bytes => {
+                "ERR the result would be more than 128 MB larger than the data: ask for less in one command"
+            }
+            BudgetExceeded::Work => {
+                "ERR the command would keep the shard busy for too long: ask for less in one command or pipeline"
+            }
+        })
+    }
+}
+
+/// The budget of the command that runs.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    /// `u64::MAX`: the command has no budget.
+    work_max: Cell<u64>,
+    work: Cell<u64>,
+    bytes: Cell<usize>,
+    is_exceeded: Cell<bool>,
+}
+
+impl Budget {
+    /// The budget of a read.
+    pub(crate) fn new() -> Budget {
+        Budget {
+            work_max: Cell::new(WORK_MAX),
+            work: Cell::new(0),
+            bytes: Cell::new(0),
+            is_exceeded: Cell::new(false),
+        }
+    }
+
+    /// Counts bytes of the reply, of new values or of temporary memory, before they are allocated.
+    pub(crate) fn spend_bytes(&self, bytes: usize) -> Result<(), BudgetExceeded> {
+        self.bytes.set(self.bytes.get().saturating_add(bytes));
+        self.check(self.bytes.get() <= BYTES_MAX || self.is_lifted(), BudgetExceeded::Bytes)
+    }
+
+    /// Counts steps, before they are made.
+    pub(crate) fn spend_work(&self, steps: u64) -> Result<(), BudgetExceeded> {
+        self.work.set(self.work.get().saturating_add(steps));
+        self.check(self.work.get() <= self.work_max.get(), BudgetExceeded::Work)
+    }
+
+    /// Counts the bytes of each item whose name has come before, as in `MGET k k`. Names are compared only if all
+    /// items together are too long.
+    pub(crate) fn spend_repeats<N: Ord>(
+        &self,
+        items: impl Iterator<Item = (N, usize)> + Clone,
+    ) -> Result<(), BudgetExceeded> {
+        let all = items.clone().fold(self.bytes.get(), |sum, (_, bytes)| sum.saturating_add(bytes));
+        if all <= BYTES_MAX {
+            return Ok(());
+        }
+        let mut seen = BTreeSet::new();
+        let mut repeats = items.filter_map(|(name, bytes)| (!seen.insert(name)).then_some(bytes));
+        repeats.try_for_each(|bytes| self.spend_bytes(bytes))
+    }
+
+    /// Lets the rest of the command cost anything.
+    pub(crate) fn lift(&self) {
+        self.work_max.set(u64::MAX);
+    }
+
+    /// Whether the command has no budget: it has run before, and has to run in the same way.
+    pub(crate) fn is_lifted(&self) -> bool {
+        self.work_max.get() == u64::MAX
+    }
+
+    fn check(&self, is_within: bool, exceeded: BudgetExceeded) -> Result<(), BudgetExceeded> {
+        self.is_exceeded.set(self.is_exceeded.get() || !is_within);
+        if is_within { Ok(()) } else { Err(exceeded) }
+    }
+
+    /// Begins the next command, with at most this many steps.
+    #[inline]
+    pub(crate) fn begin(&self, work_max: u64) {
+        self.work_max.set(work_max);
+        self.work.set(0);
+        self.bytes.set(0);
+        self.is_exceeded.set(false);
+    }
+
+    /// Whether the command was refused.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
+    }
+}
+
+/// What the commands of one entry may cost together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    /// `u64::MAX`: the commands have no budgets.
+    work_left: u64,
+    /// Commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) are refused while [`Keyspace::growth`] is above
+    /// this.
+    growth_max: Option<i64>,
+    /// Whether such a command has run.
+    has_grown: bool,
+}
+
+impl Allowance {
+    /// For writes that have run before.
+    pub const UNLIMITED: Allowance =
+        Allowance { work_left: u64::MAX, growth_max: None, has_grown: false };
+
+    /// For commands that are in no log: each has its budget, and they share nothing.
+    pub(crate) const EACH_ALONE: Allowance =
+        Allowance { work_left: u64::MAX - 1, ..Allowance::UNLIMITED };
+
+    /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only far
+    /// beyond that.
+    pub(crate) fn of_draft(room_bytes: Option<i64>) -> Allowance {
+        let growth_max = room_bytes.map(|room| room.saturating_add(BYTES_MAX as i64));
+        Allowance { growth_max, ..Allowance::EACH_ALONE }
+    }
+
+    /// The steps of the next command.
+    #[inline]
+    pub(crate) fn work_max(&self) -> u64 {
+        match self.work_left {
+            u64::MAX => u64::MAX,
+            left => left.clamp(WORK_MIN, WORK_MAX),
+        }
+    }
+
+    /// Subtracts what a command has spent. One that was refused may have asked for more than it got.
+    #[inline]
+    pub(crate) fn subtract(&mut self, budget: &Budget) {
+        if self.work_left != u64::MAX {
+            self.work_left = self.work_left.saturating_sub(budget.work.get().min(WORK_MAX));
+        }
+    }
+
+    /// Whether the growth of the data is counted.
+    pub(crate) fn counts_growth(&self) -> bool {
+        self.growth_max.is_some()
+    }
+
+    pub(crate) fn note_growth(&mut self) {
+        self.has_grown = true;
+    }
+
+    /// Whether deleted keys are counted, so that a pipeline can store and delete in turn. That takes time, so other
+    /// entries do without.
+    pub(crate) fn has_grown(&self) -> bool {
+        self.has_grown
+    }
+
+    /// Whether a command that expands may begin. Redis refuses no command in the middle of a transaction, so one is
+    /// refused only where the alternative may be the end of the process.
+    pub(crate) fn admits_growth(&self, growth: i64, is_in_transaction: bool) -> bool {
+        let reserve = if is_in_transaction { BYTES_MAX as i64 } else { 0 };
+        self.growth_max.is_none_or(|max| growth <= max.saturating_add(reserve))
+    }
+}
+
+impl Keyspace {
+    /// Gives the commands of an entry their allowance. `growth_max` is that of the entry.
+    pub fn begin_entry(&self, growth_max: Option<i64>) {
+        let has_budgets = self.level() >= BUDGETS;
+        let limited = Allowance { work_left: ENTRY_WORK_MAX, growth_max, has_grown: false };
+        self.replace_allowance(if has_budgets { limited } else { Allowance::UNLIMITED });
+    }
+
+    /// Sets the allowance of the next writes, and returns what was left of the last one.
+    pub fn replace_allowance(&self, allowance: Allowance) -> Allowance {
+        std::mem::replace(&mut self.writer().allowance, allowance)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_items_count() {
+        let items = |names: [u8; 3]| names.into_iter().map(|name| (name, BYTES_MAX));
+        assert_eq!(Budget::new().spend_repeats(items([1, 2, 1])), Ok(()));
+        assert_eq!(Budget::new().spend_repeats(items([1, 1, 1])), Err(BudgetExceeded::Bytes));
+    }
+
+    #[test]
+    fn an_entry_runs_out_of_work_except_for_ordinary_commands() {
+        let mut allowance = Allowance { work_left: ENTRY_WORK_MAX, ..Allowance::UNLIMITED };
+        let budget = Budget::new();
+        let mut run = |steps| {
+            budget.begin(allowance.work_max());
+            let spent = budget.spend_work(steps);
+            allowance.subtract(&budget);
+            spent.is_ok()
+        };
+        assert_eq!(
+            [WORK_MAX, WORK_MAX, WORK_MAX, WORK_MIN].map(&mut run),
+            [true, true, false, true]
+        );
+    }
+}

@@ -1,0 +1,180 @@
+//! Runs commands: locks their slots, gives each its budget, and calls its handler.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use resp::Reply;
+
+use super::{Call, Clock, Keyspace, Observer, Writer};
+use crate::access::{Txn, View};
+use crate::argument::SYNTAX;
+use crate::budget::OUT_OF_MEMORY;
+use crate::command::Run;
+use crate::events::{self, Class, Classes};
+use crate::hashing::next_random;
+use crate::locks::Locks;
+use crate::long_work::LongWork;
+use crate::once::KEPT_REPLIES;
+use crate::replay;
+
+const HAS_RANDOM_STATE: &str = "a write always has a random state";
+
+/// The reply of a container without a known subcommand. Clients never see it, since the server
+/// answers first, with a better text.
+const NO_SUBCOMMAND: Reply<'static> = Reply::error("ERR unknown subcommand");
+
+impl Keyspace {
+    /// Runs reads atomically: locks all their slots, in order, before the first runs, and calls
+    /// `reply` once per call before the locks are released. Hides keys that have expired by
+    /// `now_ms` or by the last entry's time.
+    ///
+    /// Returns whether the replies are final. If not, a key was hidden that has expired by `now_ms`
+    /// but not yet by the last entry's time: the next leader, or this one after its clock jumped
+    /// back, could return it again. A caller that must not contradict itself retries after another
+    /// entry.
+    pub fn read(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
+        let bytes = self.bytes_of_long(calls);
+        self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, now_ms, reply))
+    }
+
+    fn read_now(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
+        let locks = Locks::take(self, calls);
+        let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
+        for call in calls {
+            view.begin_read(call.db);
+            match call.command.run.attempt() {
+                Run::Read(run) if self.enabled_events.classes().has(Class::Miss) => {
+                    let answer = run(&view, call.args);
+                    // A malformed call did not look up any key.
+                    if !matches!(answer, Reply::Error(_)) {
+                        events::notify_misses(&view, call);
+                    }
+                    reply(answer);
+                }
+                Run::Read(run) => reply(run(&view, call.args)),
+                Run::Write(_) => panic!("{} was called as a read", call.command.spec.name),
+                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
+            }
+        }
+        view.is_settled()
+    }
+
+    /// [`Keyspace::read`] of one call, without updating the access data of its keys (CLIENT
+    /// NO-TOUCH).
+    pub fn read_untouched(
+        &self,
+        call: &Call<'_>,
+        now_ms: u64,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> bool {
+        let calls = std::slice::from_ref(call);
+        let mut before = BTreeMap::new();
+        let look = |use_of: &mut dyn FnMut(usize, &AtomicU32)| {
+            let mut view = View::new(self, Locks::take(self, calls), now_ms, None);
+            view.enter(call.db);
+            // With malformed key arguments there are no keys, and the reply is an error.
+            let _ = call.command.spec.key_indexes(call.args, &mut |index| {
+                if let Some(found) = view.peek(call.args[index]) {
+                    use_of(index, found.access());
+                }
+            });
+        };
+        look(&mut |index, access| _ = before.insert(index, access.load(Ordering::Relaxed)));
+        let is_settled = self.read(calls, now_ms, reply);
+        look(&mut |index, access| {
+            if let Some(before) = before.get(&index) {
+                access.store(*before, Ordering::Relaxed);
+            }
+        });
+        is_settled
+    }
+
+    /// Runs commands, which may include reads, as one atomic write. Call it in log order; one write
+    /// runs at a time.
+    pub fn write(
+        &self,
+        calls: &[Call<'_>],
+        clock: Clock,
+        observer: &mut dyn Observer,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) {
+        let mut writer = self.writer.lock();
+        writer.enter(clock);
+        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+            self.run(&mut writer, calls, clock, observer, reply, &mut |_, _| {});
+        });
+    }
+
+    /// [`Keyspace::write`] that also appends to `record` what [`Keyspace::replay`] needs to repeat
+    /// the write in another keyspace that holds the same keys.
+    pub fn write_recorded(
+        &self,
+        calls: &[Call<'_>],
+        clock: Clock,
+        observer: &mut dyn Observer,
+        reply: &mut dyn FnMut(Reply<'_>),
+        record: &mut Vec<u8>,
+    ) {
+        let mut writer = self.writer.lock();
+        writer.enter(clock);
+        let now_ms = clock.now_ms.max(self.last_now_ms());
+        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+            self.run(&mut writer, calls, clock, observer, reply, &mut |call, random| {
+                replay::put(record, call, now_ms, random);
+            });
+        });
+    }
+
+    /// Runs commands as one write that continues the writer's random sequence. Calls `has_run`
+    /// after each command with the state of that sequence before it, unless the command was refused for its costs.
+    #[inline]
+    pub(crate) fn run(
+        &self,
+        writer: &mut Writer,
+        calls: &[Call<'_>],
+        clock: Clock,
+        observer: &mut dyn Observer,
+        reply: &mut dyn FnMut(Reply<'_>),
+        has_run: &mut impl FnMut(&Call<'_>, u64),
+    ) {
+        let now_ms = clock.now_ms.max(self.last_now_ms());
+        self.last_now_ms.store(now_ms, Ordering::Relaxed);
+        if self.hash_seed() == 0 {
+            // Made odd, since 0 means that there is no seed yet.
+            self.set_hash_seed(writer, next_random(&mut { clock.seed }) | 1);
+        }
+        let locks = Locks::take(self, calls);
+        let view = View::new(self, locks, now_ms, Some(writer.random));
+        let mut txn = Txn::new(view, writer, observer);
+        for call in calls {
+            txn.enter(call.db);
+            if call.command.spec.is_too_new(call.args, self.level()) {
+                // What versions that do not know an option answer.
+                reply(SYNTAX);
+                continue;
+            }
+            let random = txn.random_state().expect(HAS_RANDOM_STATE);
+            if !txn.begin_command(&call.command.spec, calls.len() > 1) {
+                reply(OUT_OF_MEMORY);
+                continue;
+            }
+            match call.command.run.attempt() {
+                Run::Write(run)
+                    if self.enabled_events.classes() != Classes::default()
+                        && call.db != KEPT_REPLIES =>
+                {
+                    reply(events::run_and_notify(&mut txn, call, run));
+                }
+                Run::Write(run) => reply(run(&mut txn, call.args)),
+                Run::Read(run) => reply(run(&txn, call.args)),
+                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
+            }
+            if txn.end_command() {
+                has_run(call, random);
+            }
+        }
+        let random = txn.random_state().expect(HAS_RANDOM_STATE);
+        drop(txn);
+        writer.random = random;
+    }
+}

@@ -1,0 +1,129 @@
+//! A leader whose disk hangs gives up the lead.
+//!
+//! Its heartbeats need no disk, so nobody would replace it, and its shard would take no writes once the log's queue is
+//! full. It cannot hand over either: openraft waits for the disk at the next vote. So it *withdraws*: it sends nothing
+//! until the disk answers again, and the others elect a leader as if it were cut off. The rest of the node learns of
+//! that leader from its heartbeats, and sends clients there.
+//!
+//! Safety does not depend on this module: Raft allows for a node that falls silent at any time.
+
+use std::pin::pin;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{Group, GroupStatus, Inner, Leadership, ProposeError};
+use crate::types::Vote;
+
+/// A hang counts when it is seen twice, so far apart: every wait looks overdue when a stopped process continues.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Group {
+    /// Whether the log has waited for the disk for seconds.
+    pub fn disk_hangs(&self) -> bool {
+        self.inner.storage.disk_hangs()
+    }
+
+    /// Waits until the log takes another entry, which that of a withdrawn replica would not do for long.
+    pub(super) async fn wait_for_room_unless_withdrawn(&self) -> Result<(), ProposeError> {
+        while !self.inner.is_withdrawn.load(Ordering::SeqCst) {
+            // The timer is made only if there is no room.
+            let mut room = pin!(self.wait_for_room());
+            if room.as_mut().now_or_never().is_some() || timeout(CHECK_INTERVAL, room).await.is_ok()
+            {
+                return Ok(());
+            }
+        }
+        Err(ProposeError::NotLeader { leader: self.leader() })
+    }
+
+    /// Refuses a leader's message while this replica is withdrawn, and notes who leads.
+    pub(crate) fn check_not_withdrawn(&self, leader: &Vote) -> Result<(), Status> {
+        if !self.inner.is_withdrawn.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        let (term, node) = (leader.leader_id.term, leader.leader_id.voted_for);
+        if term >= self.term() {
+            self.inner.publish(Leadership { term, leader: Some(node) });
+            self.inner.heard_leader();
+        }
+        Err(Status::unavailable("this node's disk hangs"))
+    }
+
+    /// The index up to which this replica's log is on disk.
+    fn log_flushed(&self) -> u64 {
+        let flushed = self.raft().ok().and_then(|raft| raft.watch_log_progress().get());
+        flushed.and_then(|flushed| flushed.last_log_id).map_or(0, |id| id.index())
+    }
+}
+
+impl Inner {
+    /// Publishes what openraft knows, unless a withdrawn replica knows better.
+    pub(super) fn publish_from_raft(&self, now: Leadership) {
+        let is_behind = now.term < self.term.load(Ordering::Acquire);
+        if !is_behind && !self.is_withdrawn.load(Ordering::SeqCst) {
+            self.publish(now);
+        }
+    }
+}
+
+/// Withdraws and returns, until the group ends.
+pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
+    let mut hung_before = false;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(inner) = group.upgrade() else { return };
+        let group = Group { inner };
+        let (inner, hangs) = (&group.inner, group.disk_hangs());
+        let is_sure = std::mem::replace(&mut hung_before, hangs) && hangs;
+        if is_sure && group.leads() && others_can_continue(&group.status(), group.log_flushed()) {
+            tracing::error!(group = group.id(), "the disk hangs: this node gives up the lead");
+            inner.is_withdrawn.store(true, Ordering::SeqCst);
+            inner.publish(Leadership { term: group.term(), leader: None });
+        } else if !hangs && inner.is_withdrawn.swap(false, Ordering::SeqCst) {
+            tracing::info!(group = group.id(), "the disk answers again");
+            let now = {
+                let metrics = inner.metrics.borrow_watched();
+                Leadership { term: metrics.current_term, leader: metrics.current_leader }
+            };
+            inner.publish_from_raft(now);
+        }
+    }
+}
+
+/// Whether a quorum of the other voters has stored what this leader could not. If their disks are as slow, or they are
+/// too few, an election would only end the reads too.
+fn others_can_continue(status: &GroupStatus, flushed: u64) -> bool {
+    let needed = status.last_log.min(flushed + 1);
+    let is_ahead = |(node, matched): &&(_, Option<u64>)| {
+        status.voters.contains(node) && status.answering.contains(node) && *matched >= Some(needed)
+    };
+    status.matched.iter().filter(is_ahead).count() > status.voters.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_withdraws_only_for_a_quorum_with_better_disks() {
+        let can_continue = |matched: [u64; 2], answering: &[u64]| {
+            let status = GroupStatus {
+                last_log: 90,
+                matched: vec![(2, Some(matched[0])), (3, Some(matched[1]))],
+                voters: vec![1, 2, 3],
+                answering: answering.to_vec(),
+                ..GroupStatus::default()
+            };
+            others_can_continue(&status, 50)
+        };
+        assert!(can_continue([51, 90], &[2, 3]));
+        assert!(!can_continue([50, 90], &[2, 3]), "another disk hangs too");
+        assert!(!can_continue([90, 90], &[3]), "another node is gone");
+    }
+}
