@@ -1,5 +1,5 @@
 //! Clients of the simulated cluster. They speak RESP over TCP to any node, follow MOVED, and never repeat a
-//! command that may have been executed.
+//! command that may have been executed, except under a token of ONCE.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,6 +43,8 @@ const KINDS: [&str; 7] = ["register", "counter", "list", "set", "bank", "queue",
 const LIFE_MS: (u64, u64) = (5, 250);
 /// Commands in one pipeline.
 const PIPELINE: usize = 3;
+/// How the refusal of a command begins that an older node would not understand.
+const TOO_NEW: &str = "ERR not every node of the";
 /// Timeouts of BLPOP.
 const POP_SECONDS: [&str; 3] = ["0.05", "0.2", "0.6"];
 
@@ -57,6 +59,8 @@ pub struct Clients {
     servers: usize,
     /// How many of [`KINDS`] they use.
     kinds: u64,
+    /// Whether they send scripts and ONCE.
+    has_forms: bool,
     planted: Option<Planted>,
     keys: RefCell<BTreeMap<(usize, u64), KeyUsage>>,
     numbers: Cell<i64>,
@@ -68,6 +72,16 @@ struct KeyUsage {
     generation: u64,
     operations: u64,
     unknown: u64,
+}
+
+/// How a command is sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Form {
+    Plain,
+    /// As the only call of a script.
+    Script,
+    /// With ONCE and this token.
+    Once(String),
 }
 
 /// Why there is no answer.
@@ -103,6 +117,7 @@ impl Clients {
             busy: Cell::new(0),
             servers: plan.nodes(),
             kinds: KINDS.len() as u64 - u64::from(!plan.is_full),
+            has_forms: plan.is_full,
             planted: plan.planted,
             keys: RefCell::default(),
             numbers: Cell::new(0),
@@ -297,8 +312,9 @@ impl Client<'_> {
 
     async fn carry_out(&mut self, operation: usize, key: &str, command: &Command) -> Outcome {
         let deadline = Instant::now() + SEARCH_TIMEOUT;
+        let (mut form, mut otherwise) = (self.choose_form(command), Outcome::NotExecuted);
         while Instant::now() < deadline {
-            match self.ask(self.preferred, operation, key, command).await {
+            match self.ask(self.preferred, operation, key, command, &form).await {
                 Ok(Answer::Values(answer)) => return Outcome::Done(answer),
                 Ok(Answer::Moved(to)) => {
                     self.preferred = to;
@@ -309,13 +325,34 @@ impl Client<'_> {
                 Ok(Answer::Unknown) | Err(SendError::Unanswered) => match self.all.planted {
                     Some(Planted::UnknownIsCalledFailure) => return Outcome::NotExecuted,
                     Some(Planted::UnknownIsRepeated) => {}
+                    Some(Planted::TokenForgotten) if matches!(form, Form::Once(_)) => {
+                        form = self.new_token()
+                    }
+                    _ if matches!(form, Form::Once(_)) => otherwise = Outcome::Unknown,
                     _ => return Outcome::Unknown,
                 },
             }
             self.preferred = self.random.below(self.all.servers as u64) as usize;
             sleep(Duration::from_millis(self.random.between(5, 40))).await;
         }
-        Outcome::NotExecuted
+        otherwise
+    }
+
+    fn choose_form(&mut self, command: &Command) -> Form {
+        let is_single = !matches!(
+            command,
+            Command::Compare { .. } | Command::Transfer { .. } | Command::Balances | Command::Pop
+        );
+        match self.random.below(4) {
+            _ if !self.all.has_forms || !is_single => Form::Plain,
+            0 => Form::Script,
+            1 if !command.only_reads() => self.new_token(),
+            _ => Form::Plain,
+        }
+    }
+
+    fn new_token(&self) -> Form {
+        Form::Once(format!("{}-{}", shard::base::clock::unix_ms(), self.all.number()))
     }
 
     async fn ask(
@@ -324,9 +361,17 @@ impl Client<'_> {
         operation: usize,
         key: &str,
         command: &Command,
+        form: &Form,
     ) -> Result<Answer, SendError> {
         let Command::Compare { to, .. } = command else {
-            let replies = self.send(host, &requests(key, command)).await?;
+            let mut requests = requests(key, command);
+            let prefix = match form {
+                Form::Plain => Vec::new(),
+                Form::Script => args(&["EVAL", "return redis.call(unpack(ARGV))", "1", key]),
+                Form::Once(token) => args(&["ONCE", key, token]),
+            };
+            requests[0].splice(..0, prefix);
+            let replies = self.send(host, &requests).await?;
             return Ok(interpret(command, &replies));
         };
         // If the connection is lost here, nothing was written yet.
@@ -470,7 +515,9 @@ fn interpret(command: &Command, replies: &[Value]) -> Answer {
         if text.starts_with("UNKNOWN ") || text.starts_with("UNBLOCKED ") {
             return Answer::Unknown;
         }
-        let refused = ["CLUSTERDOWN ", "TRYAGAIN ", "EXECABORT "];
+        // The last ones are ONCE under wrong clocks, and before the upgrade is finished.
+        let refused =
+            ["CLUSTERDOWN ", "TRYAGAIN ", "EXECABORT ", "ERR the token's time is ahead", TOO_NEW];
         assert!(
             refused.iter().any(|prefix| text.starts_with(prefix)),
             "{command:?} was answered {text}"

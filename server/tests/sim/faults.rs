@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cluster::topology::Change;
 use keyspace::{Call, Clock};
-use raft::Survival;
+use raft::{Hang, Survival};
 use shard::base::clock::unix_ms;
 
 use super::net::{Host, LinkQuality, address};
@@ -62,9 +62,15 @@ pub enum Kind {
     /// A bit flips in a log that is read again later. A node that notices it never runs again, so this happens
     /// only once.
     BitFlip,
+    /// One wall clock, or all of them, are wrong by years for a while.
+    CalendarLeap,
+    /// A disk neither finishes nor fails for a while.
+    DiskHang,
+    /// For a while, the names of two nodes lead to each other.
+    AddressSwap,
 }
 
-const KINDS: [Kind; 19] = [
+const KINDS: [Kind; 22] = [
     Kind::Kill,
     Kind::PowerCut,
     Kind::Blackout,
@@ -84,6 +90,9 @@ const KINDS: [Kind; 19] = [
     Kind::Leave,
     Kind::ReadError,
     Kind::BitFlip,
+    Kind::CalendarLeap,
+    Kind::DiskHang,
+    Kind::AddressSwap,
 ];
 /// The number of kinds that older seeds use.
 const KINDS_AT_FIRST: usize = 17;
@@ -97,6 +106,9 @@ const DRIFT_PPM: u64 = 4_000;
 /// connected again.
 const RETRANSMISSION_MS: u64 = 250;
 
+/// A year in nanoseconds.
+pub const YEAR_NS: i64 = 365 * 24 * 3_600 * 1_000 * MS as i64;
+
 /// A repair that is due later.
 #[derive(Clone, Copy)]
 enum Repair {
@@ -105,6 +117,9 @@ enum Repair {
     Members,
     /// Kills a process, so that its disk is read again.
     Damage(Host),
+    Clock(Host),
+    Disk(Host),
+    Addresses,
 }
 
 /// See the module's documentation.
@@ -172,6 +187,9 @@ impl Faults {
             match entry.remove() {
                 Repair::Link(from, to) => os::net(|net| net.set_cut(from, to, false)),
                 Repair::LinkQuality => os::net(|net| net.link_quality = LinkQuality::default()),
+                Repair::Clock(host) => world.nodes[host].machine.correct_clock(),
+                Repair::Disk(host) => world.nodes[host].log.hang(Hang::None),
+                Repair::Addresses => os::net(|net| net.misdirected.clear()),
                 Repair::Members => drop(repair_members(world)),
                 Repair::Damage(host) => {
                     world.nodes[host].die(&world.plan, world.now_ns, Death::Process, 100 * MS);
@@ -200,10 +218,13 @@ impl Faults {
         self.repairs.clear();
         os::net(|net| {
             net.restore_links();
+            net.misdirected.clear();
             net.link_quality = LinkQuality::default();
         });
         for node in &mut world.nodes {
             node.machine.set_rate(world.now_ns, 1_000_000);
+            node.machine.correct_clock();
+            node.log.hang(Hang::None);
         }
     }
 
@@ -310,6 +331,23 @@ impl Faults {
                 self.repair_later(world, random.between(300, 1_500), Repair::Damage(host));
                 return damage(world, host, random);
             }
+            Kind::CalendarLeap => {
+                let by_ns = if random.percent(70) { YEAR_NS } else { -YEAR_NS };
+                let are_all_wrong = random.percent(40);
+                for wrong in others.filter(|_| are_all_wrong).chain([host]) {
+                    world.nodes[wrong].machine.jump(by_ns);
+                    self.repair_later(world, random.between(100, 2_000), Repair::Clock(wrong));
+                }
+            }
+            Kind::DiskHang => {
+                world.nodes[host].log.hang(Hang::Timed);
+                self.repair_later(world, random.between(100, 6_000), Repair::Disk(host));
+            }
+            Kind::AddressSwap => {
+                let other = *random.pick(&others.collect::<Vec<_>>());
+                exchange_addresses(&[host, other], world.nodes.len());
+                self.repair_later(world, random.between(100, 2_000), Repair::Addresses);
+            }
         }
         if world.plan.planted == Some(Planted::ReplicaDiverges) {
             diverge(world, host);
@@ -328,11 +366,26 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         Planted::ClocksDrift => vec![Kind::ClockRate, Kind::Isolate],
         Planted::SleepNotCounted => vec![Kind::Sleep],
         Planted::DiskForgotten | Planted::CheckpointNotSynced => vec![Kind::Kill],
-        Planted::UnknownIsCalledFailure | Planted::UnknownIsRepeated => {
+        Planted::UnknownIsCalledFailure | Planted::UnknownIsRepeated | Planted::TokenForgotten => {
             vec![Kind::Kill, Kind::Isolate]
         }
-        Planted::RepliesCross | Planted::ReplicaDiverges => Vec::new(),
+        Planted::RepliesCross
+        | Planted::ReplicaDiverges
+        | Planted::IdentityIsName
+        | Planted::TimeOnlyRises
+        | Planted::HangNotNoticed
+        | Planted::AddressesKept => Vec::new(),
     }
+}
+
+/// Lets the name of each of these nodes lead to the next one, and ends the connections of all `nodes` to them.
+pub fn exchange_addresses(hosts: &[Host], nodes: usize) {
+    os::net(|net| {
+        for (&host, &next) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
+            net.misdirected.insert(host, next);
+            (0..nodes).for_each(|from| net.reset_connections(from, host));
+        }
+    });
 }
 
 fn survival(random: &mut Random) -> Survival {

@@ -78,6 +78,11 @@ impl Machine {
         self.unix_offset_ns += by_ns;
     }
 
+    /// Sets its wall clock right again.
+    pub fn correct_clock(&mut self) {
+        self.unix_offset_ns = 0;
+    }
+
     /// Stops its process for a while, as SIGSTOP does.
     pub fn freeze(&mut self, now_ns: u64, for_ns: u64) {
         self.frozen_until_ns = self.frozen_until_ns.max(now_ns + for_ns);

@@ -10,17 +10,19 @@
 //!   node     a machine, its disks, and the server on it: starts, dies, starts again
 //!   clients  send commands, and record the replies (history)
 //!   faults   kills, power cuts, packet loss, migrations
+//! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses
 //! upgrade  begins at the lowest feature level, and raises it while faults are injected
 //! runs     many seeds, each in a process of its own, since a process keeps global state
 //! stories  one fault at a fixed moment, and exactly what clients get, and when
 //! ```
 //!
-//! Left out: scripts (they run on threads of their own), TLS, checkpoints in sled.
+//! Left out: TLS, checkpoints in sled.
 
 #![cfg(target_os = "linux")]
 // `pub` only means that other modules use an item.
 #![allow(unreachable_pub)]
 
+mod accidents;
 mod clients;
 mod faults;
 mod history;
@@ -44,7 +46,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::faults::Faults;
+use self::accidents::Accident;
+use self::faults::{Faults, Kind};
 use self::history::Outcome;
 use self::node::Plan;
 use self::planted::Planted;
@@ -159,7 +162,8 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
     if matches!(options.planted, Some(Planted::ClocksDrift | Planted::SleepNotCounted)) {
         settings[2].1 = "lease".to_owned();
     }
-    let is_full = options.seed.is_multiple_of(3);
+    let is_full =
+        options.seed.is_multiple_of(3) || options.planted == Some(Planted::TokenForgotten);
     // A generator of its own, so that older seeds give the same runs as before.
     let mut added = Random::new(!options.seed);
     let settings_next = vec![
@@ -171,6 +175,7 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         shards,
         replicas,
         joins,
+        all_bootstrap: false,
         settings,
         settings_next: if is_full { settings_next } else { Vec::new() },
         is_full,
@@ -203,6 +208,23 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         "clients get no replies after the last fault was repaired",
         |world| (world.clients.busy.get() == 0).then_some(()),
     )?;
+    read_and_converge(world, random)?;
+    // With a replica gone for good, the next accident is one too many.
+    let is_whole = !world.nodes.iter().any(|node| node.is_damaged);
+    let accident = Accident::of(options.seed, options.planted).filter(|_| is_whole);
+    if let Some(accident) = accident {
+        accident.happen(world, random)?;
+        read_and_converge(world, random)?;
+    }
+    let had_wrong_clocks = |kind| matches!(kind, &Kind::CalendarJump | &Kind::CalendarLeap);
+    if accident == Some(Accident::Clocks) || world.faults.counts.keys().any(had_wrong_clocks) {
+        invariants::expiry::check(world)?;
+    }
+    judge(options, world)
+}
+
+/// Reads every key, and waits until the replicas are equal.
+fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), String> {
     world.read_all(random.branch());
     world.run(world.now_ns + MS)?;
     wait_until(
@@ -230,7 +252,11 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
             }
         }
     })
-    .map_err(|why| format!("{why}: {different}"))?;
+    .map_err(|why| format!("{why}: {different}"))
+}
+
+/// Checks what the clients saw, and that it was enough.
+fn judge(options: &RunOptions, world: &World) -> Result<(), String> {
     world.invariants.judge_comparisons()?;
     let history = world.clients.history.borrow();
     invariants::judge(&history)?;

@@ -55,6 +55,8 @@ pub struct Net {
     pub link_quality: LinkQuality,
     /// Links that are cut, as sender and receiver.
     cut: BTreeSet<(Host, Host)>,
+    /// Where new connections arrive that are meant for a machine's peer port, as if its name had an outdated address.
+    pub misdirected: BTreeMap<Host, Host>,
     /// Machines without power.
     powered_off: BTreeSet<Host>,
     sockets: BTreeMap<c_int, SocketRole>,
@@ -142,6 +144,7 @@ impl Net {
             random: Random::new(seed ^ 0x6e65_7477_6f72_6b00),
             link_quality: LinkQuality::default(),
             cut: BTreeSet::new(),
+            misdirected: BTreeMap::new(),
             powered_off: BTreeSet::new(),
             sockets: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -442,6 +445,8 @@ impl Net {
 
     /// See `connect`, which never completes at once.
     pub fn connect(&mut self, socket: c_int, host: Host, to: SocketAddrV4) {
+        let instead = self.misdirected.get(&host_of(to)).filter(|_| to.port() == crate::PEER_PORT);
+        let to = instead.map_or(to, |instead| address(*instead, to.port()));
         self.numbers += 1;
         let number = self.numbers;
         let end = |host, address, owner| Endpoint {

@@ -36,6 +36,8 @@ pub struct Plan {
     pub replicas: usize,
     /// Whether the cluster begins with one shard, and the others join it.
     pub joins: bool,
+    /// Whether every node has `bootstrap = true`, and not only the first of each shard.
+    pub all_bootstrap: bool,
     /// Names and values of the settings.
     pub settings: Vec<(&'static str, String)>,
     /// Settings that override these on nodes that were restarted an odd number of times.
@@ -57,7 +59,8 @@ impl Plan {
         self.shards * self.replicas
     }
 
-    fn data_dir(&self, host: Host) -> PathBuf {
+    /// The folder for a node's small files.
+    pub fn data_dir(&self, host: Host) -> PathBuf {
         self.dir.join(host.to_string())
     }
 
@@ -99,7 +102,7 @@ impl Plan {
             cluster: Some(ClusterConfig {
                 cluster_id: "simulated".into(),
                 node_id: host as u64 + 1,
-                bootstrap: host.is_multiple_of(self.replicas),
+                bootstrap: self.all_bootstrap || host.is_multiple_of(self.replicas),
                 shards,
                 join,
             }),
@@ -255,6 +258,15 @@ impl SimNode {
         (self.log, self.checkpoints) = (copy.log, Arc::new(copy.checkpoints));
     }
 
+    /// Gives a node that does not run an empty folder, as if its volume were not mounted. [`SimNode::replace_folder`]
+    /// mounts it again.
+    pub fn unmount(&mut self, plan: &Plan) {
+        self.keep_copy(plan);
+        let volume = self.copy.take();
+        self.replace_folder(plan);
+        self.copy = volume;
+    }
+
     /// Why the server ended, if it did so by itself.
     pub fn has_ended(&self) -> Option<String> {
         let handle = self.handle.borrow();
@@ -309,6 +321,7 @@ async fn run(
     let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;
     // All files have been read by now, so later reads must not fail.
     log.fail_read(None);
+    node.shard.batcher.scripts().expect("the node has started").run_in_lockstep();
     handle.borrow_mut().node = Arc::downgrade(&node);
     let threads = vec![listener::start_here(&node)];
     let stop = async || {

@@ -31,11 +31,21 @@ pub enum Planted {
     ReplicaDiverges,
     /// A checkpoint is not on the disk when the log before it is purged.
     CheckpointNotSynced,
+    /// A node takes every group with the name of its own for that one.
+    IdentityIsName,
+    /// The log's time is never set back.
+    TimeOnlyRises,
+    /// Nothing measures how long the log waits for the disk.
+    HangNotNoticed,
+    /// Nodes go on using the address that a name once had.
+    AddressesKept,
+    /// ONCE does not recognize a command that is sent again.
+    TokenForgotten,
 }
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 12] = [
+pub const ALL: [(&str, Planted, &[&str]); 17] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -52,6 +62,11 @@ pub const ALL: [(&str, Planted, &[&str]); 12] = [
     ("replies-cross", Planted::RepliesCross, &["reply order: ", "linearizability: "]),
     ("replica-diverges", Planted::ReplicaDiverges, &["the differing replica was replaced"]),
     ("checkpoint-not-synced", Planted::CheckpointNotSynced, LOST_ENTRIES),
+    ("identity-is-name", Planted::IdentityIsName, LOST_ENTRIES),
+    ("time-only-rises", Planted::TimeOnlyRises, &["expiry: "]),
+    ("hang-not-noticed", Planted::HangNotNoticed, &["service: a leader whose disk hangs"]),
+    ("addresses-kept", Planted::AddressesKept, &["service: the cluster stays down"]),
+    ("token-forgotten", Planted::TokenForgotten, &["was added", "linearizability: "]),
 ];
 
 /// A replica lacks entries that it had acknowledged. That shows in the logs, or the replica cannot continue, or

@@ -25,8 +25,18 @@ const REPORT_PREFIX: &str = "simulated: ";
 const SEEDS: u64 = 50;
 /// Default of `SIM_SECONDS`.
 const SECONDS: u64 = 4;
-/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas. `--planted all` tests all.
-const PLANTED: [&str; 3] = ["answer-before-fsync", "unknown-is-repeated", "replica-diverges"];
+/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents and of ONCE.
+/// `--planted all` tests all.
+const PLANTED: [&str; 8] = [
+    "answer-before-fsync",
+    "unknown-is-repeated",
+    "replica-diverges",
+    "identity-is-name",
+    "time-only-rises",
+    "hang-not-noticed",
+    "addresses-kept",
+    "token-forgotten",
+];
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
 

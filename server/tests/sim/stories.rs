@@ -58,6 +58,7 @@ impl TestCluster {
             shards,
             replicas: 3,
             joins: false,
+            all_bootstrap: false,
             settings: settings.map(|(name, value)| (name, value.to_owned())).to_vec(),
             settings_next: Vec::new(),
             is_full: true,
@@ -165,7 +166,8 @@ impl TestCluster {
 /// Time between a client's connection and its command.
 const COMMAND_DELAY: Duration = Duration::from_millis(20);
 
-async fn send(host: Host, words: Vec<String>, time_limit: Duration) -> (String, u64) {
+/// Sends one command over a new connection. Returns the reply as text, and its latency in milliseconds.
+pub async fn send(host: Host, words: Vec<String>, time_limit: Duration) -> (String, u64) {
     let Ok(mut stream) = TcpStream::connect(address(host, CLIENT_PORT)).await else {
         return ("refused".to_owned(), 0);
     };

@@ -1,16 +1,19 @@
 //! The event loop: all machines, the network between them, and the true time, which no machine can read. The
 //! event that is due first happens first.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::clients::Clients;
 use super::faults::Faults;
 use super::invariants::{self, Invariants};
 use super::machine::Machine;
+use super::net::Host;
 use super::node::{Death, Plan, SimNode};
 use super::random::Random;
-use super::{MS, os, trace};
+use super::{MS, os, stories, trace};
 use ringfort::node::Node;
 
 /// Time between two checks of all logs.
@@ -38,6 +41,8 @@ pub struct World {
     pub faults: Faults,
     next_check_ns: u64,
     may_lose_entries: bool,
+    /// Nodes run on other folders than their own, so their terms and logs cannot be compared.
+    has_wrong_folders: bool,
 }
 
 impl World {
@@ -75,6 +80,7 @@ impl World {
             faults,
             next_check_ns: CHECK_INTERVAL_NS,
             may_lose_entries: false,
+            has_wrong_folders: false,
         }
     }
 
@@ -82,6 +88,49 @@ impl World {
     pub fn allow_losses(&mut self) {
         self.next_check_ns = u64::MAX;
         self.may_lose_entries = true;
+    }
+
+    /// Suspends the checks of terms and logs while nodes run on other folders than their own, or resumes them.
+    pub fn set_wrong_folders(&mut self, has_wrong_folders: bool) {
+        self.has_wrong_folders = has_wrong_folders;
+    }
+
+    /// Sends one command to a node, and runs until there is a reply or the time is over.
+    pub fn call(&mut self, host: Host, line: &str, limit_ms: u64) -> Result<String, String> {
+        let reply = Rc::new(RefCell::new(None));
+        let (finished, words) = (reply.clone(), line.split(' ').map(str::to_owned).collect());
+        self.add_client(async move {
+            let (text, _) = stories::send(host, words, Duration::from_millis(limit_ms)).await;
+            *finished.borrow_mut() = Some(text);
+        });
+        loop {
+            self.run_for(10)?;
+            if let Some(text) = reply.take() {
+                return Ok(text);
+            }
+        }
+    }
+
+    /// Sends a command to one node after the other until one executes it. `None`: none did in time.
+    pub fn insist(&mut self, line: &str, limit_ms: u64) -> Result<Option<String>, String> {
+        let deadline_ns = self.now_ns + limit_ms * MS;
+        for host in (0..self.nodes.len()).cycle() {
+            let reply = self.call(host, line, 1_000)?;
+            let failures =
+                ["MOVED", "CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "refused", "closed", "no reply"];
+            if !failures.iter().any(|failure| reply.starts_with(failure)) {
+                return Ok(Some(reply));
+            }
+            if self.now_ns > deadline_ns {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// [`World::run`] for a while.
+    pub fn run_for(&mut self, ms: u64) -> Result<(), String> {
+        self.run(self.now_ns + ms * MS)
     }
 
     /// Runs a client on the clients' machine.
@@ -155,13 +204,13 @@ impl World {
             if node.is_damaged && invariants::is_refusal(&why) {
                 node.die(&self.plan, now_ns, Death::Process, u64::MAX - now_ns);
             } else {
-                if !self.may_lose_entries {
+                if !self.may_lose_entries && !self.has_wrong_folders {
                     self.invariants.look_at_end(host, &why)?;
                 }
                 node.die(&self.plan, now_ns, Death::Process, RESTART_NS);
             }
         }
-        match node.server() {
+        match node.server().filter(|_| !self.has_wrong_folders) {
             Some(server) => self.invariants.look_at_leader(host, &server),
             None => Ok(()),
         }
@@ -169,6 +218,9 @@ impl World {
 
     /// Checks the logs of all running nodes.
     fn check_logs(&mut self) -> Result<(), String> {
+        if self.has_wrong_folders {
+            return Ok(());
+        }
         for (host, node) in self.nodes.iter().enumerate() {
             if let (Some(server), Some(storage)) = (node.server(), node.storage())
                 && !node.log.has_stopped()

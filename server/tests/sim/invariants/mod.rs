@@ -4,6 +4,7 @@ mod acknowledged_writes;
 mod comparisons;
 mod convergence;
 mod election_safety;
+pub mod expiry;
 mod leader_completeness;
 mod linearizability;
 mod log_matching;
