@@ -184,6 +184,15 @@ impl Cluster {
         std::fs::write(file, lines.collect::<Vec<_>>().join("\n")).expect("the folder is writable");
     }
 
+    /// Removes a setting from it.
+    pub fn unconfigure(&self, index: usize, name: &str) {
+        let file = &self.nodes[index].config;
+        let text = std::fs::read_to_string(file).expect("the cluster wrote it");
+        let others: Vec<&str> =
+            text.lines().filter(|line| !line.starts_with(&format!("{name} = "))).collect();
+        std::fs::write(file, others.join("\n")).expect("the folder is writable");
+    }
+
     /// Kills a node, like a crash.
     pub fn kill_node(&mut self, index: usize) {
         let mut process = self.nodes[index].process.take().expect("a running node");

@@ -38,6 +38,16 @@ pub struct Disk {
     mount_point: PathBuf,
 }
 
+/// A disk whose writes hang.
+pub struct Frozen<'a>(&'a Disk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        // If that fails, so does whatever uses the disk next.
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(self.0.path()).status();
+    }
+}
+
 impl Disk {
     /// Creates a disk of `mib` MiB in `folder`; it uses only as much space as is written to it.
     pub fn create(folder: &Path, name: &str, mib: u64) -> Disk {
@@ -70,6 +80,13 @@ impl Disk {
     pub fn restore_power(&self) {
         self.unmount();
         self.mount();
+    }
+
+    /// Lets every write hang until the result is dropped.
+    pub fn freeze(&self) -> Frozen<'_> {
+        let frozen = Command::new("fsfreeze").arg("--freeze").arg(self.path()).status();
+        assert!(frozen.expect("fsfreeze of util-linux").success(), "the disk cannot be frozen");
+        Frozen(self)
     }
 
     /// Fills the disk.

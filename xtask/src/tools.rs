@@ -24,11 +24,13 @@ pub(crate) const PROFILERS: [Tool; 2] =
     [Tool::new("valgrind", "valgrind"), Tool::new("perf", "linux-perf")];
 
 /// Tools that give the nodes of a fault test their own network, disks and clocks.
-pub(crate) const FOR_FAULTS: [Tool; 4] = [
+pub(crate) const FOR_FAULTS: [Tool; 6] = [
     Tool::new("ip", "iproute2"),
     Tool::new("nft", "nftables"),
     Tool::new("mkfs.ext4", "e2fsprogs"),
     Tool::new("faketime", "faketime"),
+    Tool::new("fsfreeze", "util-linux"),
+    Tool::new("prlimit", "util-linux"),
 ];
 
 impl Tool {

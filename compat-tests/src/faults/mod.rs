@@ -11,7 +11,7 @@ mod damage;
 mod partition;
 mod power;
 
-pub use clocks::shifted_clock;
+pub use clocks::{own_clock, set_clock, shifted_clock};
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

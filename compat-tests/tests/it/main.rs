@@ -1,6 +1,7 @@
 //! Black-box tests of Ringfort: its behaviour towards clients, in comparison with a real Redis, and under
 //! faults.
 
+mod accidents;
 mod archive;
 mod backup;
 mod blocking;
