@@ -7,6 +7,7 @@ mod bench;
 mod bpf;
 mod clients;
 mod dashboard;
+mod deny;
 mod faults;
 mod flaky;
 mod fuzz;
@@ -58,6 +59,12 @@ enum Task {
     Clients,
     /// Downloads the newer Redis that the black-box tests compare with, without running any.
     Redis,
+    /// Checks the dependencies for known advisories, their licences and their sources.
+    Deny {
+        /// Passed on to `cargo deny check`, such as `--disable-fetch`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Fuzzes the decoders and the command layer.
     Fuzz {
         /// A target in `fuzz/` [default: all].
@@ -146,6 +153,7 @@ fn main() -> ExitCode {
             missing.iter().for_each(|clients| println!("NOT INSTALLED: {clients}"));
         }),
         Task::Redis => redis::install(),
+        Task::Deny { arguments } => deny::run(&arguments),
         Task::Fuzz { name, seconds, keep } => fuzz::run(name.as_deref(), seconds, keep),
         Task::Sim(options) => sim::run(&options),
         Task::Faults { arguments } => faults::run(&arguments),
