@@ -77,9 +77,10 @@ impl AnySlots {
             is_offered.then(|| self.admit(spec.name)).flatten().ok_or(refusal)
         });
         let shard = shard.transpose()?;
-        let refusal = spec
-            .refused_in_cluster
-            .and_then(|refuses| refuses(args, self.topology.now().databases()));
+        let databases = self.topology.now().databases();
+        // With all databases the handler refuses the same, and a transaction queues the command, as in Redis.
+        let refuses = spec.refused_in_cluster.filter(|_| databases < self.keyspace.databases());
+        let refusal = refuses.and_then(|refuses| refuses(args, databases));
         refusal.map_or(Ok(shard), Err)
     }
 
