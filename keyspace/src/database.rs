@@ -156,7 +156,8 @@ impl Database {
 
     /// Bytes of its keys, values and tables.
     pub(crate) fn bytes(&self) -> usize {
-        const SLOT_BYTES: usize = size_of::<Slot>() + size_of::<u64>() + 2 * size_of::<u32>();
+        // Without the counts of keys: a node at its `maxmemory` must not be above it after an upgrade from 0.2.0.
+        const SLOT_BYTES: usize = size_of::<Slot>() + size_of::<u64>();
         self.slots().map_or(0, |slots| slots.len() * SLOT_BYTES) + self.content_bytes()
     }
 
