@@ -194,10 +194,10 @@ impl Allowance {
         self.has_grown
     }
 
-    /// Whether a command that expands may begin. Redis refuses no command in the middle of a transaction, so one is
-    /// refused only where the alternative may be the end of the process.
-    pub(crate) fn admits_growth(&self, growth: i64, is_in_transaction: bool) -> bool {
-        let reserve = if is_in_transaction { BYTES_MAX as i64 } else { 0 };
+    /// Whether a command that expands may begin. Redis refuses no command in the middle of a transaction, and no consumer
+    /// of a stream. These have a reserve: they are refused only where the alternative may be the end of the process.
+    pub(crate) fn admits_growth(&self, growth: i64, has_reserve: bool) -> bool {
+        let reserve = if has_reserve { BYTES_MAX as i64 } else { 0 };
         self.growth_max.is_none_or(|max| growth <= max.saturating_add(reserve))
     }
 }

@@ -59,7 +59,8 @@ impl<'a> Txn<'a> {
         let allowance = &self.writer.allowance;
         self.view.budget().begin(allowance.work_max());
         self.counts_growth = spec.flags.has(Flags::EXPANDS) && allowance.counts_growth();
-        !self.counts_growth || allowance.admits_growth(self.writer.growth, is_in_transaction)
+        let has_reserve = || is_in_transaction || !spec.flags.has(Flags::DENYOOM);
+        !self.counts_growth || allowance.admits_growth(self.writer.growth, has_reserve())
     }
 
     /// Returns whether the command was within its budget.

@@ -32,7 +32,7 @@ pub(super) const XREADGROUP: Command = Command {
                   ones; can block until there are new ones.",
         arity: -7,
         keys: Keys::After { keyword: "STREAMS", from: 4, options: OPTIONS },
-        flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS),
+        flags: Flags::WRITE.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS).and(Flags::EXPANDS),
         args: &[
             Arg::new(
                 "group_consumer",
@@ -75,6 +75,9 @@ pub(super) const XREADGROUP: Command = Command {
 /// The command for each entry repeats the key, the group and the consumer. With longer ones, the whole stream is sent
 /// instead. Chosen by eye.
 const REPEATED_NAMES_BYTES_MAX: usize = 512;
+
+/// What a pending entry counts as, in the growth of a log entry.
+const PENDING_BYTES: i64 = 64;
 
 /// What the read did to each group: its consumer has the entries, and the group its new position.
 fn repeat(executed: &Executed<'_>) -> Option<psync::Commands> {
@@ -214,6 +217,9 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
             })
         })?;
         if let Some(entries) = read.flatten().flatten() {
+            if requested == Requested::New && reader.adds_pending {
+                txn.grow(|| entries.len() as i64 * PENDING_BYTES);
+            }
             found.push((Reply::Bulk(Cow::Owned(key.to_vec())), Reply::Array(entries)));
         }
     }

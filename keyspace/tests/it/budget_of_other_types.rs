@@ -138,6 +138,14 @@ fn a_pipeline_of_writes_that_expand_is_refused_at_the_limit() {
 }
 
 #[test]
+fn consumers_are_refused_only_far_beyond_the_limit() {
+    let mut world = prepared("<XADD_k_*_f_v_;_*100>XGROUP CREATE k g 0 ; XGROUP CREATE k h 0");
+    world.keyspace.begin_entry(Some(1_000 - (128 << 20)));
+    assert_eq!(error_of(&run(&mut world, "XREADGROUP GROUP g c STREAMS k >")), "");
+    assert!(error_of(&run(&mut world, "XREADGROUP GROUP h c STREAMS k >")).starts_with("OOM"));
+}
+
+#[test]
 fn a_script_cannot_multiply_a_string_outside_of_its_memory() {
     const MANY: &str = "local s, t = string.rep('x', 1e6), {} for i = 1, 200 do t[i] = s end";
     let cases = [
