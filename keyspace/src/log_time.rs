@@ -5,8 +5,8 @@
 //! back, after everything that has expired was deleted.
 //!
 //! It may as well be this entry whose clock is wrong. So the keys keep their times of expiry, with one exception: if the
-//! log had *skipped* the entry's time, the wrong clock was the earlier one, and keys that got a short life under it keep
-//! what was left of that.
+//! log had *skipped* about as much time as it now goes back, the wrong clock was the earlier one. Then keys with a short
+//! life keep what was left of it.
 
 use crate::command::{BUDGETS, Level, lookup};
 use crate::expired::expired_len;
@@ -20,6 +20,13 @@ use crate::slot_data::is_live;
 /// An entry that is further behind than this sets the time back. Clocks that agree differ by half as much, and then the
 /// time stands still for a moment instead.
 pub const BEHIND_MS_MAX: u64 = 2_000;
+
+/// A step back undoes a skip if it ends in the first such part of it. A shard that was only idle or stopped skips time too.
+const UNDONE_WITHIN_ONE_IN: u64 = 10;
+
+/// A life is short if it is below this part of the step back. Such a key may be older than the jump, but then it had
+/// outlived the keys that the jump has deleted by no more than this part.
+const SHORT_ONE_IN: u64 = 100;
 
 /// What a keyspace remembers of the jumps of its time. Part of the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,10 +58,14 @@ impl TimeJumps {
         self.tokens_lost_ms = self.tokens_lost_ms.max(upto_ms);
     }
 
-    /// Notes an entry that sets the time back. Returns whether it ends in a time that was skipped.
+    /// Notes an entry that sets the time back. Returns whether it undoes a skip.
     fn go_back(&mut self, last_ms: u64, now_ms: u64) -> bool {
         let (from_ms, to_ms) = std::mem::take(&mut self.skipped_ms);
-        let was_skipped = (from_ms.saturating_sub(BEHIND_MS_MAX)..to_ms).contains(&now_ms);
+        let near_ms = match from_ms {
+            0 => to_ms,
+            _ => from_ms + (to_ms - from_ms) / UNDONE_WITHIN_ONE_IN,
+        };
+        let was_skipped = (from_ms.saturating_sub(BEHIND_MS_MAX)..near_ms).contains(&now_ms);
         if !was_skipped {
             self.reached_ms = self.reached_ms.max(last_ms);
         }
@@ -142,7 +153,7 @@ fn earlier_expiries(packed: &Packed, last_ms: u64, now_ms: u64) -> Vec<Vec<Vec<u
     let earlier = |expires_at_ms: Option<u64>| {
         let left_ms = expires_at_ms?.checked_sub(last_ms)?;
         // Not 0, which would delete the key a millisecond early.
-        (left_ms < (last_ms - now_ms) / 2)
+        (left_ms < (last_ms - now_ms) / SHORT_ONE_IN)
             .then(|| (now_ms + left_ms.max(1)).to_string().into_bytes())
     };
     let key = || packed.key().to_vec();

@@ -58,6 +58,20 @@ fn a_clock_that_is_behind_at_every_start_costs_no_key() {
 }
 
 #[test]
+fn keys_that_were_written_under_a_right_clock_keep_their_time_of_expiry() {
+    const HOUR_MS: u64 = 3_600_000;
+    let keyspace = Keyspace::new(1);
+    apply(&keyspace, NOW_MS, "set older 1 ex 4200");
+    apply(&keyspace, NOW_MS + HOUR_MS, "set k 1");
+    assert_eq!(apply(&keyspace, NOW_MS + 1_000, "ttl older"), Reply::Integer(4_199));
+
+    // After two idle hours, the clock is an hour behind for a moment.
+    apply(&keyspace, NOW_MS + 2 * HOUR_MS, "set lock 1 ex 30");
+    apply(&keyspace, NOW_MS + HOUR_MS, "set k 1");
+    assert_eq!(apply(&keyspace, NOW_MS + 2 * HOUR_MS + 3_000, "ttl lock"), Reply::Integer(27));
+}
+
+#[test]
 fn a_shard_that_an_earlier_version_left_ahead_heals_at_its_new_level() {
     let keyspace = Keyspace::new(1);
     keyspace.set_level(2);
