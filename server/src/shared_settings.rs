@@ -38,7 +38,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// This node's side of the cluster's settings.
 pub struct SharedSettingsState {
     /// What its file says.
-    file: Values,
+    file: Mutex<Values>,
     /// The values that were last applied.
     applied: Mutex<Values>,
 }
@@ -51,7 +51,7 @@ impl SharedSettingsState {
         if !users.taken_in.is_empty() {
             file.insert(USERS.into(), users.to_message().encode_to_vec().into());
         }
-        SharedSettingsState { applied: Mutex::new(file.clone()), file }
+        SharedSettingsState { applied: Mutex::new(file.clone()), file: Mutex::new(file) }
     }
 }
 
@@ -69,14 +69,14 @@ fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
     let prevails = |name: &str, own: &[u8], in_force: &[u8]| {
         has_run && name == Id::Maxmemory.row().name && bytes(own) > bytes(in_force)
     };
-    topology.settings().with_file(node.shard.node_id, &node.shared_settings.file, prevails)
+    topology.settings().with_file(node.shard.node_id, &node.shared_settings.file.lock(), prevails)
 }
 
 /// Applies the users and settings of a topology.
 pub fn apply(node: &Node, topology: &Topology) {
     let (state, settings) = (&node.shared_settings, &node.config.settings);
     let mut applied = state.applied.lock();
-    let mut values = state.file.clone();
+    let mut values = state.file.lock().clone();
     values.extend(with_own_file(node, topology).values);
     for id in
         SHARED.into_iter().filter(|id| values.get(id.row().name) != applied.get(id.row().name))
@@ -134,7 +134,10 @@ pub async fn set(node: Arc<Node>, values: Values) -> Result<(), String> {
         // As in earlier versions.
         Err(ChangeError::Refused(why)) if why == UPGRADE_UNFINISHED => {}
         Err(why) => {
-            return Err(format!("ERR this node has the new value, but the others may not: {why}"));
+            // This node returns to the cluster's values. If the change was made all the same, it arrives as any other.
+            node.shared_settings.applied.lock().extend(values);
+            apply(&node, &node.shard.topology());
+            return Err(format!("UNKNOWN the cluster's settings may not have been changed: {why}"));
         }
     }
     Ok(())
@@ -144,6 +147,21 @@ pub async fn set(node: Arc<Node>, values: Values) -> Result<(), String> {
 pub fn present_values(settings: &Settings, names: &[String]) -> Values {
     let is_named = |id: &Id| names.iter().any(|name| name.eq_ignore_ascii_case(id.row().name));
     SHARED.into_iter().filter(is_named).map(|id| entry(settings, id)).collect()
+}
+
+/// CONFIG REWRITE has written the values in force to the file. They must not count as a change at the next start, when the
+/// cluster may have others.
+pub fn file_was_rewritten(node: &Arc<Node>) {
+    if !node.shard.clustered {
+        return;
+    }
+    let (settings, mut file) = (&node.config.settings, node.shared_settings.file.lock());
+    for id in SHARED {
+        if file.contains_key(id.row().name) || settings.value(id) != settings.default_value(id) {
+            file.extend([entry(settings, id)]);
+        }
+    }
+    node.acl.runtime.spawn(keep_reporting_file(Arc::downgrade(node)));
 }
 
 /// Tells the cluster what this node's file says, if that is news and possible. Returns whether the cluster knows it.
@@ -168,9 +186,9 @@ pub async fn keep_reporting_file(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         if report_file(&node).await {
             let in_force = with_own_file(&node, &node.shard.topology()).values;
-            let file = node.shared_settings.file.iter();
+            let file = node.shared_settings.file.lock().clone();
             for (name, _) in
-                file.filter(|(name, own)| in_force.get(*name).is_some_and(|now| now != *own))
+                file.iter().filter(|(name, own)| in_force.get(*name).is_some_and(|now| now != *own))
             {
                 let what = if name == USERS { "password or users" } else { name };
                 tracing::warn!("the cluster's {what} is in force, not that of this node's file");

@@ -55,10 +55,10 @@ impl SharedSettings {
                 next.values.insert(name.clone(), value.clone());
             }
         }
-        // One file that has lost a line does not open the cluster, or lift its limit.
-        for name in before.iter().flat_map(BTreeMap::keys).filter(|name| !file.contains_key(*name))
-        {
-            if !next.files.values().any(|other| other.contains_key(name)) {
+        // One file that has lost a line does not open the cluster, or lift its limit. Nor does it undo CONFIG SET.
+        for (name, had) in before.iter().flatten().filter(|(name, _)| !file.contains_key(*name)) {
+            let is_in_force = next.values.get(name).is_some_and(|value| digest(value) == *had);
+            if is_in_force && !next.files.values().any(|other| other.contains_key(name)) {
                 next.values.remove(name);
             }
         }

@@ -371,7 +371,10 @@ fn rewrite(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'stat
             crate::rewrite::rewrite(&path, &settings, limits, is_redis)
         });
         match written.await {
-            Ok(Ok(())) => Reply::OK,
+            Ok(Ok(())) => {
+                shared_settings::file_was_rewritten(&node);
+                Reply::OK
+            }
             Ok(Err(why)) => Reply::Error(format!("ERR Rewriting config file: {why}").into()),
             Err(_) => Reply::error("ERR Rewriting config file: the server is stopping"),
         }

@@ -81,6 +81,14 @@ fn config_set_reaches_every_node_and_a_changed_file_overrides_it() {
 }
 
 #[test]
+fn config_set_without_a_quorum_leaves_no_node_with_another_value() {
+    let mut cluster = Cluster::start(2, 1, &["maxmemory=1000000000"]);
+    cluster.kill_node(0);
+    assert!(cluster.client(1).call(&["CONFIG", "SET", "maxmemory", "1000"]).is_error());
+    assert_eq!(setting(cluster.nodes[1].port, "maxmemory"), "1000000000");
+}
+
+#[test]
 fn status_names_the_nodes_whose_settings_differ() {
     let cluster = Cluster::start(1, 3, &[]);
     cluster.client(2).call(&["CONFIG", "SET", "timeout", "9"]);
