@@ -214,6 +214,7 @@ pub(crate) fn run(input: &[u8]) {
 /// Resets a replica to its state before the input.
 fn empty(replica: &Keyspace, touched: &Touched) {
     let mut calls: Vec<[&[u8]; 2]> = touched.0.iter().map(|key| [&b"del"[..], key]).collect();
+    calls.extend(touched.0.iter().map(|key| [&b"ringfort.end-import"[..], key]));
     calls.push([b"function", b"flush"]);
     // Another seed, so that the random numbers restart with the next input.
     let clock = Clock { seed: CLOCK.seed + 1, ..CLOCK };
@@ -262,6 +263,9 @@ fn apply(replicas: [&Arc<Keyspace>; 2], payload: &[u8], touched: &mut Touched) {
             })
             .collect();
         let Some(calls) = calls else { return };
+        // What an import keeps beside the keys of a slot has to be emptied too.
+        let keeps = |call: &&Call<'_>| call.command.spec.flags.has(command::Flags::KEPT_REPLIES);
+        touched.0.extend(calls.iter().filter(keeps).map(|call| call.args[1].to_vec()));
         let [one, other] = replicas.map(|replica| {
             let mut answers = Vec::new();
             let explained = (replica.data_bytes() + payload.len()) * REPLY_FACTOR;

@@ -28,9 +28,8 @@ fn entries_that_multiply_stay_within_the_limits() {
         }
     };
     let command = |name: &str, args: &[Vec<u8>]| {
-        let index = apply::COMMANDS
-            .iter()
-            .position(|(container, command)| container.is_none() && command.spec.name == name);
+        let row = keyspace::lookup(&[name.as_bytes()]).expect("a command");
+        let index = apply::COMMANDS.iter().position(|(_, known)| std::ptr::eq(*known, row));
         let [high, low] = (index.expect("a command") as u16).to_be_bytes();
         [vec![high, low, args.len() as u8], args.concat()].concat()
     };
