@@ -170,7 +170,8 @@ impl LocalShard {
     /// The error for a write that is refused because memory is full.
     pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
         let full = spec.flags.has(Flags::DENYOOM) && self.is_out_of_memory();
-        full.then_some(keyspace::OUT_OF_MEMORY)
+        // Not `then_some`, which would make and drop a reply for every command.
+        if full { Some(keyspace::OUT_OF_MEMORY) } else { None }
     }
 
     /// Whether writes that take memory are refused.

@@ -58,7 +58,9 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
         access: AccessRule::All(KeyAccess::ReadsMetadata),
         // It refuses the server's own commands, such as AUTH, but they are shown all the same.
         secrets: Some(|args| match args.get(INNER..).filter(|inner| !inner.is_empty()) {
-            Some(inner) if lookup(inner).is_none() => INNER + 1..args.len(),
+            Some(inner) if lookup(inner).is_none_or(|row| row.spec.secrets.is_some()) => {
+                INNER + 1..args.len()
+            }
             _ => 0..0,
         }),
         needs_level: level::NEW,

@@ -223,8 +223,8 @@ fn spawn_tasks(
     if let Some(raft) = group.inner.sequencer.raft() {
         tokio::spawn(run_election_timer(group.clone(), raft.clone()));
         tokio::spawn(keep_founding(group.clone()));
-        tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     }
+    tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
     tokio::spawn(move_to_packs(Arc::downgrade(&group.inner)));
 }

@@ -74,13 +74,17 @@ impl Inner {
 
 /// Withdraws and returns, until the group ends.
 pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
-    let mut hung_before = false;
+    let (mut hung_before, mut was_sure) = (false, false);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(inner) = group.upgrade() else { return };
         let group = Group { inner };
         let (inner, hangs) = (&group.inner, group.disk_hangs());
         let is_sure = std::mem::replace(&mut hung_before, hangs) && hangs;
+        if is_sure && !was_sure {
+            tracing::error!(group = group.id(), "the disk has not answered for seconds");
+        }
+        was_sure = is_sure;
         if is_sure && group.leads() && others_can_continue(&group.status(), group.log_flushed()) {
             tracing::error!(group = group.id(), "the disk hangs: this node gives up the lead");
             inner.is_withdrawn.store(true, Ordering::SeqCst);

@@ -149,9 +149,17 @@ fn count(_: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
     )
 }
 
+/// Several times all commands. The description of one takes up to 50 KB, and a name can be repeated.
+const NAMES_MAX: usize = 2_000;
+const TOO_MANY_NAMES: Reply<'static> =
+    Reply::error("ERR too many names: ask for less in one command");
+
 fn info(_: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
     if args.len() == 2 {
         return Reply::Array(registry::all().map(describe::info).collect());
+    }
+    if args.len() > NAMES_MAX {
+        return TOO_MANY_NAMES;
     }
     // Unknown names are answered with null.
     let of = |name: &&[u8]| registry::by_full_name(name).map_or(Reply::Null, describe::info);
@@ -161,6 +169,9 @@ fn info(_: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
 fn docs(_: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
     if args.len() == 2 {
         return Reply::Map(registry::all().map(describe::docs).collect());
+    }
+    if args.len() > NAMES_MAX {
+        return TOO_MANY_NAMES;
     }
     // Unknown names are skipped.
     let found = args[2..].iter().filter_map(|name| registry::by_full_name(name));

@@ -175,6 +175,9 @@ fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
     shortened
 }
 
+const SECRET_SETTINGS: [&str; 5] =
+    ["requirepass", "masterauth", "masteruser", "tls-key-file-pass", "tls-client-key-file-pass"];
+
 /// Whether an argument may be a password.
 fn is_secret(args: Args<'_>, index: usize) -> bool {
     let is = |at: usize, word: &str| {
@@ -193,7 +196,7 @@ fn is_secret(args: Args<'_>, index: usize) -> bool {
     if is(0, "acl") && is(1, "setuser") {
         return index > 1;
     }
-    let sets_secret = |at| is(at, "requirepass") || is(at, "masterauth") || is(at, "masteruser");
+    let sets_secret = |at| SECRET_SETTINGS.iter().any(|name| is(at, name));
     is(0, "config") && is(1, "set") && index > 2 && index % 2 == 1 && sets_secret(index - 1)
 }
 
