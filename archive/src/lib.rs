@@ -19,6 +19,7 @@ mod codec;
 mod failure;
 mod key;
 mod objects;
+mod proxy;
 mod store;
 mod transport;
 

@@ -6,16 +6,19 @@ use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use http::header::PROXY_AUTHORIZATION;
 use http::{StatusCode, Uri};
 use http_body_util::BodyExt;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector as TcpConnector};
 use hyper_util::client::legacy::{Client, Error as ClientError};
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use object_store::ClientOptions;
 use object_store::client::{
@@ -23,12 +26,16 @@ use object_store::client::{
     HttpResponse, HttpResponseBody, HttpService,
 };
 use parking_lot::Mutex;
-use tls::{OutsideTrust, PeerStream};
+use tls::{OutsideTrust, PeerStream, TlsError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-/// With the handshake of TLS.
+use crate::proxy::Proxies;
+
+/// Names a file with private certificate authorities. It is Amazon's variable, and counts for all providers.
+const AUTHORITIES_VARIABLE: &str = "AWS_CA_BUNDLE";
+/// With a proxy's answer, and the handshake of TLS.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection ends when no byte has moved in either direction for this long. Requests have no other limit, since a
 /// slow line may need minutes for one. Providers need up to a minute to complete a large upload.
@@ -43,20 +50,20 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Transport;
 
 impl HttpConnector for Transport {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let trust = OutsideTrust::load(None).map_err(|error| object_store::Error::Generic {
-            store: "TLS",
-            source: Box::new(error),
-        })?;
-        let client = Client::builder(TokioExecutor::new()).build(Connector(Arc::new(trust)));
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let proxies = Proxies::from_env(options)
+            .map_err(|why| object_store::Error::Generic { store: "proxy", source: why.into() })?;
+        let routes = Arc::new(Routes { proxies, trust: OnceLock::new() });
+        let client = Client::builder(TokioExecutor::new()).build(Connector(Arc::clone(&routes)));
         let (unanswered, reported) = (AtomicU32::new(0), Mutex::new(None));
-        Ok(HttpClient::new(Service { client, unanswered, reported }))
+        Ok(HttpClient::new(Service { client, routes, unanswered, reported }))
     }
 }
 
 #[derive(Debug)]
 struct Service {
     client: Client<Connector, HttpRequestBody>,
+    routes: Arc<Routes>,
     /// Attempts before the first answer; [`u32::MAX`]: there was one.
     unanswered: AtomicU32,
     /// When it was last said that requests are repeated.
@@ -65,8 +72,14 @@ struct Service {
 
 #[async_trait]
 impl HttpService for Service {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let host = request.uri().host().unwrap_or_default().to_owned();
+        // In a tunnel, the storage would get the proxy's password.
+        let proxy = self.routes.proxies.leading_to(request.uri());
+        let proxy = proxy.filter(|_| !is_encrypted(request.uri()));
+        if let Some(login) = proxy.as_ref().and_then(Intercept::basic_auth) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, login.clone());
+        }
         let answer = self.client.request(request).await;
         let answer = answer.map_err(|error| self.failure(&host, error))?;
         self.unanswered.store(u32::MAX, Ordering::Relaxed);
@@ -107,7 +120,7 @@ impl Service {
 
 /// Connects to a host, with TLS if its address says so.
 #[derive(Clone, Debug)]
-struct Connector(Arc<OutsideTrust>);
+struct Connector(Arc<Routes>);
 
 impl tower_service::Service<Uri> for Connector {
     type Response = TokioIo<Stream>;
@@ -119,33 +132,83 @@ impl tower_service::Service<Uri> for Connector {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let trust = Arc::clone(&self.0);
+        let routes = Arc::clone(&self.0);
         Box::pin(async move {
-            let host = to.host().ok_or_else(|| io::Error::other("the address names no host"))?;
-            let host = host.trim_matches(['[', ']']);
-            let is_encrypted = to.scheme_str() == Some("https");
-            let port = to.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
-            let connecting = async {
-                let stream = TcpStream::connect((host, port)).await?;
-                stream.set_nodelay(true)?;
-                match is_encrypted {
-                    true => trust.encrypt(host, stream).await,
-                    false => Ok(stream.into()),
-                }
-            };
+            let proxy = routes.proxies.leading_to(&to);
+            let connecting = routes.connect(&to, proxy.as_ref());
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
             let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             let stream = connected.map_err(|error| {
-                io::Error::other(format!("cannot be reached at {host}:{port} ({error})"))
+                let (host, port) = endpoint(&to);
+                let through = proxy.as_ref().map(|proxy| endpoint(proxy.uri()));
+                let through =
+                    through.map(|(host, port)| format!(" through the proxy {host}:{port}"));
+                let through = through.unwrap_or_default();
+                io::Error::other(format!("cannot be reached at {host}:{port}{through} ({error})"))
             })?;
-            Ok(TokioIo::new(Stream { stream, silence: Box::pin(tokio::time::sleep(SILENCE_MAX)) }))
+            let is_to_proxy = proxy.is_some() && !is_encrypted(&to);
+            let silence = Box::pin(tokio::time::sleep(SILENCE_MAX));
+            Ok(TokioIo::new(Stream { stream, is_to_proxy, silence }))
         })
     }
+}
+
+/// How hosts are reached, and which are trusted.
+#[derive(Debug)]
+struct Routes {
+    proxies: Proxies,
+    /// Loaded for the first encrypted connection: `http://` needs no authorities.
+    trust: OnceLock<Result<OutsideTrust, TlsError>>,
+}
+
+impl Routes {
+    async fn connect(&self, to: &Uri, proxy: Option<&Intercept>) -> io::Result<PeerStream> {
+        if !is_encrypted(to) {
+            return Ok(connect_directly(proxy.map_or(to, Intercept::uri)).await?.into());
+        }
+        let trust = self.trust.get_or_init(|| OutsideTrust::with_variable(AUTHORITIES_VARIABLE));
+        let trust = trust.as_ref().map_err(|error| io::Error::other(error.to_string()))?;
+        let stream = match proxy {
+            Some(proxy) => tunnel(proxy, to).await?,
+            None => connect_directly(to).await?,
+        };
+        trust.encrypt(endpoint(to).0, stream).await
+    }
+}
+
+async fn connect_directly(to: &Uri) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(endpoint(to)).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Asks a proxy for a connection, with CONNECT.
+async fn tunnel(proxy: &Intercept, to: &Uri) -> io::Result<TcpStream> {
+    let mut connector = TcpConnector::new();
+    connector.set_nodelay(true);
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
+    if let Some(login) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(login.clone());
+    }
+    let stream = tower_service::Service::call(&mut tunnel, to.clone()).await;
+    Ok(stream.map_err(|error| io::Error::other(cause(&error)))?.into_inner())
+}
+
+/// The host and the port of an address.
+fn endpoint(address: &Uri) -> (&str, u16) {
+    let host = address.host().unwrap_or_default().trim_matches(['[', ']']);
+    (host, address.port_u16().unwrap_or(if is_encrypted(address) { 443 } else { 80 }))
+}
+
+fn is_encrypted(address: &Uri) -> bool {
+    address.scheme_str() == Some("https")
 }
 
 /// A connection, for the pool of the client.
 struct Stream {
     stream: PeerStream,
+    /// A proxy reads the requests, so they have to name their host.
+    is_to_proxy: bool,
     silence: Pin<Box<Sleep>>,
 }
 
@@ -168,7 +231,7 @@ impl Stream {
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().proxy(self.is_to_proxy)
     }
 }
 
