@@ -60,6 +60,34 @@ spec:
                 description: Stores every write in object storage, from which any moment can be restored.
                 nullable: true
                 properties:
+                  certificateAuthority:
+                    description: >-
+                      A private certificate authority of the storage, which is trusted beside the
+                      public ones.
+                    nullable: true
+                    properties:
+                      configMap:
+                        description: A ConfigMap in the store's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      key:
+                        default: ca.crt
+                        description: The key in it that holds the certificates.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secret:
+                        description: A Secret in the store's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: name either a configMap or a secret
+                      rule: has(self.configMap) != has(self.secret)
                   checkpointEvery:
                     description: |-
                       How old the last copy of all data may be before another one is stored: a restore repeats
@@ -97,6 +125,49 @@ spec:
                         type: string
                     required:
                     - name
+                    type: object
+                  podTemplate:
+                    description: Additions to the pods.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Additional annotations.
+                        type: object
+                      env:
+                        description: Environment variables, such as HTTPS_PROXY and NO_PROXY.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        type: object
+                      resources:
+                        description: |-
+                          Replaces the container's requests and limits [default: requests of 50m and 128Mi; for a
+                          restoration, the store's `resources`].
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountName:
+                        description: "The pods' service account [default: that of the store's `podTemplate`]."
+                        nullable: true
+                        type: string
+                      volumeMounts:
+                        description: Where the container has the additional volumes.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                      volumes:
+                        description: Additional volumes. The names `tls`, `key`, `authority` and `spool` are taken.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
                     type: object
                   schedule:
                     description: "When to back up, as cron writes it, such as `0 3 * * *` [default: continuously]."
@@ -302,10 +373,41 @@ spec:
                 nullable: true
                 properties:
                   at:
-                    description: "The moment to restore, such as 2026-12-22T03:00:00Z [default: the last one in the backup]."
+                    description: |-
+                      The moment to restore, as `ringfort admin restore --at` takes it, such as
+                      2026-12-22T03:00:00Z [default: the last one in the backup].
+                    maxLength: 256
+                    minLength: 1
                     nullable: true
-                    pattern: ^(@[0-9]+|[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]+Z?)$
                     type: string
+                  certificateAuthority:
+                    description: >-
+                      A private certificate authority of the storage, which is trusted beside the
+                      public ones.
+                    nullable: true
+                    properties:
+                      configMap:
+                        description: A ConfigMap in the store's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      key:
+                        default: ca.crt
+                        description: The key in it that holds the certificates.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      secret:
+                        description: A Secret in the store's namespace.
+                        maxLength: 253
+                        minLength: 1
+                        nullable: true
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: name either a configMap or a secret
+                      rule: has(self.configMap) != has(self.secret)
                   credentialsSecret:
                     description: A Secret in the store's namespace whose keys become environment variables.
                     nullable: true
@@ -323,6 +425,49 @@ spec:
                         type: string
                     required:
                     - name
+                    type: object
+                  podTemplate:
+                    description: Additions to the pods.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Additional annotations.
+                        type: object
+                      env:
+                        description: Environment variables, such as HTTPS_PROXY and NO_PROXY.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Additional labels.
+                        type: object
+                      resources:
+                        description: |-
+                          Replaces the container's requests and limits [default: requests of 50m and 128Mi; for a
+                          restoration, the store's `resources`].
+                        type: object
+                        x-kubernetes-preserve-unknown-fields: true
+                      serviceAccountName:
+                        description: "The pods' service account [default: that of the store's `podTemplate`]."
+                        nullable: true
+                        type: string
+                      volumeMounts:
+                        description: Where the container has the additional volumes.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
+                      volumes:
+                        description: Additional volumes. The names `tls`, `key`, `authority` and `spool` are taken.
+                        items:
+                          type: object
+                          x-kubernetes-preserve-unknown-fields: true
+                        type: array
                     type: object
                   url:
                     description: Where the backup is.
@@ -707,6 +852,34 @@ spec:
           spec:
             description: Backs up a store once, now.
             properties:
+              certificateAuthority:
+                description: >-
+                  A private certificate authority of the storage, which is trusted beside the
+                  public ones.
+                nullable: true
+                properties:
+                  configMap:
+                    description: A ConfigMap in the store's namespace.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  key:
+                    default: ca.crt
+                    description: The key in it that holds the certificates.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  secret:
+                    description: A Secret in the store's namespace.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: name either a configMap or a secret
+                  rule: has(self.configMap) != has(self.secret)
               credentialsSecret:
                 description: A Secret in the same namespace whose keys become environment variables.
                 maxLength: 253
@@ -726,13 +899,58 @@ spec:
                 required:
                 - name
                 type: object
+              podTemplate:
+                description: Additions to the pods.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Additional annotations.
+                    type: object
+                  env:
+                    description: Environment variables, such as HTTPS_PROXY and NO_PROXY.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    type: array
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Additional labels.
+                    type: object
+                  resources:
+                    description: |-
+                      Replaces the container's requests and limits [default: requests of 50m and 128Mi; for a
+                      restoration, the store's `resources`].
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                  serviceAccountName:
+                    description: "The pods' service account [default: that of the store's `podTemplate`]."
+                    nullable: true
+                    type: string
+                  volumeMounts:
+                    description: Where the container has the additional volumes.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    type: array
+                  volumes:
+                    description: Additional volumes. The names `tls`, `key`, `authority` and `spool` are taken.
+                    items:
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    type: array
+                type: object
               store:
                 description: The KVStore, in the same namespace.
                 maxLength: 42
                 minLength: 1
                 type: string
               url:
-                description: "Where the backup goes [default: that of the store's `spec.backup`, with its Secrets]."
+                description: |-
+                  Where the backup goes [default: that of the store's `spec.backup`, with its Secrets, and
+                  with its `certificateAuthority` and `podTemplate` unless they are given here].
                 maxLength: 1024
                 nullable: true
                 pattern: ^(s3|gs|az|file)://.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Deployment <store>-backup    stores every write, soon after it was made (`spec.backup`)
-//! CronJob <store>-backup       the same at planned times, with a `schedule`
+//! CronJob <store>-backup       the same at planned times, with a schedule (`schedule`)
 //! Job <store>-restore          gives a new store its data (`restore`)
 //! Job backup-<name>            a KVStoreBackup (`once`)
 //! ```
@@ -14,11 +14,12 @@ pub mod manifests;
 pub mod once;
 pub mod pods;
 pub mod restore;
+pub mod schedule;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::CronJob;
-use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::api::{Api, DeleteParams, DynamicObject, ListParams, PatchParams};
 use kube::core::ApiResource;
 use kube::{Client, Resource, ResourceExt};
@@ -26,10 +27,14 @@ use serde_json::Value;
 
 use self::manifests::{Location, TASK_LABEL};
 use self::restore::RestoreState;
+use self::schedule::Due;
 use crate::act::{FIELD_MANAGER, OperatorError, StepExecutor, check_ownership};
-use crate::crd::KVStore;
+use crate::crd::{CertificateAuthority, KVStore};
 use crate::objects::SOURCE_DIGEST;
 use crate::observe::ClusterSnapshot;
+
+/// What the object of a [`CertificateAuthority`] has, for messages.
+const AUTHORITY: &str = "the certificate of the storage's authority";
 
 /// What is known of a store's backup and restoration, beside its nodes' statuses.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +43,8 @@ pub struct BackupState {
     pub obstacle: Option<Obstacle>,
     /// The pods of `spec.backup`.
     pub pods: Vec<Pod>,
+    /// With a schedule, the last backup that was due.
+    pub due: Option<Due>,
     /// Its objects may exist although the spec has no backup, since Kubernetes did not answer.
     pub is_unknown: bool,
     /// How far the restoration is, if there is one.
@@ -95,7 +102,11 @@ pub async fn reconcile(
         }
     };
     let pods = pods_of(client, &namespace, &manifests::backup_name(store)).await?;
-    Ok(BackupState { obstacle, pods, is_unknown: false, restore })
+    let due = match backup.schedule {
+        Some(_) => schedule::reconcile(executor, &pods).await?,
+        None => None,
+    };
+    Ok(BackupState { obstacle, pods, due, is_unknown: false, restore })
 }
 
 /// What is known after a request to Kubernetes has failed.
@@ -158,7 +169,7 @@ where
     Api::namespaced(client.clone(), namespace)
 }
 
-/// The versions of the Secrets that a location needs, or a sentence about one that is missing.
+/// The versions of the Secrets and ConfigMaps that a location needs, or a sentence about one that is missing.
 async fn secret_versions(
     client: &Client,
     namespace: &str,
@@ -166,15 +177,17 @@ async fn secret_versions(
 ) -> Result<Result<String, String>, kube::Error> {
     let secrets: Api<Secret> = namespaced(client, namespace);
     let mut versions = Vec::new();
-    let mut needed: Vec<(&str, Option<&str>)> = Vec::new();
-    needed.extend(location.credentials.map(|name| (name, None)));
-    needed.extend(location.key.map(|key| (key.name.as_str(), Some(key.key.as_str()))));
-    for (name, key) in needed {
+    let mut needed: Vec<(&str, Option<&str>, &str)> = Vec::new();
+    needed.extend(location.credentials.map(|name| (name, None, "the storage's credentials")));
+    needed.extend(
+        location.key.map(|key| (key.name.as_str(), Some(key.key.as_str()), "the backup's secret")),
+    );
+    needed.extend(location.authority.and_then(|authority| {
+        Some((authority.secret.as_deref()?, Some(authority.key.as_str()), AUTHORITY))
+    }));
+    for (name, key, content) in needed {
         let Some(secret) = secrets.get_opt(name).await? else {
-            let content = match key {
-                Some(key) => format!("the backup's secret under {key}"),
-                None => "the storage's credentials".to_owned(),
-            };
+            let content = key.map_or(content.to_owned(), |key| format!("{content} under {key}"));
             return Ok(Err(format!("Secret {name} does not exist: create it with {content}")));
         };
         let has = |key: &str| secret.data.as_ref().is_some_and(|data| data.contains_key(key));
@@ -182,6 +195,17 @@ async fn secret_versions(
             return Ok(Err(format!("Secret {name} has no key {key}")));
         }
         versions.push(secret.resource_version().unwrap_or_default());
+    }
+    if let Some(CertificateAuthority { config_map: Some(name), key, .. }) = location.authority {
+        let Some(map) = namespaced::<ConfigMap>(client, namespace).get_opt(name).await? else {
+            return Ok(Err(format!(
+                "ConfigMap {name} does not exist: create it with {AUTHORITY} under {key}"
+            )));
+        };
+        if !map.data.as_ref().is_some_and(|data| data.contains_key(key)) {
+            return Ok(Err(format!("ConfigMap {name} has no key {key}")));
+        }
+        versions.push(map.resource_version().unwrap_or_default());
     }
     Ok(Ok(versions.join(" ")))
 }

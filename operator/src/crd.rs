@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::backup::{
-    Backup, BackupPhase, BackupStatus, KVStoreBackup, KVStoreBackupSpec, KVStoreBackupStatus,
-    KeySecret, RestoreFrom,
+    Backup, BackupPhase, BackupStatus, CertificateAuthority, KVStoreBackup, KVStoreBackupSpec,
+    KVStoreBackupStatus, KeySecret, RestoreFrom,
 };
-pub use self::pod_template::PodTemplate;
+pub use self::pod_template::{BackupPodTemplate, PodTemplate};
 pub use self::user::{PasswordSecret, User};
 
 /// A Ringfort cluster: compatible with Redis Cluster, and without loss of acknowledged writes.

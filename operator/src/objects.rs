@@ -324,7 +324,7 @@ fn labels(store: &KVStore, shard: Option<u32>) -> Value {
 }
 
 /// Merges two objects; the second one's fields win.
-fn merged(first: &Value, second: &Value) -> Value {
+pub(crate) fn merged(first: &Value, second: &Value) -> Value {
     let fields = [first, second].into_iter().filter_map(Value::as_object).flatten();
     Value::Object(fields.map(|(name, value)| (name.clone(), value.clone())).collect())
 }

@@ -4,7 +4,9 @@ use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::certificates;
-use crate::crd::{Backup, KVStore, KVStoreBackup, KeySecret, RestoreFrom};
+use crate::crd::{
+    Backup, BackupPodTemplate, CertificateAuthority, KVStore, KVStoreBackup, KeySecret, RestoreFrom,
+};
 use crate::objects::{
     self, BACKUP_OF_LABEL, Defaults, PEER_PORT, SECRET_MODE, SOURCE_DIGEST, STORE_LABEL,
 };
@@ -29,9 +31,10 @@ const FAIL_AFTER: &str = "2m";
 /// Requests of a backup, which holds a piece of each shard's log at a time.
 const BACKUP_CPU: &str = "50m";
 const BACKUP_MEMORY: &str = "128Mi";
-/// A container that fails is restarted for ever, with growing delays: its cause may end at any time.
+/// A restoration that fails is restarted for ever, with growing delays: its cause may end at any time.
 const RESTARTS_MAX: i32 = i32::MAX;
-/// Attempts of a `KVStoreBackup` after the first one. Each repeats what fails for a minute itself.
+/// Attempts of a scheduled backup or a `KVStoreBackup` after the first one. Each repeats what fails
+/// for a minute itself.
 const RETRIES_MAX: u32 = 2;
 /// Seconds for which the Job of a `KVStoreBackup` is kept for its log.
 const LOG_KEPT_SECONDS: u32 = 24 * 3_600;
@@ -47,19 +50,33 @@ pub struct Location<'a> {
     pub credentials: Option<&'a str>,
     /// The Secret with the key.
     pub key: Option<&'a KeySecret>,
+    /// The storage's private certificate authority.
+    pub authority: Option<&'a CertificateAuthority>,
+    /// Additions to the pods.
+    pub pod_template: Option<&'a BackupPodTemplate>,
 }
 
 impl<'a> From<&'a Backup> for Location<'a> {
     fn from(backup: &'a Backup) -> Location<'a> {
-        let (credentials, key) = (backup.credentials_secret.as_deref(), backup.key_secret.as_ref());
-        Location { url: &backup.url, credentials, key }
+        Location {
+            url: &backup.url,
+            credentials: backup.credentials_secret.as_deref(),
+            key: backup.key_secret.as_ref(),
+            authority: backup.certificate_authority.as_ref(),
+            pod_template: backup.pod_template.as_ref(),
+        }
     }
 }
 
 impl<'a> From<&'a RestoreFrom> for Location<'a> {
     fn from(from: &'a RestoreFrom) -> Location<'a> {
-        let (credentials, key) = (from.credentials_secret.as_deref(), from.key_secret.as_ref());
-        Location { url: &from.url, credentials, key }
+        Location {
+            url: &from.url,
+            credentials: from.credentials_secret.as_deref(),
+            key: from.key_secret.as_ref(),
+            authority: from.certificate_authority.as_ref(),
+            pod_template: from.pod_template.as_ref(),
+        }
     }
 }
 
@@ -108,13 +125,19 @@ pub fn backup(store: &KVStore, backup: &Backup, defaults: &Defaults, secrets: &s
             "template": pod,
         }),
         Some(schedule) => {
-            pod["spec"]["restartPolicy"] = json!("OnFailure");
+            // The pods of failed attempts stay, and say why.
+            pod["spec"]["restartPolicy"] = json!("Never");
+            // Tells `schedule` which Jobs are of an earlier spec.
+            let metadata = json!({ "annotations": { SOURCE_DIGEST: objects::digest(&pod) } });
             json!({
                 "schedule": schedule,
                 "concurrencyPolicy": "Forbid",
                 "successfulJobsHistoryLimit": 1,
                 "failedJobsHistoryLimit": 1,
-                "jobTemplate": { "spec": { "backoffLimit": RESTARTS_MAX, "template": pod } },
+                "jobTemplate": {
+                    "metadata": metadata,
+                    "spec": { "backoffLimit": RETRIES_MAX, "template": pod },
+                },
             })
         }
     };
@@ -139,8 +162,10 @@ pub fn restore(store: &KVStore, from: &RestoreFrom, defaults: &Defaults, secrets
     push(&mut pod["spec"]["volumes"], json!({ "name": "spool", "ephemeral": spool(store) }));
     let container = &mut pod["spec"]["containers"][0];
     push(&mut container["volumeMounts"], json!({ "name": "spool", "mountPath": "/spool" }));
-    // It puts one shard after the other together in memory, as the nodes hold them.
-    container["resources"] = objects::resources(store);
+    if task.additions().resources.is_none() {
+        // It puts one shard after the other together in memory, as the nodes hold them.
+        container["resources"] = objects::resources(store);
+    }
     let mut job = with_digest(json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
@@ -195,9 +220,12 @@ struct Task<'a> {
 impl Task<'_> {
     /// The pod template. Its labels are not those of the store's nodes, which Services lead to.
     fn pod(&self, store: &KVStore, defaults: &Defaults) -> Value {
-        let over = &store.spec.pod_template;
+        let (over, own) = (&store.spec.pod_template, self.additions());
+        let account = own.service_account_name.as_ref().or(over.service_account_name.as_ref());
         let mut volumes = vec![volume("tls", &objects::tls_secret(store))];
         volumes.extend(self.location.key.map(|key| volume("key", &key.name)));
+        volumes.extend(self.location.authority.map(authority_volume));
+        volumes.extend(own.volumes);
         let mut spec = json!({
             "containers": [self.container(store, defaults)],
             "volumes": volumes,
@@ -211,7 +239,7 @@ impl Task<'_> {
                 ("nodeSelector", json!(over.node_selector)),
                 ("tolerations", json!(over.tolerations)),
                 ("priorityClassName", json!(over.priority_class_name)),
-                ("serviceAccountName", json!(over.service_account_name)),
+                ("serviceAccountName", json!(account)),
                 ("imagePullSecrets", json!(over.image_pull_secrets)),
             ],
         );
@@ -220,10 +248,10 @@ impl Task<'_> {
             BACKUP_OF_LABEL: store.name_any(),
             TASK_LABEL: self.name,
         });
-        json!({
-            "metadata": { "labels": labels, "annotations": { SECRETS: self.secrets } },
-            "spec": spec,
-        })
+        let labels = objects::merged(&json!(own.labels), &labels);
+        let annotations =
+            objects::merged(&json!(own.annotations), &json!({ SECRETS: self.secrets }));
+        json!({ "metadata": { "labels": labels, "annotations": annotations }, "spec": spec })
     }
 
     fn container(&self, store: &KVStore, defaults: &Defaults) -> Value {
@@ -239,6 +267,16 @@ impl Task<'_> {
             mounts.push(json!({ "name": "key", "mountPath": "/key", "readOnly": true }));
             arguments.push(format!("--key-file=/key/{}", key.key));
         }
+        let (own, mut env) = (self.additions(), Vec::new());
+        if self.location.authority.is_some() {
+            mounts
+                .push(json!({ "name": "authority", "mountPath": "/authority", "readOnly": true }));
+            env.push(json!({ "name": "AWS_CA_BUNDLE", "value": "/authority/ca.crt" }));
+        }
+        // Server-side apply refuses a variable that occurs twice.
+        env.retain(|ours| own.env.iter().all(|given| given["name"] != ours["name"]));
+        env.extend(own.env);
+        mounts.extend(own.volume_mounts);
         let mut container = json!({
             "name": "ringfort",
             "image": store.spec.image.as_deref().unwrap_or(&defaults.image),
@@ -252,7 +290,15 @@ impl Task<'_> {
         if let Some(credentials) = self.location.credentials {
             container["envFrom"] = json!([{ "secretRef": { "name": credentials } }]);
         }
+        objects::set_given(
+            &mut container,
+            [("env", json!(env)), ("resources", json!(own.resources))],
+        );
         container
+    }
+
+    fn additions(&self) -> BackupPodTemplate {
+        self.location.pod_template.cloned().unwrap_or_default()
     }
 }
 
@@ -269,6 +315,18 @@ fn nodes(store: &KVStore) -> String {
 
 fn volume(name: &str, secret: &str) -> Value {
     json!({ "name": name, "secret": { "secretName": secret, "defaultMode": SECRET_MODE } })
+}
+
+/// Has only the certificates: an authority's Secret may also have its private key.
+fn authority_volume(authority: &CertificateAuthority) -> Value {
+    let items = json!([{ "key": authority.key, "path": "ca.crt" }]);
+    match &authority.config_map {
+        Some(name) => json!({ "name": "authority", "configMap": { "name": name, "items": items } }),
+        None => {
+            let secret = json!({ "secretName": authority.secret, "items": items });
+            json!({ "name": "authority", "secret": secret })
+        }
+    }
 }
 
 /// A volume with room for the data of all shards, which lives as long as the pod.

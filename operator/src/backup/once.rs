@@ -118,10 +118,16 @@ pub async fn advance(
         Err(why) => return Ok(pending(why)),
     };
     let job = manifests::once(&store, backup, location, &context.defaults, &secrets);
-    let job: Job = serde_json::from_value(job).map_err(kube::Error::SerdeError)?;
+    let job: Job = match serde_json::from_value(job) {
+        Ok(job) => job,
+        Err(error) => return Ok(pending(format!("podTemplate is invalid: {error}"))),
+    };
     match jobs.create(&PostParams::default(), &job).await {
         // Another operator was faster.
         Err(kube::Error::Api(status)) if status.code == 409 => {}
+        Err(kube::Error::Api(status)) if status.code == 422 => {
+            return Ok(pending(status.message.clone()));
+        }
         created => drop(created?),
     }
     tracing::info!(backup = backup.name_any(), "backing up {}", backup.spec.store);
@@ -135,9 +141,16 @@ fn pending(message: String) -> KVStoreBackupStatus {
 /// Where the backup goes: to its own address, or to that of the store.
 fn location<'a>(backup: &'a KVStoreBackup, store: &'a KVStore) -> Option<Location<'a>> {
     let spec = &backup.spec;
-    let Some(url) = &spec.url else { return store.spec.backup.as_ref().map(Location::from) };
+    let (authority, pod_template) =
+        (spec.certificate_authority.as_ref(), spec.pod_template.as_ref());
+    let Some(url) = &spec.url else {
+        let usual = Location::from(store.spec.backup.as_ref()?);
+        let (authority, pod_template) =
+            (authority.or(usual.authority), pod_template.or(usual.pod_template));
+        return Some(Location { authority, pod_template, ..usual });
+    };
     let (credentials, key) = (spec.credentials_secret.as_deref(), spec.key_secret.as_ref());
-    Some(Location { url, credentials, key })
+    Some(Location { url, credentials, key, authority, pod_template })
 }
 
 /// How far a Job with these pods is.

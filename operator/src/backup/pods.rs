@@ -1,6 +1,7 @@
 //! What the pods of a backup report: why the last attempt failed, and what it has stored.
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use serde::Deserialize;
 
@@ -14,6 +15,16 @@ const FIRST_VERSION: &str = "0.2.0";
 /// Whether all containers have ended without an error.
 pub fn has_succeeded(pod: &Pod) -> bool {
     pod.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Succeeded"))
+}
+
+/// Whether its program runs now.
+pub fn is_running(pod: &Pod) -> bool {
+    container(pod).and_then(|container| container.state.as_ref()?.running.as_ref()).is_some()
+}
+
+/// When its program ended last.
+pub fn ended_at(pod: &Pod) -> Option<Timestamp> {
+    Some(last_end(container(pod)?)?.finished_at.as_ref()?.0)
 }
 
 /// The pod that was created last.

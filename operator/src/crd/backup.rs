@@ -4,6 +4,11 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::BackupPodTemplate;
+
+/// The rule for a [`CertificateAuthority`].
+const ONE_SOURCE: &str = "has(self.configMap) != has(self.secret)";
+
 /// A backup in object storage, from which any moment can be restored.
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
@@ -37,6 +42,35 @@ pub struct Backup {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 256))]
     pub schedule: Option<String>,
+    /// A private certificate authority of the storage, which is trusted beside the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new(ONE_SOURCE).message("name either a configMap or a secret"))]
+    pub certificate_authority: Option<CertificateAuthority>,
+    /// Additions to the pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<BackupPodTemplate>,
+}
+
+/// Where the certificates of an authority are stored, in PEM.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateAuthority {
+    /// A ConfigMap in the store's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub config_map: Option<String>,
+    /// A Secret in the store's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub secret: Option<String>,
+    /// The key in it that holds the certificates.
+    #[serde(default = "authority_key")]
+    #[schemars(length(min = 1, max = 253))]
+    pub key: String,
+}
+
+fn authority_key() -> String {
+    "ca.crt".into()
 }
 
 /// Where a backup's key is stored.
@@ -61,9 +95,10 @@ pub struct RestoreFrom {
     /// Where the backup is.
     #[schemars(length(max = 1024), regex(pattern = r"^(s3|gs|az|file)://."))]
     pub url: String,
-    /// The moment to restore, such as 2026-12-22T03:00:00Z [default: the last one in the backup].
+    /// The moment to restore, as `ringfort admin restore --at` takes it, such as
+    /// 2026-12-22T03:00:00Z [default: the last one in the backup].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(regex(pattern = r"^(@[0-9]+|[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]+Z?)$"))]
+    #[schemars(length(min = 1, max = 256))]
     pub at: Option<String>,
     /// A Secret in the store's namespace whose keys become environment variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -71,6 +106,13 @@ pub struct RestoreFrom {
     /// The secret with which the backup is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_secret: Option<KeySecret>,
+    /// A private certificate authority of the storage, which is trusted beside the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new(ONE_SOURCE).message("name either a configMap or a secret"))]
+    pub certificate_authority: Option<CertificateAuthority>,
+    /// Additions to the pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<BackupPodTemplate>,
 }
 
 /// The state of a store's backup.
@@ -115,7 +157,8 @@ pub struct KVStoreBackupSpec {
     /// The KVStore, in the same namespace.
     #[schemars(length(min = 1, max = 42))]
     pub store: String,
-    /// Where the backup goes [default: that of the store's `spec.backup`, with its Secrets].
+    /// Where the backup goes [default: that of the store's `spec.backup`, with its Secrets, and
+    /// with its `certificateAuthority` and `podTemplate` unless they are given here].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024), regex(pattern = r"^(s3|gs|az|file)://."))]
     pub url: Option<String>,
@@ -126,6 +169,13 @@ pub struct KVStoreBackupSpec {
     /// The secret with which the backup is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_secret: Option<KeySecret>,
+    /// A private certificate authority of the storage, which is trusted beside the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[x_kube(validation = Rule::new(ONE_SOURCE).message("name either a configMap or a secret"))]
+    pub certificate_authority: Option<CertificateAuthority>,
+    /// Additions to the pods.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_template: Option<BackupPodTemplate>,
 }
 
 /// The observed state of the backup.

@@ -76,3 +76,35 @@ pub struct PodTemplate {
     #[schemars(schema_with = "array_of_any_objects")]
     pub volume_mounts: Vec<Value>,
 }
+
+/// Additions to the pods of a backup or a restoration.
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupPodTemplate {
+    /// Additional labels.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// Additional annotations.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+    /// The pods' service account [default: that of the store's `podTemplate`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_account_name: Option<String>,
+    /// Environment variables, such as HTTPS_PROXY and NO_PROXY.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "array_of_any_objects")]
+    pub env: Vec<Value>,
+    /// Additional volumes. The names `tls`, `key`, `authority` and `spool` are taken.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "array_of_any_objects")]
+    pub volumes: Vec<Value>,
+    /// Where the container has the additional volumes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "array_of_any_objects")]
+    pub volume_mounts: Vec<Value>,
+    /// Replaces the container's requests and limits [default: requests of 50m and 128Mi; for a
+    /// restoration, the store's `resources`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "any_object")]
+    pub resources: Option<Value>,
+}

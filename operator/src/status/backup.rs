@@ -6,11 +6,15 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::conditions::NewCondition;
 use crate::backup::restore::{DONE, RESTORED, RestoreState};
+use crate::backup::schedule::Due;
 use crate::backup::{manifests, pods};
 use crate::crd::{Backup, BackupStatus, KVStore};
 use crate::observe::ClusterSnapshot;
 
 const BACKED_UP: &str = "BackedUp";
+const FAILED: &str = "BackupFailed";
+/// How far the nodes' clocks may be behind that of Kubernetes; less than the shortest schedule.
+const SKEW_MAX: SignedDuration = SignedDuration::from_secs(30);
 /// A backup that is this late, in addition to its interval, needs attention.
 const LATE: SignedDuration = SignedDuration::from_mins(10);
 /// Reasons of `BackedUp` that are no problem, however long they last.
@@ -70,12 +74,11 @@ fn backed_up(store: &KVStore, snapshot: &ClusterSnapshot, now: &Time) -> Option<
         pods::error(pod).filter(|_| backup.schedule.is_some() || !stored_since)
     });
     if let Some(error) = error {
-        return condition(false, "BackupFailed", format!("{error}; it is tried again"));
+        return condition(false, FAILED, format!("{error}; it is tried again"));
     }
     if let Some(schedule) = &backup.schedule {
-        let has_run = until.is_some() || pods.iter().any(pods::has_succeeded);
-        let message = if has_run { "the last backup succeeded" } else { "no backup was due yet" };
-        return condition(has_run, "Scheduled", format!("{message} ({schedule})"));
+        let (holds, reason, message) = scheduled(store, snapshot, schedule);
+        return condition(holds, reason, message);
     }
     match until {
         None => condition(false, "Starting", "the first writes are being stored".into()),
@@ -86,6 +89,39 @@ fn backed_up(store: &KVStore, snapshot: &ClusterSnapshot, now: &Time) -> Option<
             condition(false, "WritesNotStored", message)
         }
         Some(_) => condition(true, "Continuous", "every write is stored soon".into()),
+    }
+}
+
+/// The condition of a scheduled backup whose last pod shows no error. A pod that has succeeded proves nothing: only
+/// the nodes know until when their data can be restored.
+fn scheduled(
+    store: &KVStore,
+    snapshot: &ClusterSnapshot,
+    schedule: &str,
+) -> (bool, &'static str, String) {
+    let until = until(store, snapshot);
+    let is_missing = |due: &Due| until.is_none_or(|until| due.at.duration_since(until) > SKEW_MAX);
+    let missing = snapshot.backup.due.filter(is_missing);
+    // The pod that said why may be gone, and the next attempt is no success yet.
+    let mut before = store.status.iter().flat_map(|status| &status.conditions);
+    let failure = before.find(|one| one.type_ == BACKED_UP && one.reason == FAILED);
+    let is_unresolved = missing.is_some() || snapshot.backup.is_unknown;
+    if let Some(failure) = failure.filter(|_| is_unresolved) {
+        return (false, FAILED, failure.message.clone());
+    }
+    match (missing, until) {
+        (Some(Due { at, is_active: false }), _) => {
+            let name = manifests::backup_name(store);
+            let message = format!(
+                "the backup that was due at {at} is not stored: kubectl get events shows \
+                 what became of the Jobs of {name}"
+            );
+            (false, FAILED, message)
+        }
+        (_, Some(until)) => {
+            (true, "Scheduled", format!("writes until {until} are stored ({schedule})"))
+        }
+        (_, None) => (false, "Scheduled", format!("no backup is stored yet ({schedule})")),
     }
 }
 

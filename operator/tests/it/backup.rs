@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;
 use operator::act::StepExecutor;
 use operator::backup::restore::{ObservedJob, RestoreState, RestoreStep, next_step};
+use operator::backup::schedule::Due;
 use operator::backup::{self, BackupState, manifests, once};
 use operator::crd::{BackupPhase, KVStore, KVStoreBackup, KVStoreStatus};
 use operator::observe::ClusterSnapshot;
@@ -59,6 +60,45 @@ fn manifests_of_backups() {
         manifests::once(&store, &one, (&spec(&store)).into(), &defaults, secrets),
     ];
     insta::assert_snapshot!("of_backups", yaml(&objects));
+}
+
+#[test]
+fn pods_get_an_authority_and_the_additions_of_their_own_template() {
+    let proxy = json!({ "name": "HTTPS_PROXY", "value": "http://proxy:3128" });
+    let (volume, mount) =
+        (json!({ "name": "token" }), json!({ "name": "token", "mountPath": "/t" }));
+    let limits = json!({ "limits": { "memory": "1Gi" } });
+    let template = json!({
+        "labels": { "identity": "true", "ringfort.dev/task": "other" },
+        "annotations": { "sidecar": "false" },
+        "serviceAccountName": "backups",
+        "env": [proxy], "volumes": [volume], "volumeMounts": [mount], "resources": limits,
+    });
+    let with = |ca: Value| json!({ "url": "s3://b/x", "certificateAuthority": ca, "podTemplate": template });
+    let store = store(json!({
+        "backup": with(json!({ "configMap": "private" })),
+        "restoreFrom": with(json!({ "secret": "private", "key": "all.pem" })),
+        "podTemplate": { "labels": { "node": "true" }, "serviceAccountName": "nodes" },
+    }));
+    let backup = manifests::backup(&store, store.spec.backup.as_ref().unwrap(), &defaults(), "");
+    let from = store.spec.restore_from.as_ref().unwrap();
+    let restore = manifests::restore(&store, from, &defaults(), "");
+    for (object, source, key) in [(backup, "configMap", "ca.crt"), (restore, "secret", "all.pem")] {
+        let pod = &object["spec"]["template"];
+        let (labels, container) = (&pod["metadata"]["labels"], &pod["spec"]["containers"][0]);
+        assert_eq!((&labels["identity"], &labels["node"]), (&json!("true"), &Value::Null));
+        assert_eq!(labels["ringfort.dev/task"], object["metadata"]["name"]);
+        assert_eq!(pod["metadata"]["annotations"]["sidecar"], "false");
+        assert_eq!(pod["spec"]["serviceAccountName"], "backups");
+        let items = &pod["spec"]["volumes"][1][source]["items"];
+        assert_eq!(items, &json!([{ "key": key, "path": "ca.crt" }]));
+        assert_eq!((&pod["spec"]["volumes"][2], &container["volumeMounts"][2]), (&volume, &mount));
+        let bundle = json!({ "name": "AWS_CA_BUNDLE", "value": "/authority/ca.crt" });
+        assert_eq!(
+            (&container["env"], &container["resources"]),
+            (&json!([bundle, proxy]), &limits)
+        );
+    }
 }
 
 #[test]
@@ -191,6 +231,86 @@ fn a_backup_to_another_address_does_not_make_that_of_the_store_look_newer() {
     let moved = status_of(&store, &archived_at(&both));
     assert_eq!(until(&moved), None);
     assert!(told(&moved, "BackedUp").starts_with("False Starting"));
+}
+
+#[test]
+fn a_scheduled_backup_counts_only_when_the_nodes_report_it() {
+    let mut store =
+        store(json!({ "backup": { "url": "s3://backups/shop", "schedule": "@daily" } }));
+    let with = |store: &KVStore, is_active: bool, until: i64| {
+        let due = Some(Due { at: Timestamp::from_second(NOW - 100).unwrap(), is_active });
+        let backup = BackupState { pods: vec![pod(0, Some(""))], due, ..BackupState::default() };
+        status_of(store, &ClusterSnapshot { backup, ..archived(until) })
+    };
+    let says = |status: KVStoreStatus, wanted: &str| {
+        assert!(told(&status, "BackedUp").starts_with(wanted), "{}", told(&status, "BackedUp"));
+    };
+    let yesterday = NOW - 86_400;
+    says(with(&store, false, 0), "False BackupFailed: the backup that was due at");
+    says(with(&store, true, 0), "False Scheduled");
+    says(with(&store, true, yesterday), "True Scheduled");
+    store.status = Some(with(&store, false, yesterday));
+    says(with(&store, true, yesterday), "False BackupFailed");
+    says(with(&store, false, NOW - 90), "True Scheduled");
+}
+
+/// Whether the operator deletes a scheduled Job of this age, whose container is in this state; null: it has no pod.
+async fn is_deleted(is_outdated: bool, age_minutes: i64, state: &Value) -> bool {
+    let store = store(json!({ "backup": { "url": "s3://backups/shop", "schedule": "@daily" } }));
+    let mut cron =
+        manifests::backup(&store, store.spec.backup.as_ref().expect("it has one"), &defaults(), "");
+    cron["status"] = json!({ "active": [{ "name": "due" }] });
+    let created = Timestamp::from_second(Timestamp::now().as_second() - age_minutes * 60)
+        .expect("it is valid");
+    let mut job =
+        json!({ "metadata": { "name": "due", "creationTimestamp": created.to_string() } });
+    if !is_outdated {
+        job["metadata"]["annotations"] =
+            cron["spec"]["jobTemplate"]["metadata"]["annotations"].clone();
+    }
+    let mut pod = json!(pod(0, None));
+    pod["metadata"]["ownerReferences"] =
+        json!([{ "apiVersion": "batch/v1", "kind": "Job", "name": "due", "uid": "1" }]);
+    pod["status"]["containerStatuses"][0]["state"] = state.clone();
+    let pods = if state.is_null() { json!([]) } else { json!([pod]) };
+    let (client, requests) = start(move |request: &str, _: &Value| match request {
+        _ if request.contains("/pods") => Ok(json!({ "items": pods, "metadata": {} })),
+        _ if request.contains("/cronjobs/") => Ok(cron.clone()),
+        _ if request.contains("/jobs/due") => Ok(job.clone()),
+        _ => Err(404),
+    })
+    .await;
+    let (defaults, snapshot) = (defaults(), archived(0));
+    let executor =
+        StepExecutor { client: &client, store: &store, defaults: &defaults, snapshot: &snapshot };
+    backup::reconcile(&executor, true).await.expect("every request is answered");
+    let requests = requests.lock().expect("no panic");
+    requests.iter().any(|(request, _)| request.starts_with("DELETE") && request.contains("/jobs/"))
+}
+
+#[tokio::test]
+async fn a_scheduled_backup_that_is_stuck_does_not_block_later_ones() {
+    let waits = |reason: &str| json!({ "waiting": { "reason": reason } });
+    let ended = |code: i32| json!({ "terminated": { "exitCode": code } });
+    // Whether the spec has changed since, minutes, the container's state, whether it is deleted.
+    let cases = [
+        (false, 2, waits("ImagePullBackOff"), false),
+        (false, 20, waits("ImagePullBackOff"), true),
+        (true, 0, waits("ImagePullBackOff"), true),
+        (true, 0, waits("ContainerCreating"), false),
+        (true, 2, waits("ContainerCreating"), true),
+        (true, 0, ended(1), true),
+        // A sidecar keeps the pod alive.
+        (false, 20, ended(0), true),
+        // A quota refuses the pod.
+        (false, 20, Value::Null, true),
+        (false, 600, json!({ "running": {} }), false),
+        (true, 600, json!({ "running": {} }), false),
+    ];
+    for (is_outdated, minutes, state, wanted) in cases {
+        let found = is_deleted(is_outdated, minutes, &state).await;
+        assert_eq!(found, wanted, "outdated: {is_outdated}, {minutes} minutes, {state}");
+    }
 }
 
 #[test]
