@@ -6,6 +6,7 @@
 mod bench;
 mod bpf;
 mod clients;
+mod conda;
 mod dashboard;
 mod deny;
 mod faults;
@@ -15,6 +16,7 @@ mod images;
 mod imports;
 mod kind;
 mod kube;
+mod minio;
 mod oci;
 mod packages;
 mod programs;
@@ -59,6 +61,8 @@ enum Task {
     Clients,
     /// Downloads the newer Redis that the black-box tests compare with, without running any.
     Redis,
+    /// Downloads MinIO, which the black-box tests back up to, without running any.
+    Minio,
     /// Checks the dependencies for known advisories, their licences and their sources.
     Deny {
         /// Passed on to `cargo deny check`, such as `--disable-fetch`.
@@ -153,6 +157,7 @@ fn main() -> ExitCode {
             missing.iter().for_each(|clients| println!("NOT INSTALLED: {clients}"));
         }),
         Task::Redis => redis::install(),
+        Task::Minio => minio::install(),
         Task::Deny { arguments } => deny::run(&arguments),
         Task::Fuzz { name, seconds, keep } => fuzz::run(name.as_deref(), seconds, keep),
         Task::Sim(options) => sim::run(&options),

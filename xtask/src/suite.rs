@@ -14,7 +14,7 @@ use crate::shell::{
     Background, Steps, TaskResult, Tested, cargo, command, root, run as run_program, run_tests,
     target,
 };
-use crate::{clients, dashboard, redis, releases, tools};
+use crate::{clients, dashboard, minio, redis, releases, tools};
 
 /// The packages to build and test. Always the same selection, since cargo would rebuild
 /// dependencies for another one. Excludes the protobuf generator, whose compiler takes long to
@@ -90,8 +90,11 @@ fn prepare() -> TaskResult<Background> {
     tools::ensure(&tools::PROFILERS)?;
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find xtask: {error}"))?;
     // Both may call apt, so one follows the other.
-    let install =
-        || redis::install().and_then(|()| Background::start(command(xtask).arg("clients")));
+    let install = || {
+        redis::install()?;
+        minio::install()?;
+        Background::start(command(xtask).arg("clients"))
+    };
     std::thread::scope(|scope| {
         let installing = scope.spawn(install);
         let built = build();

@@ -1,23 +1,38 @@
-//! Restores a cluster to random moments of its past, from a backup that is made while nodes and the backup itself are
-//! killed and slots move.
+//! Restores a cluster to random moments of its past. Two backups follow it at once, from the image to MinIO, while they
+//! and nodes are killed, and while a shard joins, gets slots, loses them and is removed.
+//!
+//! No moment after the backup's beginning may be refused, and each has to be equal key by key.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::TrialOptions;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, info_field};
 use crate::cluster_client::{ClusterClient, Outcome};
+use crate::image::{self, Image};
+use crate::minio::Minio;
 use crate::process::Process;
 use crate::random::Random;
 use crate::resp::Value;
-use crate::standalone::{Standalone, program};
-use crate::wait;
+use crate::standalone::Standalone;
+use crate::{ports, wait};
 
 /// Shards at the start; a third one comes and goes.
 const SHARDS: usize = 2;
+const REPLICAS: usize = 3;
+/// Backups that run at once.
+const BACKUPS: usize = 2;
+/// What happens to the third shard, again and again: one step before each moment, so that moments fall into the moves.
+const STEPS: [Step; 6] = [
+    Step::Join,
+    Step::Scale(SHARDS + 1),
+    Step::Settle,
+    Step::Scale(SHARDS),
+    Step::Settle,
+    Step::Remove,
+];
 /// Moments that are restored in a round.
 const MOMENTS: u64 = 10;
 /// Writes between two moments, at most.
@@ -31,6 +46,18 @@ const APART: Duration = Duration::from_millis(3);
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
 /// Maximum time until the backup has the last write, after kills.
 const BACKUP_LIMIT: Duration = Duration::from_secs(90);
+/// Enough to move thousands of slots on a loaded machine after nodes died.
+const MOVED_LIMIT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy)]
+enum Step {
+    Join,
+    /// Begins to move slots, for this number of shards.
+    Scale(usize),
+    /// Waits until they have moved.
+    Settle,
+    Remove,
+}
 
 /// What the cluster had at a moment.
 struct Moment {
@@ -41,62 +68,100 @@ struct Moment {
 /// Runs the trial, and returns a summary.
 pub fn run(options: TrialOptions) -> String {
     let (started, mut random) = (Instant::now(), Random::new(options.seed));
-    let mut cluster = Cluster::start(SHARDS, 3, &SETTINGS);
-    cluster.add_shard();
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let address = format!("file://{}/backup", dir.path().display());
-    let backup = Backup { address, dir: dir.path() };
-    let mut process = backup.follow(&cluster);
+    let mut cluster = Cluster::start(SHARDS, REPLICAS, &SETTINGS);
+    let backup = Backup::start();
+    let mut processes: [Process; BACKUPS] = std::array::from_fn(|n| backup.follow(&cluster, n));
     // Earlier moments cannot be restored.
     wait::until_true("the backup to begin", BACKUP_LIMIT, || {
-        process.expect_running();
-        backup.list().matches("\"from\":").count() >= SHARDS
+        processes.iter_mut().for_each(Process::expect_running);
+        !backup.spans().is_empty()
     });
     let (mut client, mut keys) = (cluster.cluster_client(), BTreeMap::new());
-    let (mut moments, mut down) = (Vec::new(), None);
-    let (mut nodes_killed, mut backups_killed) = (0, 0);
-    while (moments.len() as u64) < options.rounds * MOMENTS && started.elapsed() < options.time {
-        if let Some(node) = down.take() {
-            cluster.start_node(node);
-            cluster.wait_for_node(node);
+    let (mut moments, mut nodes_killed, mut backups_killed) = (Vec::new(), 0, 0);
+    for step in STEPS.iter().cycle() {
+        let is_over =
+            moments.len() as u64 >= options.rounds * MOMENTS || started.elapsed() >= options.time;
+        // However slow the machine is, the shard comes and goes once.
+        if is_over && moments.len() >= STEPS.len() {
+            break;
         }
-        match random.below(4) {
-            0 => {
-                let node = random.below(cluster.nodes.len());
-                cluster.kill_node(node);
-                (nodes_killed, down) = (nodes_killed + 1, Some(node));
-            }
-            1 => {
+        take(*step, &mut cluster);
+        let down = random.once_in(4).then(|| random.below(cluster.nodes.len()));
+        if let Some(node) = down {
+            cluster.kill_node(node);
+            nodes_killed += 1;
+        }
+        for (number, process) in processes.iter_mut().enumerate() {
+            process.expect_running();
+            if random.once_in(4) {
                 process.kill();
-                process = backup.follow(&cluster);
+                *process = backup.follow(&cluster, number);
                 backups_killed += 1;
             }
-            2 => {
-                // Refused while slots move already.
-                let shards = ["2", "3"][random.below(2)];
-                let _ = cluster.admin(&["scale", "--shards", shards]);
-            }
-            _ => {}
         }
         for _ in 0..=random.below(WRITES_MAX) {
             write(&mut client, &mut keys, &mut random);
         }
         moments.push(moment(&keys));
+        if let Some(node) = down {
+            cluster.start_node(node);
+            cluster.wait_for_node(node);
+        }
     }
-    let last_ms = moments.last().expect("there is a moment").at_ms;
-    wait::until_true("the backup to have all writes", BACKUP_LIMIT, || {
-        process.expect_running();
-        backup.until_ms().is_some_and(|until| until > last_ms)
+    let (first, last) = (&moments[0], &moments[moments.len() - 1]);
+    let spans = wait::until("the backup to have all writes", BACKUP_LIMIT, || {
+        processes.iter_mut().for_each(Process::expect_running);
+        Some(backup.spans()).filter(|spans| spans.iter().any(|span| span.1 > last.at_ms))
     });
-    process.kill();
+    assert!(
+        spans.iter().any(|&(from_ms, until_ms)| from_ms <= first.at_ms && last.at_ms <= until_ms),
+        "the backup has a gap between {} and {}: {spans:?}",
+        first.at_ms,
+        last.at_ms
+    );
+    processes.iter_mut().for_each(Process::kill);
     drop(cluster);
     moments.iter().for_each(|moment| backup.check(moment));
-    let written = moments.last().map_or(0, |last| last.keys.len());
     format!(
-        "{} moments restored, the last with {written} keys; {nodes_killed} kills of nodes, {backups_killed} of the \
-         backup",
-        moments.len()
+        "{} moments restored, the last with {} keys; {nodes_killed} kills of nodes, {backups_killed} of \
+         backups",
+        moments.len(),
+        last.keys.len()
     )
+}
+
+/// Takes a step, while all nodes run.
+fn take(step: Step, cluster: &mut Cluster) {
+    let scale = |cluster: &Cluster, shards: usize| {
+        // Refused while a group has no leader.
+        let mut said = String::new();
+        let accepted = wait::within(MOVED_LIMIT, || {
+            let (is_accepted, output) = cluster.admin(&["scale", "--shards", &shards.to_string()]);
+            said = output;
+            is_accepted.then_some(())
+        });
+        assert!(accepted.is_some(), "scaling to {shards} shards: {said}");
+    };
+    let have_all = |cluster: &Cluster, field: &str, value: &str| {
+        let has = |port| info_field(port, "cluster", field).is_some_and(|found| found == value);
+        cluster.ports().into_iter().all(has)
+    };
+    match step {
+        Step::Join => cluster.add_shard(),
+        Step::Scale(shards) => scale(cluster, shards),
+        Step::Settle => wait::until_true("the slots to have moved", MOVED_LIMIT, || {
+            let staying = &cluster.nodes[..SHARDS * REPLICAS];
+            staying.iter().all(|node| {
+                info_field(node.port, "cluster", "migration_in_progress").as_deref() == Some("0")
+            })
+        }),
+        Step::Remove => {
+            cluster.remove_shard();
+            wait::until_true("the shard to have left", MOVED_LIMIT, || {
+                have_all(cluster, "cluster_shards", &SHARDS.to_string())
+            });
+        }
+    }
 }
 
 /// Changes a key, and repeats that until it is acknowledged.
@@ -127,44 +192,58 @@ fn moment(keys: &BTreeMap<String, String>) -> Moment {
     Moment { at_ms, keys: keys.clone() }
 }
 
-/// A backup of a cluster.
-struct Backup<'a> {
+/// A backup of a cluster, and where its programs run.
+struct Backup {
     address: String,
-    dir: &'a Path,
+    environment: Vec<(&'static str, String)>,
+    image: Image,
+    /// Serves as long as this lives.
+    _storage: Minio,
 }
 
-impl Backup<'_> {
-    fn follow(&self, cluster: &Cluster) -> Process {
-        let peer = format!("127.0.0.1:{}", cluster.ports()[0] + 10_000);
-        let mut command = Command::new(program());
-        command.args(["admin", "--json", "--node", &peer, "backup", &self.address, "--follow"]);
+impl Backup {
+    fn start() -> Backup {
+        let (storage, image) = (Minio::start(), Image::create());
+        let (address, environment) = (storage.address("trial"), storage.environment_in(&image));
+        Backup { address, environment, image, _storage: storage }
+    }
+
+    /// `ringfort admin`, in the image.
+    fn admin(&self) -> Command {
+        let mut command = self.image.command();
+        command.arg("admin").envs(self.environment.iter().cloned());
+        command
+    }
+
+    /// Starts the backup with this number. It knows the nodes of the first shard, as under the operator.
+    fn follow(&self, cluster: &Cluster, number: usize) -> Process {
+        let peers: Vec<String> =
+            cluster.nodes[..REPLICAS].iter().map(|node| peer(node.port)).collect();
+        let mut command = self.admin();
+        command.args(["--json", "--node", &peers.join(","), "backup", &self.address, "--follow"]);
         command.args(["--interval", "1s", "--checkpoint-every", "7s"]);
-        Process::start("backup", &mut command, self.dir)
+        Process::start(&format!("backup-{number}"), &mut command, &self.image.data())
     }
 
-    /// What `admin backups` says.
-    fn list(&self) -> String {
-        let mut command = Command::new(program());
-        command.args(["admin", "--json", "backups", &self.address]);
-        let output = command.output().expect("the server's program runs");
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
-    /// Until when the archive has all writes, as it says itself.
-    fn until_ms(&self) -> Option<u64> {
-        let text = self.list();
-        let (_, rest) = text.split_once("\"until_ms\":")?;
-        rest.trim_start().split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
+    /// From when until when it can be restored, as `admin backups` says.
+    fn spans(&self) -> Vec<(u64, u64)> {
+        let output = self.admin().args(["--json", "backups", &self.address]).output();
+        let output = output.expect("the server's program runs");
+        // It prints nothing before the backup has begun.
+        let listed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let ms = |span: &serde_json::Value, name| span[name].as_u64().expect("a span has times");
+        let spans = listed["moments"].as_array().into_iter().flatten();
+        spans.map(|span| (ms(span, "from_ms"), ms(span, "until_ms"))).collect()
     }
 
     /// Restores a moment into an empty node, and compares all keys.
     fn check(&self, moment: &Moment) {
         let node = Standalone::start(&["fsync=no"]);
         let at = format!("@{}.{:03}", moment.at_ms / 1_000, moment.at_ms % 1_000);
-        let peer = format!("127.0.0.1:{}", node.port + 10_000);
-        let restored = Command::new(program())
-            .args(["admin", "--node", &peer, "restore", &self.address, "--at", &at, "--spool"])
-            .arg(self.dir)
+        let restored = self
+            .admin()
+            .args(["--node", &peer(node.port), "restore", &self.address])
+            .args(["--at", &at, "--spool", image::DATA])
             .output()
             .expect("the server's program runs");
         let text = [restored.stdout, restored.stderr].concat();
@@ -179,4 +258,9 @@ impl Backup<'_> {
             assert!(found == wanted, "{key} at {at} is {found}, not {value}");
         }
     }
+}
+
+/// The peer address of the node with this client port.
+fn peer(port: u16) -> String {
+    ports::address(port, 10_000).to_string()
 }

@@ -15,6 +15,7 @@ mod dashboard;
 mod encryption;
 mod eviction;
 mod faults;
+mod image;
 mod import;
 mod large;
 mod moving;
