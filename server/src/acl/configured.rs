@@ -11,11 +11,12 @@ use std::sync::Arc;
 
 use cluster::topology::{UserList, UserRecord};
 use shard::base::atomic_file::{self, Readers};
-use shard::base::settings::Settings;
+use shard::base::settings::{Settings, printable};
 use shard::user_name::DEFAULT;
 
 use super::sha256::sha256_u64;
 use super::user::{RuleError, User, has_spaces, join_selectors, words};
+use crate::config::line::{content, without_mark};
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -91,7 +92,7 @@ pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
         .map_err(|error| format!("Error loading ACLs, opening file '{shown}': {error}"))?;
     let mut users: Vec<User> = Vec::new();
     let mut errors = String::new();
-    for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
+    for (index, line) in without_mark(&text).split(|byte| *byte == b'\n').enumerate() {
         match user_of_line(line, all_channels) {
             Ok(None) => {}
             Ok(Some(user)) if users.iter().any(|known| known.name == user.name) => {
@@ -116,9 +117,9 @@ pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
     Ok(UserList { version: 0, users: Arc::new(users), taken_in: vec![sha256_u64(&text)] })
 }
 
-/// Parses `user <name> <rule> ...`; `None`: the line is empty.
+/// Parses `user <name> <rule> ...`; `None`: the line is empty or a comment.
 fn user_of_line(line: &[u8], all_channels: bool) -> Result<Option<User>, String> {
-    let mut words = words(line);
+    let mut words = words(content(line).unwrap_or_default());
     let Some(first) = words.next() else { return Ok(None) };
     let (b"user", Some(name)) = (first, words.next()) else {
         return Err("should start with user keyword followed by the username".into());
@@ -133,19 +134,29 @@ fn user_of_words(name: &[u8], rules: &[Vec<u8>], all_channels: bool) -> Result<U
     }
     let mut user = User::new(name, 0, all_channels);
     let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
-    for rule in
-        join_selectors(&rules).map_err(|_| "Unmatched parenthesis in selector definition")?
-    {
-        user.apply(&rule, all_channels).map_err(|why| match why {
-            // This rule names a command or category, so it contains no password.
-            RuleError::Unknown => {
-                let rule = String::from_utf8_lossy(&rule);
-                format!("Error in applying operation '{rule}': {why}")
-            }
-            why => why.to_string(),
+    let rules =
+        join_selectors(&rules).map_err(|_| "Unmatched parenthesis in selector definition")?;
+    for (index, rule) in rules.into_iter().enumerate() {
+        user.apply(&rule, all_channels).map_err(|why| match shown_rule(&rule, why) {
+            Some(rule) => format!("Error in applying operation '{rule}': {why}"),
+            None => format!("{why} (rule {} of the user, which may be a password)", index + 1),
         })?;
     }
     Ok(user)
+}
+
+/// A wrong rule for its error; `None`: it may be a password, or the part of one after a space.
+fn shown_rule(rule: &[u8], why: RuleError) -> Option<String> {
+    let is_permission = |word: &[u8]| matches!(word, [b'+' | b'-' | b'~' | b'%' | b'&', ..]);
+    // Most rules that are words begin so, those of later servers too.
+    let is_keyword = |word: &[u8]| {
+        ["all", "reset", "db="].iter().any(|start| word.starts_with(start.as_bytes()))
+    };
+    let inside = rule.strip_prefix(b"(").and_then(|rest| rest.strip_suffix(b")"));
+    let is_plain =
+        words(inside.unwrap_or(rule)).all(|word| is_permission(word) || is_keyword(word));
+    (is_plain || why == RuleError::Databases && inside.is_none())
+        .then(|| printable(&String::from_utf8_lossy(rule)))
 }
 
 /// Writes users to a file that [`load`] can read; returns the file's digest.
@@ -190,9 +201,32 @@ mod tests {
     }
 
     #[test]
+    fn a_file_may_have_comments_a_byte_order_mark_and_valkeys_rule_for_all_databases() {
+        let users =
+            loaded("\u{feff}# ours\r\n  # too\nuser default on nopass ~* &* alldbs +@all\n");
+        assert_eq!(users.unwrap(), ["user default on nopass sanitize-payload ~* &* +@all"]);
+    }
+
+    #[test]
+    fn a_wrong_rule_is_named_unless_it_may_be_a_password() {
+        for (rules, wanted) in [
+            ("on db=0,1", "'db=0,1': Ringfort cannot limit a user to some databases"),
+            ("resetdbs", "'resetdbs': Ringfort cannot limit"),
+            ("(db=1 +get)", "'(db=1 +get)': Ringfort cannot limit"),
+            ("allthings", "'allthings': Syntax error"),
+            ("%X~a", "'%X~a': Syntax error"),
+            ("on >my secret", "Syntax error (rule 3 of the user"),
+            ("(>secret)", "Syntax error (rule 1 of the user"),
+        ] {
+            let error = loaded(&format!("user a {rules}")).unwrap_err();
+            assert!(error.contains(wanted) && !error.contains("secret"), "{error}");
+        }
+    }
+
+    #[test]
     fn all_mistakes_are_reported_without_passwords() {
         let errors = loaded(
-            "user a +nope\nuser b <secret\n# no comment\nuser c\nuser c\nuser d (+get\nuser\n",
+            "user a +nope\nuser b <secret\nno comment\nuser c\nuser c\nuser d (+get\nuser\n",
         );
         let errors = errors.unwrap_err();
         for part in [

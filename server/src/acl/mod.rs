@@ -8,6 +8,7 @@
 //! generation and then reads the users gets at least that version. Nothing here stores a password,
 //! only digests.
 
+mod absent;
 mod change;
 mod configured;
 mod gate;

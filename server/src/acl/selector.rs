@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::command::{ChannelArgs, Flags};
+use keyspace::command::{ChannelArgs, Flags, Group};
 use keyspace::{Args, Spec, glob};
 
+use super::absent;
 use super::user::{RuleError, has_spaces};
 use crate::commands::{Access, REGISTRY};
 
@@ -13,6 +14,16 @@ const COMMANDS_MAX: usize = 1024;
 
 /// The bit for commands of later versions: only `+@all` allows them.
 const FUTURE: usize = COMMANDS_MAX - 1;
+
+/// The categories that Redis 8 has for its probabilistic types. Rules about them are kept as rules about their
+/// commands, since a node of 0.2.0 would skip the category and allow what it denies.
+const GROUP_CATEGORIES: [(&str, Group); 5] = [
+    ("@bloom", Group::Bloom),
+    ("@cms", Group::CountMin),
+    ("@cuckoo", Group::Cuckoo),
+    ("@tdigest", Group::Tdigest),
+    ("@topk", Group::TopK),
+];
 
 /// A set of commands, by their positions in the registry.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -139,15 +150,14 @@ impl Selector {
                 self.add_keys(access, glob)?;
             }
             [b'&', channel @ ..] => self.add_channel(channel)?,
-            [sign @ (b'+' | b'-'), b'@', category @ ..] => {
-                let category = REGISTRY.category(category).ok_or(RuleError::Unknown)?;
-                for (number, listed) in REGISTRY.entries.iter().enumerate() {
-                    if listed.categories & category != 0 {
-                        self.set(number, *sign == b'+');
-                    }
-                }
-                self.record(*sign == b'+', &rule[1..]);
+            // Valkey's rules about databases. Every user has all of them.
+            _ if is("alldbs") => {}
+            [b'd' | b'D', b'b' | b'B', b'=', ..] => return Err(RuleError::Databases),
+            _ if is("resetdbs") => return Err(RuleError::Databases),
+            [sign @ (b'+' | b'-'), name @ ..] if absent::is_named(name) => {
+                self.record(*sign == b'+', name);
             }
+            [sign @ (b'+' | b'-'), b'@', ..] => self.set_category(&rule[1..], *sign == b'+')?,
             [b'+', name @ ..] => {
                 self.allow(name)?;
                 self.record(true, name);
@@ -157,6 +167,25 @@ impl Selector {
                 self.record(false, name);
             }
             _ => return Err(RuleError::Syntax),
+        }
+        Ok(())
+    }
+
+    /// Allows or denies the commands of `@category`.
+    fn set_category(&mut self, name: &[u8], allowed: bool) -> Result<(), RuleError> {
+        let entries = REGISTRY.entries.iter().enumerate();
+        if let Some(category) = REGISTRY.category(&name[1..]) {
+            for (number, _) in entries.filter(|(_, listed)| listed.categories & category != 0) {
+                self.set(number, allowed);
+            }
+            self.record(allowed, name);
+            return Ok(());
+        }
+        let is_named = |(known, _): &&(&str, Group)| name.eq_ignore_ascii_case(known.as_bytes());
+        let (_, group) = GROUP_CATEGORIES.iter().find(is_named).ok_or(RuleError::Unknown)?;
+        for (number, listed) in entries.filter(|(_, listed)| listed.row.spec().group == *group) {
+            self.set(number, allowed);
+            self.record(allowed, listed.name.as_bytes());
         }
         Ok(())
     }

@@ -39,6 +39,12 @@ pub enum RuleError {
     /// `+config|get|x`.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgOfSubcommand,
+    /// Valkey's `db=0,1` and `resetdbs`.
+    #[error(
+        "Ringfort cannot limit a user to some databases. Limit it by key patterns, or remove the \
+         rule to allow all databases"
+    )]
+    Databases,
 }
 
 /// See the module's documentation.

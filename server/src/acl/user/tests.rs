@@ -193,3 +193,34 @@ fn commands_without_arguments_can_be_checked() {
         assert_eq!(allowed(&user, name), Ok(()), "{name}");
     }
 }
+
+#[test]
+fn rules_about_absent_commands_are_kept_and_change_nothing() {
+    let rules = "+@all -@array -VADD +ft.search -client|capa (+ts.add)";
+    let kept =
+        "resetchannels +@all -@array -vadd +ft.search -client|capa (resetchannels -@all +ts.add)";
+    assert!(described(rules).ends_with(kept), "{}", described(rules));
+    assert_eq!(User::of_record(&user(rules).to_record()).describe(), user(rules).describe());
+    assert_eq!(allowed(&user("+vadd +@search ~*"), "get k"), Err(Denied::Command));
+    for misspelt in ["-vad", "-json.sett", "-@arrays", "-ft.a)"] {
+        assert!(refused(misspelt).contains("Unknown command"), "{misspelt}");
+    }
+    let mut names = REGISTRY.entries.iter().map(|listed| listed.name.as_bytes());
+    assert_eq!(names.find(|name| crate::acl::absent::is_named(name)), None);
+}
+
+#[test]
+fn categories_of_probabilistic_types_stand_for_their_commands() {
+    let without = user("+@all ~* -@bloom");
+    assert_eq!(allowed(&without, "bf.add k a"), Err(Denied::Command));
+    assert_eq!(allowed(&without, "cf.add k a"), Ok(()));
+    assert!(described("+@topk").contains(" +topk.add"));
+}
+
+#[test]
+fn a_limit_to_some_databases_is_refused() {
+    assert_eq!(described("alldbs (ALLDBS +get)"), described("(+get)"));
+    for rule in ["db=0", "DB=0,1", "resetdbs", "(db=1)"] {
+        assert!(refused(rule).contains(&format!("'{rule}': Ringfort cannot limit")), "{rule}");
+    }
+}
