@@ -240,7 +240,9 @@ mod tests {
         };
         for allowed in [
             "sentinel get-master-addr-by-name m",
+            "sentinel get-primary-addr-by-name m",
             "sentinel masters",
+            "sentinel primaries",
             "subscribe +switch-master +replica-reconf-done",
             "psubscribe [-+]sdown +slave",
             "ping",
