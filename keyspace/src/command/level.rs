@@ -15,6 +15,10 @@ pub(crate) const REDIS_8: Level = 2;
 /// The level from which writes have a budget, and the log's time can go back.
 pub const BUDGETS: Level = 3;
 
+/// The level from which IDMPAUTO ignores the order of fields, and INCREX returns the change of a float as it was
+/// rounded, as Redis 8.8 does.
+pub(crate) const REDIS_8_8: Level = 3;
+
 /// The highest level that a command needs.
 pub(super) const NEEDED_MAX: Level = REDIS_8;
 

@@ -13,7 +13,7 @@ use super::trim::{LIMIT, OPERATOR, Options, STRATEGY, Trim, spend_on_trim};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
-    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
+    AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Level, Run, Spec, level,
 };
 use crate::events::{Events, Notifier};
 use crate::limits::{Limit, Limits};
@@ -127,7 +127,12 @@ impl<'a> AddOptions<'a> {
     }
 
     /// The message that the entry is, for a producer that may send it again.
-    fn message(&self, id: NewId, fields: &[Field<'_>]) -> Result<Option<Message>, Reply<'static>> {
+    fn message(
+        &self,
+        id: NewId,
+        fields: &[Field<'_>],
+        level: Level,
+    ) -> Result<Option<Message>, Reply<'static>> {
         let Some((producer, name)) = self.message else { return Ok(None) };
         if id != NewId::Now {
             return Err(Reply::error("ERR IDMP and IDMPAUTO need an automatic ID: *"));
@@ -139,8 +144,21 @@ impl<'a> AddOptions<'a> {
         }
         Ok(Some(match name {
             Some(name) => Message::named(producer, name),
-            None => Message::with_content(producer, fields.as_flattened()),
+            None if level < level::REDIS_8_8 => {
+                Message::with_content(producer, fields.as_flattened())
+            }
+            None => {
+                // A producer that keeps the fields in a hash map may send them again in another order.
+                let mut sorted = fields.to_vec();
+                sorted.sort_unstable();
+                Message::with_content(producer, sorted.as_flattened())
+            }
         }))
+    }
+
+    fn unsorted_message(&self, fields: &[Field<'_>]) -> Option<Message> {
+        let Some((producer, None)) = self.message else { return None };
+        (!fields.is_sorted()).then(|| Message::with_content(producer, fields.as_flattened()))
     }
 }
 
@@ -156,6 +174,8 @@ struct Addition<'a> {
     id: NewId,
     fields: &'a [Field<'a>],
     message: Option<Message>,
+    /// The message as it was remembered if it was first sent before the feature level rose.
+    unsorted_message: Option<Message>,
     trim: Option<Trim>,
     references: References,
     now_ms: u64,
@@ -185,7 +205,8 @@ fn xadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let addition = Addition {
         id,
         fields,
-        message: options.message(id, fields)?,
+        message: options.message(id, fields, txn.keyspace.level())?,
+        unsorted_message: options.unsorted_message(fields),
         trim,
         references: options.references.unwrap_or_default(),
         now_ms: txn.now_ms(),
@@ -250,7 +271,7 @@ impl Addition<'_> {
     fn find(&self, stream: &mut Stream) -> Option<Id> {
         let known = stream.idempotency.as_mut()?;
         known.expire(self.message.as_ref(), self.now_ms);
-        known.find(self.message.as_ref()?)
+        known.find(self.message.as_ref()?).or_else(|| known.find(self.unsorted_message.as_ref()?))
     }
 
     /// Adds the entry and returns its id.

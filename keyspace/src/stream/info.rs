@@ -182,13 +182,13 @@ fn full_group<'v>(
         field("entries-read", known(entries_read.map(|count| count as i64))),
         field("lag", known(group.lag(log, level))),
         integer_field("pel-count", group.len() as u64),
-        field("pending", Reply::Array(pending.collect())),
-        field("consumers", Reply::Array(consumers.collect())),
     ];
     let released = group.released().count();
     if released > 0 {
         fields.push(integer_field("nacked-count", released as u64));
     }
+    fields.push(field("pending", Reply::Array(pending.collect())));
+    fields.push(field("consumers", Reply::Array(consumers.collect())));
     Reply::Map(fields)
 }
 

@@ -8,7 +8,7 @@ use super::expiration::{
 };
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is, option_value};
-use crate::command::level::NEW;
+use crate::command::level::{NEW, REDIS_8_8};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Keys, Run, Spec};
 use crate::events::{Class, Events, Notifier};
 use crate::number::Extended;
@@ -101,7 +101,10 @@ fn add_float(
         return Err(NOT_FINITE);
     }
     let (after, change) = match before.add(increment) {
-        Some(sum) if (lower..=upper).contains(&sum) => (sum, increment),
+        Some(sum) if (lower..=upper).contains(&sum) => {
+            let rounded = sum.add(before.negated()).filter(|_| txn.keyspace.level() >= REDIS_8_8);
+            (sum, rounded.unwrap_or(increment))
+        }
         _ if !options.saturates => return reply(before.to_text(), Extended::ZERO),
         sum => {
             // Without a sum, the numbers have the same sign, and are too large for the format.

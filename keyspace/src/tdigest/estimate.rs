@@ -8,7 +8,7 @@ use super::{Centroid, Tdigest};
 /// The value below which this share of the observations is. NaN if there is none, and, as in Redis, in some cases
 /// where the extreme observation occurs twice.
 pub(super) fn quantile(digest: &Tdigest, share: f64) -> f64 {
-    let (centroids, total) = (digest.merged(), digest.merged_weight());
+    let (centroids, total) = centroids_and_weight(digest);
     let ([first, ..], [.., last]) = (centroids, centroids) else { return f64::NAN };
     if centroids.len() == 1 {
         return first.mean;
@@ -44,6 +44,14 @@ pub(super) fn quantile(digest: &Tdigest, share: f64) -> f64 {
     max
 }
 
+/// The centroids in order, and their weight. A single observation is never merged, and is in order as it is.
+fn centroids_and_weight(digest: &Tdigest) -> (&[Centroid], f64) {
+    match digest.centroids() {
+        single @ [only] => (single, only.weight),
+        _ => (digest.merged(), digest.merged_weight()),
+    }
+}
+
 /// The value between two centroids, by the distances of its index from both.
 fn between(left: Centroid, right: Centroid, mut after: f64, mut before: f64) -> f64 {
     // A single observation takes half of an index on each side.
@@ -66,7 +74,7 @@ fn between(left: Centroid, right: Centroid, mut after: f64, mut before: f64) -> 
 
 /// The share of observations below `value`, with half of those that equal it; NaN if there are none.
 pub(super) fn cdf(digest: &Tdigest, value: f64) -> f64 {
-    let (centroids, total) = (digest.merged(), digest.merged_weight());
+    let (centroids, total) = centroids_and_weight(digest);
     let ([first, ..], [.., last]) = (centroids, centroids) else { return f64::NAN };
     let (min, max) = (digest.min(), digest.max());
     if value < min {
@@ -114,10 +122,10 @@ fn within(below: f64, left: Centroid, right: Centroid, value: f64) -> f64 {
 
 /// The mean of the observations between two quantiles; NaN if there are none.
 pub(super) fn trimmed_mean(digest: &Tdigest, low: f64, high: f64) -> f64 {
-    let total = digest.merged_weight();
+    let (centroids, total) = centroids_and_weight(digest);
     let (start, end) = ((total * low).floor(), (total * high).ceil());
     let (mut before, mut sum, mut weight) = (0.0, 0.0, 0.0);
-    for centroid in digest.merged() {
+    for centroid in centroids {
         let after = before + centroid.weight;
         let inside = centroid.weight.min(after - start).min(end - before);
         if inside > 0.0 {
@@ -165,7 +173,7 @@ mod tests {
         }
 
         #[test]
-        fn few_observations_are_exact(values in prop::collection::btree_set(-99..99, 2..20)) {
+        fn few_observations_are_exact(values in prop::collection::btree_set(-99..99, 1..20)) {
             let values: Vec<f64> = values.into_iter().map(f64::from).collect();
             let digest = digest(&values);
             for (at, value) in values.iter().enumerate() {

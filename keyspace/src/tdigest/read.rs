@@ -104,7 +104,7 @@ fn rank(digest: &Tdigest, value: f64, reversed: bool) -> i64 {
     }
     let below = estimate::cdf(digest, value) * total;
     if below.is_nan() {
-        // As in Redis, there are no estimates from a single observation.
+        // As in Redis, where there is no estimate.
         return i64::MIN;
     }
     // A half is rounded down in both directions.

@@ -7,6 +7,7 @@ use crate::world::World;
 /// The level before commands and options of Redis 8.
 const BEFORE_REDIS_8: u32 = 1;
 const REDIS_8: u32 = 2;
+const REDIS_8_8: u32 = 3;
 
 fn world() -> World {
     let mut world = World::new(1);
@@ -68,4 +69,27 @@ fn lrem_refuses_the_smallest_count_once_all_nodes_do() {
     assert!(matches!(world.words(lrem), Reply::Error(_)));
     world.keyspace.set_level(BEFORE_REDIS_8);
     assert_eq!(world.words(lrem), Reply::Integer(1));
+}
+
+#[test]
+fn idmpauto_ignores_the_order_of_fields_once_all_nodes_do() {
+    for (level, entries) in [(REDIS_8, 2), (REDIS_8_8, 1)] {
+        let mut world = world();
+        world.keyspace.set_level(level);
+        world.words("xadd x idmpauto p * b 2 a 1");
+        world.words("xadd x idmpauto p * a 1 b 2");
+        assert_eq!(world.words("xlen x"), Reply::Integer(entries));
+        world.words("xadd x idmpauto p * a 2 b 1");
+        assert_eq!(world.words("xlen x"), Reply::Integer(entries + 1));
+    }
+}
+
+#[test]
+fn a_message_that_is_sent_again_after_an_upgrade_is_a_duplicate() {
+    let mut world = world();
+    world.keyspace.set_level(REDIS_8);
+    world.words("xadd x idmpauto p * b 2 a 1");
+    world.keyspace.set_level(REDIS_8_8);
+    world.words("xadd x idmpauto p * b 2 a 1");
+    assert_eq!(world.words("xlen x"), Reply::Integer(1));
 }

@@ -45,9 +45,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Ordered(|scope, _| {
-            session::report().map_or(Reply::Null, |report| get(scope.node, report))
-        }),
+        run: ServerRun::Ordered(|_, _| session::report().map_or(Reply::Null, get)),
     },
     ServerCommand {
         spec: Spec {
@@ -100,7 +98,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
         },
         run: ServerRun::Ordered(|_, _| match session::stop() {
             true => Reply::OK,
-            false => Reply::error("ERR hotkeys tracking is not active"),
+            false => Reply::Null,
         }),
     },
 ];
@@ -213,13 +211,13 @@ fn parse_metrics<'a>(
     Ok(rest)
 }
 
-fn get(node: &Node, report: SessionReport) -> Reply<'static> {
+fn get(report: SessionReport) -> Reply<'static> {
     let SessionReport { options, all, selected, .. } = &report;
     let number = |value: u64| Reply::Integer(i64::try_from(value).unwrap_or(i64::MAX));
     let mut fields = vec![
         ("tracking-active", number(report.is_active.into())),
         ("sample-ratio", number(options.sample_ratio.into())),
-        ("selected-slots", selected_slots(&options.slots, node.config.settings.cluster_enabled())),
+        ("selected-slots", selected_slots(&options.slots)),
         ("all-commands-all-slots-us", number(all.ns / 1_000)),
         ("net-bytes-all-commands-all-slots", number(all.input_bytes + all.output_bytes)),
     ];
@@ -256,7 +254,7 @@ fn get(node: &Node, report: SessionReport) -> Reply<'static> {
 }
 
 /// The slots as ranges.
-fn selected_slots(slots: &[u16], clustered: bool) -> Reply<'static> {
+fn selected_slots(slots: &[u16]) -> Reply<'static> {
     let mut ranges: Vec<(u16, u16)> = Vec::new();
     let mut sorted = slots.to_vec();
     sorted.sort_unstable();
@@ -266,7 +264,7 @@ fn selected_slots(slots: &[u16], clustered: bool) -> Reply<'static> {
             _ => ranges.push((slot, slot)),
         }
     }
-    if ranges.is_empty() && clustered {
+    if ranges.is_empty() {
         ranges.push((0, SLOTS - 1));
     }
     let range = |(first, last): (u16, u16)| {

@@ -349,14 +349,13 @@ const UNUSED_FIELDS: [(&str, i64); 7] = [
     ("nacked-count", 0),
 ];
 
-/// The fields without unused ones, and with `nacked-count` last, where Ringfort has it.
+/// The fields without unused ones.
 fn used_fields(value: &Value) -> Option<Vec<(String, &Value)>> {
     let mut fields = fields(value)?;
     fields.retain(|(name, value)| match value {
         Value::Integer(number) => !UNUSED_FIELDS.contains(&(name.as_str(), *number)),
         _ => true,
     });
-    fields.sort_by_key(|(name, _)| name == "nacked-count");
     Some(fields)
 }
 

@@ -34,7 +34,6 @@ const DIFFERENCES: &[(&str, &[&str], &str)] = &[
     ("SET k v EXAT 1", &["set", "expire", "del"], "the key is written, and then expires"),
     ("SET k v PXAT 1", &["new", "set", "expire"], "the key is written, and then expires"),
     ("SORT", &["keymiss"], "lookups of a pattern's keys publish no events"),
-    ("XADD reordered", &["xadd"], "for Redis the order of fields does not make another message"),
     ("XREAD", &["keymiss"], "Redis looks up a missing stream twice"),
 ];
 
