@@ -12,6 +12,7 @@ mod defaults;
 mod given;
 pub(crate) mod line;
 mod reader;
+pub(crate) mod redis_data;
 pub mod startup;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -91,5 +91,10 @@ fn serve(args: &ServeArgs) -> Result<(), String> {
     for what in &config.startup.ignored {
         tracing::warn!("without effect: {what}");
     }
+    if config.startup.is_redis {
+        for notice in config::redis_data::notices(&config.settings, config.peer_listen) {
+            tracing::warn!("{notice}");
+        }
+    }
     serve::run(config)
 }

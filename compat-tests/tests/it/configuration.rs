@@ -11,6 +11,8 @@ use std::time::Duration;
 use compat_tests::client::Client;
 use compat_tests::ports;
 use compat_tests::process::Process;
+use compat_tests::redis::Redis;
+use compat_tests::resp::Value;
 use compat_tests::standalone::{is_ready, program};
 use compat_tests::wait;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -153,4 +155,35 @@ fn a_wrong_line_on_standard_input_is_named_without_its_secret() {
     let text = String::from_utf8_lossy(&output.stderr);
     let wanted = "ringfort: standard input, line 2: 'requirepas ...': Bad directive or wrong number of arguments\n";
     assert_eq!((output.status.success(), &*text), (false, wanted));
+}
+
+/// The file has every setting of the server, and a rule about each of its commands and categories.
+#[test]
+fn the_files_of_redis_and_valkey_start_a_node() {
+    for redis in [Redis::start_newer(&[]), Redis::start_valkey(&[])] {
+        let mut source = Client::connect(redis.port).expect("it runs");
+        let mut texts = |command: &[&str]| -> Vec<String> {
+            source.call(command).items().iter().map(Value::text).collect()
+        };
+        let mut file = String::new();
+        for pair in texts(&["CONFIG", "GET", "*"]).chunks(2) {
+            let is_of_machine = ["bind", "pidfile", "logfile"].contains(&pair[0].as_str());
+            if !is_of_machine && !pair[1].is_empty() {
+                file += &format!("{} \"{}\"\n", pair[0], pair[1]);
+            }
+        }
+        file += &format!("{}\n", texts(&["ACL", "LIST"]).join("\n"));
+        file += &format!("user commands -{}\n", texts(&["COMMAND", "LIST"]).join(" -"));
+        file += &format!("user categories +@{}\n", texts(&["ACL", "CAT"]).join(" +@"));
+        let dir = tempfile::tempdir().unwrap();
+        file += &format!("bind 127.0.0.1\nlogfile node.log\ndir {}\n", dir.path().display());
+        fs::write(dir.path().join("redis.conf"), file).unwrap();
+        fs::write(dir.path().join("dump.rdb"), "").unwrap();
+        let _node = start(dir.path(), ports::free());
+        let log = fs::read_to_string(dir.path().join("node.log")).unwrap();
+        assert!(
+            log.contains("dump.rdb is not read at the start: `ringfort admin restore "),
+            "{log}"
+        );
+    }
 }

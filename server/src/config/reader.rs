@@ -106,6 +106,9 @@ impl<'a> Reader<'a> {
         for (index, line) in without_mark(text).split(|byte| *byte == b'\n').enumerate() {
             let Some(line) = content(line) else { continue };
             let place = place(index + 1);
+            if let Some((name, why)) = pasted(line) {
+                return Err(wrong(&place, &[name.to_vec()], why));
+            }
             match line::words(line) {
                 Some(words) => self.directive(&words, &place)?,
                 None => {
@@ -197,6 +200,8 @@ impl<'a> Reader<'a> {
             "cluster-enabled" if value.eq_ignore_ascii_case("no") => return Ok(()),
             "cluster-enabled" if value.eq_ignore_ascii_case("yes") => return Err(NO_CLUSTER.into()),
             "databases" => self.at_most_all_databases(value),
+            "maxmemory-policy" => self.known_policy(value),
+            "notify-keyspace-events" => self.known_events(value),
             // Each line adds points.
             "save" if !value.is_empty() => {
                 let before = self.settings.given("save").unwrap_or_default();
@@ -219,6 +224,24 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// The time of a key's last write is not kept, so Redis' `lrm` becomes the nearest policy.
+    fn known_policy(&mut self, value: String) -> String {
+        let lowercase = value.to_ascii_lowercase();
+        let Some(keys) = lowercase.strip_suffix("-lrm") else { return value };
+        self.ignored.insert("lrm in maxmemory-policy: keys are evicted by lru, so reads count too");
+        format!("{keys}-lru")
+    }
+
+    /// Leaves out Redis' letters for events that do not exist here.
+    fn known_events(&mut self, mut value: String) -> String {
+        const ABSENT: [char; 5] = ['a', 'S', 'T', 'I', 'V'];
+        if value.contains(ABSENT) {
+            self.ignored.insert("a, S, T, I and V in notify-keyspace-events: arrays and subkeys");
+            value.retain(|letter| !ABSENT.contains(&letter));
+        }
+        value
+    }
+
     /// Redis allows any number of databases. Most programs use the first ones only.
     fn at_most_all_databases(&mut self, value: String) -> String {
         let row = settings::find("databases").expect("the setting exists");
@@ -230,6 +253,17 @@ impl<'a> Reader<'a> {
             _ => value,
         }
     }
+}
+
+/// What copying from a page has left in a line's first word: the text before it, and the advice.
+fn pasted(line: &[u8]) -> Option<(&[u8], &'static str)> {
+    const NO_BREAK_SPACE: &[u8] = "\u{a0}".as_bytes();
+    if line.starts_with(b"```") {
+        return Some((&line[..3], "this line is Markdown: remove it, and the one that closes it"));
+    }
+    let name = line.split(u8::is_ascii_whitespace).next()?;
+    let at = name.windows(NO_BREAK_SPACE.len()).position(|bytes| bytes == NO_BREAK_SPACE)?;
+    Some((&name[..at], "a no-break space (U+00A0) follows: replace it by an ordinary space"))
 }
 
 /// The error for a line. It shows the whole line if that can have no secret, otherwise its first word.
@@ -345,6 +379,17 @@ mod tests {
     }
 
     #[test]
+    fn values_that_only_redis_8_8_has_become_the_nearest_ones() {
+        let settings = Settings::default();
+        let mut reader = Reader::new(&settings);
+        let text = b"maxmemory-policy volatile-LRM\nnotify-keyspace-events KEaSTIVh\nlookahead 8";
+        reader.file(Path::new("redis.conf"), text).unwrap();
+        assert_eq!(reader.ignored.len(), 2);
+        assert_eq!(value(&settings, "maxmemory-policy"), "volatile-lru");
+        assert_eq!(value(&settings, "notify-keyspace-events"), "hKE");
+    }
+
+    #[test]
     fn included_files_are_read_in_place_and_in_order() {
         let settings = Settings::default();
         let files = [
@@ -378,6 +423,8 @@ mod tests {
             ("requirepass hunter2 b", "'requirepass ...': wrong number of arguments"),
             ("requirepass \"hunter2", "'requirepass ...': Unbalanced quotes in configuration line"),
             ("user bob >hunter2 +nope", "'user ...': Error in applying operation '+nope': Unknown"),
+            ("requirepass\u{a0}hunter2", "'requirepass': a no-break space (U+00A0) follows"),
+            ("```toml", "'```': this line is Markdown"),
             ("dir /no/such", "'dir /no/such': No such file or directory"),
             ("cluster-enabled yes", "'cluster-enabled yes': a Ringfort cluster is not formed"),
             ("sentinel monitor a b", "'sentinel ...': this line is for Redis Sentinel"),

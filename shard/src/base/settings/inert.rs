@@ -15,7 +15,7 @@ pub struct Section {
     pub rows: &'static [TextRow],
 }
 
-/// Defaults and bounds are those of Redis 7.0.15 and 8.2.3, else of Valkey 9.1, except for `appendonly` and
+/// Defaults and bounds are those of Redis 7.0.15, 8.2.3 and 8.8.0, else of Valkey 9.1, except for `appendonly` and
 /// `save`, whose defaults describe this server.
 pub const SECTIONS: &[Section] = &[
     Section {
@@ -45,6 +45,7 @@ pub const SECTIONS: &[Section] = &[
             number("active-expire-effort", 1, 10, "1"),
             flag("dynamic-hz", "yes"),
             number("hz", 0, INT_MAX, "10"),
+            flag("lazyexpire-nested-arbitrary-keys", "yes"),
             number("lfu-decay-time", 0, INT_MAX, "1"),
             number("lfu-log-factor", 0, INT_MAX, "10"),
             number("maxmemory-eviction-tenacity", 0, 100, "10"),
@@ -59,6 +60,7 @@ pub const SECTIONS: &[Section] = &[
         why: "The replicated log, which has every acknowledged write, replaces AOF and RDB files.",
         rows: &[
             flag("aof-disable-auto-gc", "no"),
+            number("aof-load-corrupt-tail-max-size", 0, LONG_MAX, "0"),
             flag("aof-load-truncated", "yes"),
             flag("aof-rewrite-incremental-fsync", "yes"),
             flag("aof-timestamp-enabled", "no"),
@@ -95,7 +97,7 @@ pub const SECTIONS: &[Section] = &[
             flag("repl-disable-tcp-nodelay", "no"),
             word(
                 "repl-diskless-load",
-                &["disabled", "on-empty-db", "swapdb", "flush-before-load"],
+                &["disabled", "on-empty-db", "swapdb", "flushdb", "flush-before-load"],
                 "disabled",
             ),
             flag("repl-diskless-sync", "yes"),
@@ -103,6 +105,7 @@ pub const SECTIONS: &[Section] = &[
             number("repl-diskless-sync-max-replicas", 0, INT_MAX, "0"),
             flag("repl-mptcp", "no").at_start(),
             number("repl-ping-replica-period", 1, INT_MAX, "10").or("repl-ping-slave-period"),
+            flag("repl-rdb-channel", "yes"),
             number("repl-timeout", 1, INT_MAX, "60"),
             text("replica-announce-ip", "").or("slave-announce-ip"),
             number("replica-announce-port", 0, 65535, "0").or("slave-announce-port"),
@@ -140,12 +143,17 @@ pub const SECTIONS: &[Section] = &[
             bytes("cluster-link-sendbuf-limit", 0, "0"),
             number("cluster-manual-failover-timeout", 1, INT_MAX, "5000"),
             number("cluster-migration-barrier", 0, INT_MAX, "1"),
+            number("cluster-ping-interval", 0, LONG_MAX, "0"),
             number("cluster-port", 0, 65535, "0").at_start(),
             word("cluster-preferred-endpoint-type", &["ip", "hostname", "unknown-endpoint"], "ip"),
             flag("cluster-replica-no-failover", "no").or("cluster-slave-no-failover"),
             number("cluster-replica-validity-factor", 0, INT_MAX, "10")
                 .or("cluster-slave-validity-factor"),
+            bytes("cluster-slot-migration-handoff-max-lag-bytes", 0, "1mb"),
             number("cluster-slot-migration-log-max-len", 0, LONG_MAX, "1000"),
+            number("cluster-slot-migration-max-archived-tasks", 1, INT_MAX, "32"),
+            number("cluster-slot-migration-sync-buffer-drain-timeout", 0, LONG_MAX, "60000"),
+            number("cluster-slot-migration-write-pause-timeout", 0, LONG_MAX, "10000"),
             bytes("slot-migration-max-failover-repl-bytes", 0, "0"),
         ],
     },
@@ -157,6 +165,10 @@ pub const SECTIONS: &[Section] = &[
             text("bio_cpulist", "").or("bio-cpulist").at_start(),
             flag("disable-thp", "yes").at_start(),
             flag("io-threads-do-reads", "no").at_start(),
+            number("lookahead", 1, INT_MAX, "16"),
+            number("min-io-threads-avoid-copy-reply", 0, INT_MAX, "7"),
+            number("min-string-size-avoid-copy-reply", 0, INT_MAX, "16384"),
+            number("min-string-size-avoid-copy-reply-threaded", 0, INT_MAX, "65536"),
             word("oom-score-adj", &["no", "yes", "relative", "absolute"], "no"),
             text("oom-score-adj-values", "0 200 800"),
             number("prefetch-batch-max-size", 0, 128, "16"),
@@ -234,6 +246,40 @@ pub const SECTIONS: &[Section] = &[
         rows: &[text("tls-auth-clients-user", "off")],
     },
     Section {
+        why: "There are no arrays.",
+        rows: &[
+            number("array-slice-size", 256, 65536, "4096"),
+            number("array-sparse-kmax", 0, 256, "10"),
+            number("array-sparse-kmin", 0, 256, "5"),
+        ],
+    },
+    Section {
+        why: "A stream remembers 100 messages of each producer for 100 seconds, unless XCFGSET changes that.",
+        rows: &[
+            number("stream-idmp-duration", 1, 86_400, "100"),
+            number("stream-idmp-maxsize", 1, 10_000, "100"),
+        ],
+    },
+    Section {
+        why: "The slow log shortens commands by fixed limits, and INFO has no histograms of memory.",
+        rows: &[
+            flag("key-memory-histograms", "no"),
+            number("slowlog-entry-max-argc", 2, INT_MAX, "32"),
+            number("slowlog-entry-max-string-len", 1, LONG_MAX, "128"),
+        ],
+    },
+    Section {
+        why: "They serve to test and debug those servers.",
+        rows: &[
+            text("debug-context", ""),
+            text("key-load-delay", "0"),
+            bytes("loading-process-events-interval-bytes", 1024, "512kb"),
+            text("rdb-key-save-delay", "0"),
+            flag("use-exit-on-panic", "no"),
+            number("watchdog-period", 0, INT_MAX, "0"),
+        ],
+    },
+    Section {
         why: "There are no modules and no other modes of behaviour, and SORT ALPHA compares bytes.",
         rows: &[
             word("enable-module-command", &["no", "yes", "local"], "no").at_start(),
@@ -243,6 +289,7 @@ pub const SECTIONS: &[Section] = &[
             text("list-max-ziplist-entries", ""),
             text("list-max-ziplist-value", ""),
             text("locale-collate", ""),
+            flag("lua-enable-deprecated-api", "no"),
             flag("lua-replicate-commands", "yes"),
         ],
     },
