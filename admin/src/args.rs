@@ -1,7 +1,7 @@
 //! The arguments of `ringfort admin`; what each command does is in the module of its name.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
@@ -131,8 +131,8 @@ pub(crate) enum AdminCommand {
     ///
     /// A folder gets one RDB file for each shard, each a consistent snapshot, verified after it was
     /// written. An address such as s3://bucket/folder gets checkpoints and logs, from which `restore
-    /// --at` restores any moment; with --follow, every later write too. Users and settings are not
-    /// included.
+    /// --at` restores any moment; with --follow, every later write too. Both also have the users and
+    /// the cluster's settings.
     Backup(BackupArgs),
     /// List the moments that a backup in object storage can restore.
     Backups(BackupsArgs),
@@ -272,6 +272,10 @@ pub(crate) struct ArchiveArgs {
     /// Delete what only moments longer ago need, such as 30d.
     #[arg(long, value_name = "TIME", value_parser = interval)]
     pub(crate) keep: Option<Duration>,
+    /// Continue the backup of another store, or of this one before it lost its data. The earlier moments
+    /// stay until --keep gives them up.
+    #[arg(long)]
+    pub(crate) take_over: bool,
     /// A file with a secret of at least 32 characters, with which the backup is encrypted.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
@@ -286,7 +290,7 @@ pub(crate) struct BackupsArgs {
     /// The address that `backup` got.
     #[arg(value_name = "URL")]
     pub(crate) address: String,
-    /// Read everything, and name what is damaged.
+    /// Read and replay everything; exits with 1 if anything is damaged or missing. Needs memory for the largest shard.
     #[arg(long)]
     pub(crate) verify: bool,
     /// The file with the backup's key.
@@ -307,10 +311,16 @@ pub(crate) struct RestoreArgs {
     /// where a file is damaged. Otherwise nothing is changed if a file has any of this.
     #[arg(long)]
     pub(crate) partial: bool,
-    /// With a URL: the moment to restore, such as 2026-12-22T03:00:00Z or \"10min ago\". Without it,
-    /// the last one in the backup.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
-    pub(crate) at: Option<u64>,
+    /// With a URL: the moment to restore, such as 2026-12-22T04:00:00+01:00 or "10min ago"; without a zone
+    /// it is UTC [default: the last one in the backup].
+    #[arg(long, value_name = "TIME", value_parser = crate::moment::parse)]
+    pub(crate) at: Option<crate::moment::Moment>,
+    /// Also replace all users, and the password, by those of the backup.
+    #[arg(long)]
+    pub(crate) users: bool,
+    /// Also restore the settings that belong to the cluster, such as maxmemory.
+    #[arg(long)]
+    pub(crate) settings: bool,
     /// With a URL: the file with the backup's key.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
@@ -327,24 +337,6 @@ fn interval(text: &str) -> Result<Duration, String> {
     let interval = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     let is_short = interval < Duration::from_secs(1);
     if is_short { Err("at least 1s".into()) } else { Ok(interval) }
-}
-
-/// A moment in Unix milliseconds: a date, a time ago, or Unix seconds after @, as `date` takes them.
-fn moment(text: &str) -> Result<u64, String> {
-    const FORMS: &str = "write it as 2026-12-22T03:00:00Z, \"10min ago\" or @1797908400";
-    let at = if let Some(seconds) = text.strip_prefix('@') {
-        let seconds: f64 = seconds.parse().map_err(|_| FORMS)?;
-        let since = Duration::try_from_secs_f64(seconds).map_err(|_| FORMS)?;
-        SystemTime::UNIX_EPOCH.checked_add(since)
-    } else if let Some(ago) = text.strip_suffix("ago") {
-        let ago = humantime::parse_duration(ago.trim()).map_err(|_| FORMS)?;
-        SystemTime::now().checked_sub(ago)
-    } else {
-        humantime::parse_rfc3339_weak(text).ok()
-    };
-    let since = at.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok()).ok_or(FORMS)?;
-    // Rounded, since a fraction is not exact.
-    u64::try_from((since.as_micros() + 500) / 1_000).map_err(|_| FORMS.into())
 }
 
 /// Which keys an import compares.
@@ -381,19 +373,6 @@ impl AdminArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_moment_can_be_written_as_people_do() {
-        for text in ["2026-12-22T03:00:00.250Z", "2026-12-22 03:00:00.250", "@1797908400.250"] {
-            assert_eq!(moment(text), Ok(1_797_908_400_250), "{text}");
-        }
-        let ago = moment("1h 30min ago").unwrap();
-        let now = moment("0s ago").unwrap();
-        assert!((5_399_000..5_401_000).contains(&(now - ago)));
-        for text in ["yesterday", "@x", "@-5", "-3h ago", "2026-13-01T00:00:00Z"] {
-            assert!(moment(text).unwrap_err().starts_with("write it as"), "{text}");
-        }
-    }
 
     #[test]
     fn flags_are_accepted_before_or_after_the_subcommand() {

@@ -92,6 +92,7 @@ async fn backup(
             "slots moved during the backup, so that keys may be missing: start it again".into()
         );
     }
+    crate::configuration::save(&after, dir).await?;
     for shard in shards {
         let path = path(shard);
         atomic_file::put(&temporary(shard), &path)

@@ -74,7 +74,9 @@ pub(super) async fn run(args: &AdminArgs, how: &RestoreArgs) -> Result<(), Strin
     }
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
     let files: Vec<Part> = how.from.iter().map(part).collect();
-    restore(args, &files, How { replace: how.replace, partial: how.partial }).await
+    let stored = crate::configuration::load(how)?;
+    restore(args, &files, How { replace: how.replace, partial: how.partial }).await?;
+    crate::configuration::restore(args, stored, how).await
 }
 
 /// Restores the keys of all files, on the shards that own them now.

@@ -32,6 +32,9 @@ pub(crate) fn explain(error: &Error) -> String {
         _ if answer.is_one_of(&["Expired"]) => {
             "the credentials have expired: start again with new ones"
         }
+        _ if answer.message.contains("Object Lock") && answer.message.contains("checksum") => {
+            "this bucket locks objects: set AWS_CHECKSUM_ALGORITHM=sha256"
+        }
         _ if METADATA_HOSTS.iter().any(|host| text.contains(host)) => {
             "there are no credentials: set the provider's variables, or give the machine a role"
         }

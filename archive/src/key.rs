@@ -15,7 +15,11 @@ const PURPOSE: &[u8] = b"ringfort archive 1";
 
 /// The secret of an archive. Each object is encrypted with a key of its own, derived from it.
 #[derive(Clone)]
-pub struct Key(Prk);
+pub struct Key {
+    secret: Prk,
+    /// Whether its file begins with a byte order mark.
+    has_mark: bool,
+}
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,13 +51,23 @@ impl Key {
     /// `None`: it is too short.
     pub(crate) fn new(secret: &[u8]) -> Option<Key> {
         let is_long = secret.len() >= CHARACTERS_MIN;
-        is_long.then(|| Key(Salt::new(HKDF_SHA256, PURPOSE).extract(secret)))
+        let marks: [&[u8]; 3] = [b"\xEF\xBB\xBF", b"\xFF\xFE", b"\xFE\xFF"];
+        let has_mark = marks.iter().any(|mark| secret.starts_with(mark));
+        is_long.then(|| Key { secret: Salt::new(HKDF_SHA256, PURPOSE).extract(secret), has_mark })
+    }
+
+    /// The rest of a sentence which says that it is the wrong key.
+    pub(crate) fn hint(&self) -> &'static str {
+        match self.has_mark {
+            true => "; the key's file begins with a byte order mark: save it as plain ASCII",
+            false => "",
+        }
     }
 
     /// Proves that somebody has the key, and says nothing about it.
     pub(crate) fn check_value(&self) -> String {
         let mut value = [0; 16];
-        let derived = self.0.expand(&[b"check"], Bytes16).and_then(|okm| okm.fill(&mut value));
+        let derived = self.secret.expand(&[b"check"], Bytes16).and_then(|okm| okm.fill(&mut value));
         derived.expect("16 bytes are not too many");
         value.iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -61,7 +75,7 @@ impl Key {
     /// The key of the object with this salt and name.
     pub(crate) fn of_object(&self, salt: &[u8], name: &str) -> LessSafeKey {
         let info = [b"object", salt, name.as_bytes()];
-        let derived = self.0.expand(&info, &AES_256_GCM).expect("32 bytes are not too many");
+        let derived = self.secret.expand(&info, &AES_256_GCM).expect("32 bytes are not too many");
         LessSafeKey::new(UnboundKey::from(derived))
     }
 }

@@ -2,30 +2,54 @@
 //!
 //! ```text
 //! ringfort-backup.json                          whose backup it is, and the check of its key
-//! progress.json                                 up to when each shard's writes are complete
+//! ledger/RUN-NUMBER                             which shards there were, and until when each is complete
 //! shard-3/TIMELINE/checkpoint-INDEX-TERM-MS     the shard's data as of an entry
 //! shard-3/TIMELINE/log-INDEX-TERM-...           the entries after another one
+//! configuration/ERA-MS                          users and settings
+//! restored/FOUNDING                             a store that was restored from it, and may continue it
+//! progress.json                                 for version 0.2.0
 //! ```
-//! A *timeline* is a part of a shard's log without gaps. A new one begins when the log does not continue where the
-//! archive ended: entries were purged before they could be stored, or the shard's data were replaced.
+//! A *timeline* is a shard's log from some entry on. A new one begins when the log does not continue where the archive
+//! ended, and when two backups begin at once.
 //!
-//! Objects are written once under names that say what is in them, so a list of the names is the catalog. Several
-//! programs may write the same archive at once: they store some entries twice, which harms nobody.
+//! Objects are written once under names that say what is in them. [`Catalog::moments`] says from these names and the
+//! ledgers what can be restored, so any number of programs may write the same archive at once.
 //!
 //! Leaves out: what entries and checkpoints mean, and how they are read from nodes.
 
+mod books;
 mod catalog;
 mod codec;
 mod failure;
 mod key;
+mod ledger;
+mod names;
 mod objects;
+mod progress;
 mod proxy;
+mod records;
 mod store;
+mod tidying;
+mod timeline;
+mod times;
 mod transport;
 
-pub use catalog::{Catalog, CheckpointObject, LogObject, Plan, ShardProgress, Span, Timeline};
+pub use books::{LedgerWriter, Listing, Owner};
+pub use catalog::{Catalog, RestorePlan};
 pub use key::Key;
-pub use objects::{Archive, CheckpointWriter, LogWriter, Owner, Progress, Records};
+pub use ledger::{Ledger, Mark, Observation, Presence};
+pub use names::{CheckpointObject, ConfigurationObject, Era, LogObject, TimelineId};
+pub use objects::Archive;
+pub use records::{CheckpointWriter, RecordWriter, Records};
+pub use tidying::Join;
+pub use timeline::{Plan, Timeline};
+pub use times::{Span, Times};
+
+/// Clocks that are closer than this count as right.
+pub const CLOCKS_DIFFER_MS: u64 = 2_000;
+
+/// The version of the layout. Objects that an earlier version does not know and does not need leave it as it is.
+const VERSION: u32 = 1;
 
 /// Identifies an entry in a shard's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +72,20 @@ pub enum ArchiveError {
     /// An object is not what was stored.
     #[error("{0} is damaged: {1}")]
     Damaged(String, &'static str),
+    /// An object is not there.
+    #[error("{0} is missing")]
+    Missing(String),
     /// A newer version wrote it.
     #[error("{0} was written by a newer version of Ringfort: use that version")]
     Newer(String),
+}
+
+impl ArchiveError {
+    /// The object that cannot be used, if others may serve instead.
+    pub fn object(&self) -> Option<&str> {
+        match self {
+            ArchiveError::Damaged(name, _) | ArchiveError::Missing(name) => Some(name),
+            _ => None,
+        }
+    }
 }

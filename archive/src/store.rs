@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -55,7 +55,7 @@ pub(crate) fn open(address: &str) -> Result<Location, ArchiveError> {
     let store: Arc<dyn ObjectStore> = match scheme {
         "s3" => {
             let builder = AmazonS3Builder::from_env().with_url(bucket_url).with_allow_http(true);
-            let builder = builder.with_http_connector(Transport).with_retry(retry);
+            let builder = with_checksums(builder).with_http_connector(Transport).with_retry(retry);
             Arc::new(builder.build().map_err(failed)?)
         }
         "gs" => {
@@ -80,6 +80,17 @@ pub(crate) fn open(address: &str) -> Result<Location, ArchiveError> {
         }
     };
     Ok((store, folder))
+}
+
+/// S3 needs checksums in a bucket that locks objects. Other servers may not know them.
+fn with_checksums(builder: AmazonS3Builder) -> AmazonS3Builder {
+    let is_set = |key| builder.get_config_value(&key).is_some();
+    let keys =
+        [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Checksum];
+    match keys.into_iter().any(is_set) {
+        true => builder,
+        false => builder.with_checksum_algorithm(Checksum::SHA256),
+    }
 }
 
 /// The client reads some of Azure's variables, but not the names that Azure's own tools have for these.

@@ -198,6 +198,19 @@ impl Admin {
         self.answer(asked)
     }
 
+    /// The users and the cluster's settings.
+    pub async fn configuration(&mut self) -> Result<proto::Configuration, AdminError> {
+        let request = with_timeout(proto::GetConfigurationRequest {}, STATUS_TIMEOUT);
+        let asked = self.client.get_configuration(request).await;
+        self.answer(asked)
+    }
+
+    /// Replaces the users, unless there are none, and changes the settings.
+    pub async fn configure(&mut self, wanted: proto::Configuration) -> Result<(), AdminError> {
+        let asked = self.client.set_configuration(with_timeout(wanted, CHANGE_TIMEOUT)).await;
+        self.answer(asked).map(drop)
+    }
+
     /// Sets keys of any shard; returns how many existed and were left unchanged.
     pub async fn restore(&mut self, request: proto::RestoreRequest) -> Result<u64, AdminError> {
         let asked = self.client.restore(with_timeout(request, RESTORE_TIMEOUT)).await;

@@ -84,6 +84,11 @@ impl Group {
         if before.is_none() { self.record_archive().await } else { Ok(()) }
     }
 
+    /// Whether an archive has asked for the log lately.
+    pub fn is_archived(&self) -> bool {
+        self.kept_for_archive().is_some_and(|(_, until)| Instant::now() < until)
+    }
+
     /// The first entry that an archive still needs.
     pub(crate) async fn needed_by_archive(&self) -> Option<u64> {
         let gone = self.kept_for_archive().take_if(|(_, until)| Instant::now() >= *until);

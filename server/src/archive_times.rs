@@ -1,4 +1,4 @@
-//! Until when archives have all writes of a node's shard (`ringfort admin backup s3://...`).
+//! Until when archives can restore a node's store (`ringfort admin backup s3://...`).
 //!
 //! Each backup tells the leader. The times are kept apart by the archives' addresses: a copy that somebody makes
 //! elsewhere says nothing about the store's own backup.
@@ -15,16 +15,14 @@ const ARCHIVES_MAX: usize = 16;
 pub struct ArchiveTimes(Mutex<BTreeMap<String, u64>>);
 
 impl ArchiveTimes {
-    /// Records that an archive has all writes until this time; 0: that is not known.
+    /// Records that an archive can restore the store until this time; 0: that is not known.
     pub fn record(&self, address: &str, until_ms: u64) {
         if until_ms == 0 {
             return;
         }
         let mut times = self.0.lock();
-        match times.get_mut(address) {
-            Some(known) => *known = until_ms.max(*known),
-            None => drop(times.insert(address.to_owned(), until_ms)),
-        }
+        // The last word counts: a backup may have found that objects are gone.
+        times.insert(address.to_owned(), until_ms);
         if times.len() > ARCHIVES_MAX {
             let oldest = times.iter().min_by_key(|(_, until_ms)| **until_ms);
             let oldest = oldest.map(|(address, _)| address.clone());
@@ -50,7 +48,7 @@ mod tests {
         times.record("s3://backups/once", 9);
         times.record("s3://backups/shop", 4);
         times.record("s3://backups/new", 0);
-        assert_eq!(known("s3://backups/shop").map(|one| one.1), Some(5));
+        assert_eq!(known("s3://backups/shop").map(|one| one.1), Some(4));
         assert_eq!(times.all().len(), 2);
         for day in 10..100 {
             times.record(&format!("s3://backups/{day}"), day);

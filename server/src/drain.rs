@@ -52,6 +52,9 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// sending commands must not delay the shutdown.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a shard that was removed stays for a backup, which notices that within a second and needs its last entries.
+const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
+
 /// Whether the node is draining.
 #[derive(Default)]
 pub struct Drain {
@@ -89,6 +92,9 @@ impl Drain {
 /// Drains the node. Afterwards, its groups have stopped and the process can exit.
 pub async fn run(node: &Arc<Node>) {
     let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
+    if node.shard.clustered && !node.shard.is_in_cluster() && node.shard.group.is_archived() {
+        tokio::time::sleep(LAST_ENTRIES_WAIT.min(deadline - Instant::now())).await;
+    }
     node.drain.begin();
     node.shard.groups().for_each(Group::abstain);
     let stay_min =

@@ -32,16 +32,13 @@ pub struct Replay {
     entries: raft::Replay,
     keyspace: Arc<Keyspace>,
     slots: Arc<Slots>,
-    until_ms: u64,
-    is_over: bool,
 }
 
 impl Replay {
-    /// Restores a checkpoint, to apply the entries until a moment after it.
+    /// Restores a checkpoint, to apply the entries after it.
     pub fn begin(
         is_clustered: bool,
         databases: u8,
-        until_ms: u64,
         (at, level): (Position, Level),
         units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
     ) -> Result<Replay, Trouble> {
@@ -50,16 +47,12 @@ impl Replay {
         let slots = Arc::new(slots);
         let machine = machine(&keyspace, &slots);
         let entries = raft::Replay::begin(Arc::new(machine), at, level, units)?;
-        Ok(Replay { entries, keyspace, slots, until_ms, is_over: false })
+        Ok(Replay { entries, keyspace, slots })
     }
 
-    /// Applies an entry. Returns `false` at the first one that is later than the moment.
-    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<bool, Trouble> {
-        self.is_over |= time_of(&entry.payload).is_some_and(|time| time > self.until_ms);
-        if !self.is_over {
-            self.entries.apply(entry)?;
-        }
-        Ok(!self.is_over)
+    /// Applies the next entry.
+    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), Trouble> {
+        self.entries.apply(entry)
     }
 
     /// The last entry that was applied.

@@ -1,125 +1,141 @@
-//! `ringfort admin backups`: from which moments an archive can restore, and whether it is whole.
+//! `ringfort admin backups`: which moments an archive can restore, and the proof of it.
 
-use archive::{Archive, Catalog, CheckpointObject, LogObject, Records, Span, Timeline};
-use cluster::admin::proto::{ArchivedEntry, ArchivedUnit};
+use archive::{Archive, ArchiveError, Catalog, Span};
 use futures::StreamExt;
-use prost::Message;
-use serde::Serialize;
 
-use super::super::table::aligned;
-use super::{open, shown, size, text};
+use super::replay::replay;
+use super::{Existing, shown_span, text};
 use crate::args::{AdminArgs, BackupsArgs};
+use crate::moment::shown;
+use crate::table::aligned;
 
 /// Objects that are read at the same time: most are so small that a request takes longer than its answer.
 const VERIFIED_AT_ONCE: usize = 8;
-
-/// A time from which any moment of a shard can be restored.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Row {
-    shard: u32,
-    from: String,
-    until: String,
-}
-
-fn rows(catalog: &Catalog) -> Vec<Row> {
-    let of_shard = |shard: u32| {
-        let row = move |Span { from_ms, until_ms }| Row {
-            shard,
-            from: shown(from_ms),
-            until: shown(until_ms),
-        };
-        catalog.spans(shard).into_iter().map(row)
-    };
-    catalog.shards.keys().flat_map(|shard| of_shard(*shard)).collect()
-}
+/// How often verifying begins again because a backup has deleted or joined objects meanwhile.
+const ATTEMPTS_MAX: usize = 5;
 
 /// Runs the command.
 pub(crate) async fn list(args: &AdminArgs, how: &BackupsArgs) -> Result<(), String> {
-    let archive = open(&how.address, how.key_file.as_deref())?;
-    let owner = archive.owner().await.map_err(text)?;
-    let owner = owner.ok_or_else(|| format!("{} has no backup", how.address))?;
-    let catalog = archive.catalog().await.map_err(text)?;
-    let damaged = if how.verify { verify(&archive, &catalog).await } else { Vec::new() };
-    let until_ms = archive.progress().await.map_err(text)?.until_ms;
-    let bytes = size(&catalog);
-    let rows = rows(&catalog);
+    let mut existing = Existing::open(&how.address, how.key_file.as_deref()).await?;
+    let mut faults = if how.verify { verify(&mut existing).await? } else { Vec::new() };
+    let catalog = &existing.listing.catalog;
+    let moments: Vec<Span> =
+        catalog.moments().values().flat_map(|times| times.spans().to_vec()).collect();
+    faults.extend(existing.listing.damaged.iter().map(ToString::to_string));
+    faults.extend(catalog.holes());
+    let lost = catalog.lost().into_iter();
+    faults.extend(lost.map(|span| {
+        format!("the moments {} were stored, but objects are missing or damaged", shown_span(span))
+    }));
     if args.json {
-        let verified = how.verify.then_some(&damaged);
-        super::super::print_json(&serde_json::json!({
-            "cluster": owner.cluster, "bytes": bytes, "until_ms": until_ms, "shards": rows,
-            "damaged": verified,
-        }));
+        print_json(&existing, &moments, how.verify.then_some(&faults));
     } else {
-        println!(
-            "cluster {}, {bytes} bytes; any moment of these times can be restored:",
-            owner.cluster
-        );
-        let heading = ["shard", "from", "until"].map(String::from).to_vec();
-        let cells = rows.into_iter().map(|row| vec![row.shard.to_string(), row.from, row.until]);
-        print!("{}", aligned(&[heading].into_iter().chain(cells).collect::<Vec<_>>()));
-        damaged.iter().for_each(|what| println!("{what}"));
+        let (cluster, bytes) = (&existing.cluster, catalog.bytes());
+        if moments.is_empty() {
+            println!("cluster {cluster}, {bytes} bytes; no moment can be restored");
+        } else {
+            println!(
+                "cluster {cluster}, {bytes} bytes; any moment of these times can be restored:"
+            );
+            let rows = moments.iter().map(|span| vec![shown(span.from_ms), shown(span.until_ms)]);
+            print!(
+                "{}",
+                aligned(
+                    &[vec!["from".into(), "until".into()]]
+                        .into_iter()
+                        .chain(rows)
+                        .collect::<Vec<_>>()
+                )
+            );
+        }
+        faults.iter().for_each(|what| println!("{what}"));
     }
-    match damaged.len() {
+    match faults.len() {
+        _ if !how.verify => Ok(()),
+        0 if moments.is_empty() => Err("the backup cannot restore any moment".into()),
         0 => Ok(()),
         count => Err(format!("{count} parts of the backup cannot be read")),
     }
 }
 
-/// Reads everything, and returns what cannot be read.
-async fn verify(archive: &Archive, catalog: &Catalog) -> Vec<String> {
-    let mut damaged = Vec::new();
-    for (&shard, timelines) in &catalog.shards {
-        for Timeline { name, checkpoints, logs, .. } in timelines {
-            let checkpoints =
-                checkpoints.iter().map(|one| verify_checkpoint(archive, (shard, name), one));
-            let checked = futures::stream::iter(checkpoints).buffered(VERIFIED_AT_ONCE);
-            damaged.extend(checked.filter_map(async |read| read.err()).collect::<Vec<_>>().await);
-            let logs = logs.iter().map(|one| verify_log(archive, (shard, name), one));
-            let checked = futures::stream::iter(logs).buffered(VERIFIED_AT_ONCE);
-            damaged.extend(checked.filter_map(async |read| read.err()).collect::<Vec<_>>().await);
+fn print_json(existing: &Existing, moments: &[Span], faults: Option<&Vec<String>>) {
+    let catalog = &existing.listing.catalog;
+    let mut shards = Vec::new();
+    for ((_, shard), times) in catalog.moments_of_shards() {
+        let row = |span: &Span| serde_json::json!({ "shard": shard, "from": shown(span.from_ms), "until": shown(span.until_ms) });
+        shards.extend(times.spans().iter().map(row));
+    }
+    #[derive(serde::Serialize)]
+    struct Listed<'a> {
+        cluster: &'a str,
+        bytes: u64,
+        until_ms: u64,
+        moments: &'a [Span],
+        shards: Vec<serde_json::Value>,
+        damaged: Option<&'a Vec<String>>,
+    }
+    let until_ms = moments.last().map_or(0, |last| last.until_ms);
+    let (cluster, bytes) = (&*existing.cluster, catalog.bytes());
+    crate::print_json(&Listed { cluster, bytes, until_ms, moments, shards, damaged: faults });
+}
+
+/// Reads every object and replays every checkpoint with its log. Removes what fails from the catalog, and returns why.
+async fn verify(existing: &mut Existing) -> Result<Vec<String>, String> {
+    let (archive, is_clustered) = (existing.archive.clone(), existing.is_clustered());
+    let (mut results, mut replayed) = (std::collections::BTreeMap::new(), Vec::new());
+    for _ in 0..ATTEMPTS_MAX {
+        let catalog = &mut existing.listing.catalog;
+        let unread: Vec<String> =
+            catalog.names().into_iter().filter(|name| !results.contains_key(name)).collect();
+        let read = futures::stream::iter(unread)
+            .map(async |name| (name.clone(), read(&archive, &name).await));
+        results.extend(read.buffer_unordered(VERIFIED_AT_ONCE).collect::<Vec<_>>().await);
+        let mut faults: Vec<ArchiveError> = Vec::new();
+        for (name, error) in
+            results.iter().filter_map(|(name, read)| Some((name, read.clone().err()?)))
+        {
+            error.object().ok_or_else(|| error.to_string())?;
+            faults.extend(catalog.remove(name).then_some(error));
+        }
+        let is_missing = |error: &ArchiveError| matches!(error, ArchiveError::Missing(_));
+        if !faults.iter().any(is_missing) {
+            faults.extend(replay_all(&archive, is_clustered, catalog, &mut replayed).await?);
+        }
+        if !faults.iter().any(is_missing) {
+            return Ok(faults.iter().map(ToString::to_string).collect());
+        }
+        existing.listing = archive.listing().await.map_err(text)?;
+    }
+    Err("objects are deleted faster than they can be verified: try again".into())
+}
+
+/// `done`: the checkpoints that earlier attempts have replayed, with the last entry after them.
+async fn replay_all(
+    archive: &Archive,
+    is_clustered: bool,
+    catalog: &mut Catalog,
+    done: &mut Vec<(String, Option<u64>)>,
+) -> Result<Vec<ArchiveError>, String> {
+    let mut faults = Vec::new();
+    let key = |plan: &archive::Plan| {
+        (plan.timeline.checkpoint(&plan.checkpoints[0]), plan.logs.last().map(|log| log.last.index))
+    };
+    while let Some(plan) = catalog.all_plans().into_iter().find(|plan| !done.contains(&key(plan))) {
+        match replay(archive, is_clustered, &plan, u64::MAX).await {
+            Ok(_) => done.push(key(&plan)),
+            Err(error @ ArchiveError::Storage(_)) => return Err(error.to_string()),
+            Err(error) => {
+                // Another checkpoint may serve instead.
+                catalog.remove(error.object().unwrap_or(&key(&plan).0));
+                faults.push(error);
+            }
         }
     }
-    damaged
+    Ok(faults)
 }
 
-async fn verify_checkpoint(
-    archive: &Archive,
-    (shard, timeline): (u32, &str),
-    checkpoint: &CheckpointObject,
-) -> Result<(), String> {
-    let records = archive.read_checkpoint(shard, timeline, checkpoint).await;
-    let mut records = records.map_err(text)?;
-    while let Some(record) = records.next().await.map_err(text)? {
-        ArchivedUnit::decode(record).map_err(|error| error.to_string())?;
-    }
+async fn read(archive: &Archive, name: &str) -> Result<(), ArchiveError> {
+    let mut records = archive.read(name).await?;
+    while records.next().await?.is_some() {}
     Ok(())
-}
-
-async fn verify_log(
-    archive: &Archive,
-    (shard, timeline): (u32, &str),
-    log: &LogObject,
-) -> Result<(), String> {
-    let records = archive.read_log(shard, timeline, log).await.map_err(text)?;
-    let (first, last) = ends(records).await?;
-    if (first, last) == (log.after.index + 1, log.last.index) {
-        return Ok(());
-    }
-    Err(format!("shard {shard}: a part of the log has entries {first} to {last}"))
-}
-
-/// The first and the last entry of a part of a log, which must have all in between.
-async fn ends(mut records: Records) -> Result<(u64, u64), String> {
-    let mut ends = None;
-    while let Some(record) = records.next().await.map_err(text)? {
-        let entry = ArchivedEntry::decode(record).map_err(|error| error.to_string())?;
-        ends = match ends {
-            None => Some((entry.index, entry.index)),
-            Some((first, last)) if entry.index == last + 1 => Some((first, entry.index)),
-            Some((_, last)) => {
-                return Err(format!("entry {} follows entry {last}", entry.index));
-            }
-        };
-    }
-    ends.ok_or_else(|| "a part of the log is empty".to_owned())
 }

@@ -1,25 +1,22 @@
-//! Reads a shard from an archive, and writes its data at a moment as an RDB file.
+//! Reads a shard from an archive, and brings its data to a moment.
 //!
 //! One thread applies what this one reads, so that neither waits for the other.
 
 use std::fs::File;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use archive::{Archive, Plan, Records};
-use bytes::Bytes;
+use archive::{Archive, ArchiveError, Plan, Records};
 use cluster::admin::proto::{ArchivedEntry, ArchivedUnit};
-use cluster::migration::SlotSet;
 use futures::StreamExt;
 use keyspace::DATABASES_MAX;
 use prost::Message;
 use raft::{Position, UnitId};
-use shard::migration::SlotState;
-use shard::replay::Replay;
+use shard::replay::{Replay, time_of};
 use tokio::sync::mpsc;
 
-use super::super::rdb_file::cannot;
-use super::text;
+use super::cut::Cut;
+use crate::rdb_file::cannot;
 
 /// Entries that may wait to be applied: most are short.
 const ENTRIES_MAX: usize = 256;
@@ -31,157 +28,140 @@ const LOGS_AHEAD: usize = 16;
 /// Written at once.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// A shard's data as of a moment.
-pub(super) struct Replayed {
-    /// The file with its keys.
-    pub(super) path: PathBuf,
-    /// The state of each slot.
-    pub(super) slots: Vec<SlotState>,
-    /// The slots that were being given to other shards.
-    pub(super) outgoing: SlotSet,
-    /// The last entry that was applied.
-    pub(super) at: Position,
-}
-
-/// What to replay.
-#[derive(Clone, Copy)]
-pub(super) struct Wanted {
-    pub(super) shard: u32,
-    pub(super) is_clustered: bool,
-    pub(super) at_ms: u64,
-}
-
-type Record = Result<Bytes, String>;
-type Unit = Result<ArchivedUnit, String>;
-
-/// Replays a shard up to a moment.
+/// Replays a shard up to a moment. An error names the object to blame, if there is one.
 pub(super) async fn replay(
     archive: &Archive,
-    wanted: Wanted,
+    is_clustered: bool,
     plan: &Plan,
-    path: &Path,
-) -> Result<Replayed, String> {
+    at_ms: u64,
+) -> Result<Replay, ArchiveError> {
     let (units, units_read) = mpsc::channel(UNITS_MAX);
     let (entries, entries_read) = mpsc::channel(ENTRIES_MAX);
-    let at = plan.checkpoints[0].at;
-    let (at, path) = (Position { index: at.index, term: at.term }, path.to_path_buf());
+    let (at, cut) = (plan.checkpoints[0].at, Cut::new(plan, at_ms));
+    let at = Position { index: at.index, term: at.term };
     let replaying = tokio::task::spawn_blocking(move || {
-        let replay = begin(wanted, at, units_read)?;
-        write(apply(replay, entries_read)?, path)
+        apply(begin(is_clustered, at, units_read)?, cut, entries_read)
     });
-    let mut parts = Vec::new();
-    for checkpoint in &plan.checkpoints {
-        let part = archive.read_checkpoint(wanted.shard, &plan.timeline, checkpoint).await;
-        parts.push(part.map_err(text)?);
-    }
-    let merged = merge(parts, &units).await;
-    if let Err(why) = merged {
-        let _ = units.send(Err(why)).await;
-    }
-    drop(units);
-    let logs = plan.logs.iter().map(|log| archive.read_log(wanted.shard, &plan.timeline, log));
-    let mut logs = futures::stream::iter(logs).buffered(LOGS_AHEAD);
-    while let Some(log) = logs.next().await {
-        if !pass_on(log.map_err(text)?, &entries).await {
-            break;
-        }
-    }
-    drop(logs);
-    drop(entries);
-    let replayed = replaying.await.map_err(|error| error.to_string())?;
-    replayed.map_err(|why| format!("shard {}: {why}", wanted.shard))
+    let read = async move {
+        pass_on_units(archive, plan, units).await?;
+        pass_on_entries(archive, plan, entries).await
+    };
+    // The replay ends with what it has got, which counts only if that was all.
+    let (read, replayed) = (read.await, replaying.await.expect("a replay does not panic"));
+    read?;
+    replayed.map_err(|why| ArchiveError::Refused(format!("shard {}: {why}", plan.timeline.shard)))
 }
 
-/// Passes on the units of a checkpoint. Those that have not changed are read from the checkpoints that it is based on,
-/// which follow it; all have their units in the same order.
-async fn merge(mut parts: Vec<Records>, to: &mpsc::Sender<Unit>) -> Result<(), String> {
-    // Their first records have no unit.
-    for part in &mut parts[1..] {
-        next_unit(part).await?;
+/// Writes a shard's keys as an RDB file.
+pub(super) fn write(replay: Replay, path: &Path) -> Result<(), String> {
+    let mut file = File::create(path).map_err(|error| cannot("create", path, &error))?;
+    let (mut rdb, mut buffer, mut more) = (replay.into_rdb(), Vec::new(), true);
+    while more {
+        more = rdb.write(&mut buffer)?;
+        if buffer.len() >= WRITE_BYTES || !more {
+            file.write_all(&buffer).map_err(|error| cannot("write", path, &error))?;
+            buffer.clear();
+        }
     }
-    while let Some(newest) = next_unit(&mut parts[0]).await? {
-        let id = newest.unit;
-        let mut unit = newest;
-        for part in &mut parts[1..] {
+    Ok(())
+}
+
+/// Passes on the units of a checkpoint. Those that have not changed are read from the checkpoints that it is based on;
+/// all have their units in the same order.
+async fn pass_on_units(
+    archive: &Archive,
+    plan: &Plan,
+    to: mpsc::Sender<ArchivedUnit>,
+) -> Result<(), ArchiveError> {
+    let mut parts = Vec::new();
+    for checkpoint in &plan.checkpoints {
+        parts.push(archive.read(&plan.timeline.checkpoint(checkpoint)).await?);
+    }
+    let (newest, bases) = parts.split_first_mut().expect("a plan has a checkpoint");
+    // Their first records have no unit.
+    for base in &mut *bases {
+        next::<ArchivedUnit>(base).await?;
+    }
+    while let Some(mut unit) = next::<ArchivedUnit>(newest).await? {
+        let id = unit.unit;
+        for base in &mut *bases {
             if !unit.is_unchanged {
                 break;
             }
             unit = loop {
-                let found = next_unit(part).await?;
-                let found = found.filter(|found| found.unit <= id);
-                let found = found.ok_or("a checkpoint lacks a unit that a later one needs")?;
+                let found = next::<ArchivedUnit>(base).await?.filter(|found| found.unit <= id);
+                let found = found.ok_or_else(|| newest.damaged("its base lacks a unit"))?;
                 if found.unit == id {
                     break found;
                 }
             };
         }
         if unit.is_unchanged {
-            return Err("a checkpoint has a unit without data".into());
+            return Err(newest.damaged("a unit has no data"));
         }
-        if to.send(Ok(unit)).await.is_err() {
-            return Ok(());
+        if to.send(unit).await.is_err() {
+            break;
         }
     }
     Ok(())
 }
 
-async fn next_unit(part: &mut Records) -> Result<Option<ArchivedUnit>, String> {
-    let record = part.next().await.map_err(text)?;
-    record.map(|record| ArchivedUnit::decode(record).map_err(|error| error.to_string())).transpose()
-}
-
-/// Returns whether more is wanted.
-async fn pass_on(mut records: Records, to: &mpsc::Sender<Record>) -> bool {
-    loop {
-        let record = match records.next().await {
-            Ok(Some(record)) => Ok(record),
-            Ok(None) => return true,
-            Err(error) => Err(error.to_string()),
-        };
-        let is_failed = record.is_err();
-        if to.send(record).await.is_err() || is_failed {
-            return false;
+async fn pass_on_entries(
+    archive: &Archive,
+    plan: &Plan,
+    to: mpsc::Sender<ArchivedEntry>,
+) -> Result<(), ArchiveError> {
+    let logs = plan.logs.iter().map(async |log| (log, archive.read(&plan.timeline.log(log)).await));
+    let (mut logs, mut last) =
+        (futures::stream::iter(logs).buffered(LOGS_AHEAD), plan.checkpoints[0].at.index);
+    while let Some((log, records)) = logs.next().await {
+        let mut records = records?;
+        while let Some(entry) = next::<ArchivedEntry>(&mut records).await? {
+            // A part of the log can begin before the checkpoint, or within the last part.
+            if entry.index == last + 1 {
+                last = entry.index;
+                if to.send(entry).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+        if last != log.last.index {
+            return Err(records.damaged("it lacks entries"));
         }
     }
+    Ok(())
 }
 
-fn begin(wanted: Wanted, at: Position, mut read: mpsc::Receiver<Unit>) -> Result<Replay, String> {
-    let level = read.blocking_recv().ok_or("the checkpoint is empty")??.level;
-    let mut units = std::iter::from_fn(|| {
-        let unit = read.blocking_recv()?;
-        Some(unit.map(|unit| (unit.unit as UnitId, Vec::from(unit.data))))
-    });
-    let Wanted { is_clustered, at_ms, .. } = wanted;
-    let begun = Replay::begin(is_clustered, DATABASES_MAX, at_ms, (at, level), &mut units);
-    begun.map_err(|trouble| trouble.to_string())
+/// The next record of an object.
+pub(super) async fn next<M: Message + Default>(
+    records: &mut Records,
+) -> Result<Option<M>, ArchiveError> {
+    let record = records.next().await?.map(M::decode).transpose();
+    record.map_err(|_| records.damaged("a record cannot be decoded"))
 }
 
-fn apply(mut replay: Replay, mut records: mpsc::Receiver<Record>) -> Result<Replay, String> {
-    while let Some(record) = records.blocking_recv() {
-        let entry = ArchivedEntry::decode(record?).map_err(|error| error.to_string())?;
-        let at = Position { index: entry.index, term: entry.term };
-        // A part of the log can begin before the checkpoint.
-        if at.index <= replay.at().index {
-            continue;
-        }
-        let entry = raft::ArchivedEntry { at, payload: entry.payload };
-        if !replay.apply(&entry).map_err(|trouble| trouble.to_string())? {
-            break;
-        }
+fn begin(
+    is_clustered: bool,
+    at: Position,
+    mut read: mpsc::Receiver<ArchivedUnit>,
+) -> Result<Replay, String> {
+    let level = read.blocking_recv().ok_or("the checkpoint is empty")?.level;
+    let mut units = std::iter::from_fn(|| read.blocking_recv())
+        .map(|unit| Ok((unit.unit as UnitId, Vec::from(unit.data))));
+    Replay::begin(is_clustered, DATABASES_MAX, (at, level), &mut units)
+        .map_err(|trouble| trouble.to_string())
+}
+
+fn apply(
+    mut replay: Replay,
+    mut cut: Cut<raft::ArchivedEntry>,
+    mut entries: mpsc::Receiver<ArchivedEntry>,
+) -> Result<Replay, String> {
+    while let Some(ArchivedEntry { index, term, payload }) = entries.blocking_recv() {
+        let (time_ms, bytes) = (time_of(&payload), payload.len());
+        let entry = raft::ArchivedEntry { at: Position { index, term }, payload };
+        let Some(mut due) = cut.take(entry, index, time_ms, bytes) else { break };
+        due.try_for_each(|entry| replay.apply(&entry)).map_err(|trouble| trouble.to_string())?;
     }
     Ok(replay)
-}
-
-fn write(replay: Replay, path: PathBuf) -> Result<Replayed, String> {
-    let (slots, outgoing, at) = (replay.slots(), replay.outgoing(), replay.at());
-    let mut file = File::create(&path).map_err(|error| cannot("create", &path, &error))?;
-    let (mut rdb, mut buffer, mut more) = (replay.into_rdb(), Vec::new(), true);
-    while more {
-        more = rdb.write(&mut buffer)?;
-        if buffer.len() >= WRITE_BYTES || !more {
-            file.write_all(&buffer).map_err(|error| cannot("write", &path, &error))?;
-            buffer.clear();
-        }
-    }
-    Ok(Replayed { path, slots, outgoing, at })
 }

@@ -8,18 +8,33 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use archive::{Archive, Plan};
-use futures::{StreamExt, TryStreamExt};
+use archive::{ArchiveError, CLOCKS_DIFFER_MS, Catalog, Plan, RestorePlan};
+use cluster::admin::proto::Configuration;
+use cluster::migration::SlotSet;
+use futures::StreamExt;
 use keyspace::slot::SLOTS;
 use shard::migration::SlotState;
 
-use super::super::rdb_file::cannot;
-use super::super::restore::{self as files, How, Part};
-use super::super::survey;
-use super::replay::{Replayed, Wanted, replay};
-use super::{open, shown, text};
+use super::replay::{next, replay, write};
+use super::{Existing, shown_span, text};
 use crate::args::{AdminArgs, RestoreArgs};
-use cluster::STANDALONE_CLUSTER_ID;
+use crate::moment::shown;
+use crate::rdb_file::cannot;
+use crate::restore::{self as files, How, Part};
+use crate::{configuration, survey};
+
+/// Objects that may turn out to be damaged or gone before a restore gives up.
+const PASSED_OVER_MAX: usize = 50;
+
+/// A shard's data as of a moment.
+struct Replayed {
+    /// The file with its keys.
+    path: PathBuf,
+    /// The state of each slot.
+    slots: Vec<SlotState>,
+    /// The slots that were being given to other shards.
+    outgoing: SlotSet,
+}
 
 /// Runs the command.
 pub(crate) async fn restore(
@@ -27,32 +42,215 @@ pub(crate) async fn restore(
     address: &str,
     how: &RestoreArgs,
 ) -> Result<(), String> {
-    let archive = open(address, how.key_file.as_deref())?;
-    let owner = archive.owner().await.map_err(text)?;
-    let owner = owner.ok_or_else(|| format!("{address} has no backup"))?;
-    let is_clustered = owner.cluster != STANDALONE_CLUSTER_ID;
-    let spool = Spool::create(&how.spool)?;
-    let (at_ms, plans) = plans(&archive, how.at).await?;
-    // Fails now rather than after an hour of replaying.
-    survey(args).await?;
-    let replays = plans.iter().map(async |(&shard, plan)| {
-        let wanted = Wanted { shard, is_clustered, at_ms };
-        let path = spool.0.join(format!("shard-{shard}.rdb"));
-        Ok::<_, String>((shard, replay(&archive, wanted, plan, &path).await?))
-    });
-    let replays = futures::stream::iter(replays).buffer_unordered(how.parallel.into());
-    let replayed = replays.inspect_ok(|(shard, one)| {
-        if !args.json {
-            println!("shard {shard}: replayed up to entry {}", one.at.index);
+    let existing = Existing::open(address, how.key_file.as_deref()).await?;
+    let at_ms = match &how.at {
+        Some(at) if args.json => at.ms,
+        Some(at) => {
+            println!("{at}");
+            at.ms
         }
-    });
-    let replayed: BTreeMap<u32, Replayed> = replayed.try_collect().await?;
-    let parts = parts(replayed)?;
+        None => last_moment(&existing.listing.catalog)?,
+    };
+    let plan = plan(&existing.listing.catalog, at_ms)?;
+    let wanted = read_configuration(&existing, &plan, how).await?;
+    // Fails now rather than after an hour of replaying.
+    let target = survey(args).await?;
+    let spool = Spool::create(&how.spool)?;
+    let mut restoring = Restoring {
+        existing,
+        spool: &spool.0,
+        parallel: how.parallel.into(),
+        is_json: args.json,
+        bad: Vec::new(),
+    };
+    let parts = restoring.parts(at_ms).await?;
     files::restore(args, &parts, How { replace: how.replace, partial: false }).await?;
+    configuration::restore(args, wanted, how).await?;
+    if target.topology.cluster_id == restoring.existing.cluster {
+        for founding in target
+            .nodes
+            .iter()
+            .filter(|node| node.leads())
+            .filter_map(|node| node.answer.as_ref().ok()?.founding)
+        {
+            if let Err(why) = restoring.existing.archive.note_restored(founding).await {
+                tracing::debug!("a backup into this archive will need --take-over: {why}");
+            }
+        }
+    }
     if !args.json {
         println!("restored as of {}", shown(at_ms));
     }
     Ok(())
+}
+
+/// The last moment, unless later ones were stored and are lost.
+fn last_moment(catalog: &Catalog) -> Result<u64, String> {
+    let moments = catalog.moments();
+    let last_ms = moments.last_key_value().and_then(|(_, times)| times.last_ms());
+    match (last_ms, catalog.lost().last()) {
+        (None, None) => Err("the backup has no complete checkpoint yet".into()),
+        (None, Some(_)) => Err("the backup has lost objects, and cannot restore any moment".into()),
+        (Some(last_ms), Some(lost)) if lost.until_ms > last_ms => Err(format!(
+            "the backup had writes until {}, but has lost objects: the last moment that it can restore is --at {}",
+            shown(lost.until_ms),
+            shown(last_ms)
+        )),
+        (Some(last_ms), _) => Ok(last_ms),
+    }
+}
+
+/// What to read for a moment, or which to choose instead.
+fn plan(catalog: &Catalog, at_ms: u64) -> Result<RestorePlan, String> {
+    catalog.plan(at_ms).ok_or_else(|| {
+        let spans: Vec<_> =
+            catalog.moments().values().flat_map(|times| times.spans().to_vec()).collect();
+        let before =
+            spans.iter().filter(|span| span.until_ms < at_ms).max_by_key(|span| span.until_ms);
+        let after = spans.iter().filter(|span| span.from_ms > at_ms).min();
+        let at = shown(at_ms);
+        match (before, after) {
+            (None, None) => "the backup has no complete checkpoint yet".to_owned(),
+            (None, Some(first)) => format!(
+                "the backup begins at {}: choose a later moment than {at}",
+                shown(first.from_ms)
+            ),
+            (Some(last), None) => format!(
+                "the backup ends at {}: choose an earlier moment than {at}",
+                shown(last.until_ms)
+            ),
+            (Some(before), Some(after)) => {
+                format!(
+                    "the backup has a gap at {at}: choose a moment {}, or {}",
+                    shown_span(*before),
+                    shown_span(*after)
+                )
+            }
+        }
+    })
+}
+
+/// The users and settings of the moment, if they are wanted.
+async fn read_configuration(
+    existing: &Existing,
+    plan: &RestorePlan,
+    how: &RestoreArgs,
+) -> Result<Option<Configuration>, String> {
+    if !how.users && !how.settings {
+        return Ok(None);
+    }
+    let name = plan.configuration.ok_or(configuration::NONE)?.name();
+    let mut records = existing.archive.read(&name).await.map_err(text)?;
+    next(&mut records).await.map_err(text)
+}
+
+/// The replaying of all shards.
+struct Restoring<'a> {
+    existing: Existing,
+    spool: &'a Path,
+    parallel: usize,
+    is_json: bool,
+    /// Objects that cannot be used.
+    bad: Vec<String>,
+}
+
+impl Restoring<'_> {
+    /// Gives each slot to the file of the shard that had it.
+    async fn parts(&mut self, at_ms: u64) -> Result<Vec<Part>, String> {
+        let (mut parts, mut missing) = (Vec::new(), vec![true; usize::from(SLOTS)]);
+        // By clocks that differ, a slot may have left one shard before it arrived at the next. It had no writes in between.
+        let last_ms = self
+            .existing
+            .listing
+            .catalog
+            .moments()
+            .values()
+            .flat_map(|times| times.spans().to_vec())
+            .find(|span| span.contains(at_ms));
+        let later_ms = last_ms.map_or(at_ms, |span| span.until_ms.min(at_ms + CLOCKS_DIFFER_MS));
+        for at_ms in [at_ms, later_ms] {
+            let replayed = self.replay_all(at_ms, parts.len()).await?;
+            let owners = owners(replayed.iter().map(|(shard, one)| (*shard, one)));
+            for (shard, one) in replayed {
+                let takes = |(owner, is_missing): (&Option<u32>, &mut bool)| {
+                    *owner == Some(shard) && std::mem::take(is_missing)
+                };
+                parts.push(Part {
+                    path: one.path,
+                    slots: owners.iter().zip(&mut missing).map(takes).collect(),
+                });
+            }
+            if !missing.contains(&true) {
+                return Ok(parts);
+            }
+        }
+        Err(format!(
+            "the backup has no complete data of {} slots for that moment, and nothing was restored: choose another one",
+            missing.iter().filter(|is_missing| **is_missing).count()
+        ))
+    }
+
+    /// Passes over objects that cannot be used, as long as others serve. `earlier`: how many files there are already.
+    async fn replay_all(
+        &mut self,
+        at_ms: u64,
+        earlier: usize,
+    ) -> Result<BTreeMap<u32, Replayed>, String> {
+        let (mut replayed, mut plans) =
+            (BTreeMap::new(), plan(&self.existing.listing.catalog, at_ms)?.shards);
+        loop {
+            plans.retain(|plan| !replayed.contains_key(&plan.timeline.shard));
+            let replays = plans.iter().map(async |plan| {
+                (plan.timeline.shard, self.replay_one(plan, at_ms, earlier).await)
+            });
+            let results: Vec<_> =
+                futures::stream::iter(replays).buffer_unordered(self.parallel).collect().await;
+            let mut failed = None;
+            for (shard, result) in results {
+                match result {
+                    Ok(one) => drop(replayed.insert(shard, one)),
+                    Err(error) => {
+                        let name = error.object().filter(|_| self.bad.len() < PASSED_OVER_MAX);
+                        self.bad.push(name.ok_or_else(|| error.to_string())?.to_owned());
+                        eprintln!("{error}: looking for another way to that moment");
+                        failed = Some(error);
+                    }
+                }
+            }
+            let Some(error) = failed else { return Ok(replayed) };
+            // A backup may have joined logs meanwhile.
+            let mut catalog = self.existing.archive.listing().await.map_err(text)?.catalog;
+            for name in &self.bad {
+                catalog.remove(name);
+            }
+            plans = plan(&catalog, at_ms)
+                .map_err(|why| format!("{error}, and nothing was restored. Without it {why}"))?
+                .shards;
+            self.existing.listing.catalog = catalog;
+        }
+    }
+
+    async fn replay_one(
+        &self,
+        plan: &Plan,
+        at_ms: u64,
+        earlier: usize,
+    ) -> Result<Replayed, ArchiveError> {
+        let shard = plan.timeline.shard;
+        let replay =
+            replay(&self.existing.archive, self.existing.is_clustered(), plan, at_ms).await?;
+        let path = self
+            .spool
+            .join(format!("shard-{shard}{}.rdb", if earlier > 0 { "-arriving" } else { "" }));
+        let (slots, outgoing, index, to) =
+            (replay.slots(), replay.outgoing(), replay.at().index, path.clone());
+        let written = tokio::task::spawn_blocking(move || write(replay, &to)).await;
+        written.expect("writing a file does not panic").map_err(ArchiveError::Refused)?;
+        if !self.is_json {
+            println!("shard {shard}: replayed up to entry {index}");
+        }
+        Ok(Replayed { path, slots, outgoing })
+    }
 }
 
 /// The folder for the files, which goes away with this.
@@ -72,48 +270,6 @@ impl Drop for Spool {
         // Nothing more can be done about a folder that stays.
         let _ = std::fs::remove_dir_all(&self.0);
     }
-}
-
-/// The moment, and what to read of each shard. Without a moment, the last one that all shards have.
-async fn plans(
-    archive: &Archive,
-    at_ms: Option<u64>,
-) -> Result<(u64, BTreeMap<u32, Plan>), String> {
-    let catalog = archive.catalog().await.map_err(text)?;
-    let last_ms = archive.progress().await.map_err(text)?.until_ms;
-    let at_ms = at_ms.unwrap_or(last_ms);
-    if at_ms > last_ms {
-        return Err(format!("the backup ends at {}: choose an earlier moment", shown(last_ms)));
-    }
-    let planned = catalog.shards.keys().filter_map(|id| Some((*id, catalog.plan(*id, at_ms)?)));
-    let plans: BTreeMap<u32, Plan> = planned.collect();
-    if plans.is_empty() {
-        let spans = catalog.shards.keys().flat_map(|id| catalog.spans(*id));
-        return Err(match spans.map(|span| span.from_ms).min() {
-            Some(first) => format!("the backup begins at {}: choose a later moment", shown(first)),
-            None => "the backup has no complete checkpoint yet".to_owned(),
-        });
-    }
-    // What a shard wrote after the end of its part is missing. It may be a shard that had no slots any more.
-    let complete = plans.into_iter().filter(|(_, plan)| plan.until_ms >= at_ms).collect();
-    Ok((at_ms, complete))
-}
-
-/// Gives each slot to the file of the shard that had it.
-fn parts(replayed: BTreeMap<u32, Replayed>) -> Result<Vec<Part>, String> {
-    let owners = owners(replayed.iter().map(|(shard, one)| (*shard, one)));
-    let missing = owners.iter().filter(|owner| owner.is_none()).count();
-    if missing > 0 {
-        return Err(format!(
-            "the backup has no complete data of {missing} slots for that moment, and nothing was restored: \
-             choose another one (`ringfort admin backups` lists them)"
-        ));
-    }
-    let part = |(shard, one): (u32, Replayed)| {
-        let slots = owners.iter().map(|owner| *owner == Some(shard)).collect();
-        Part { path: one.path, slots }
-    };
-    Ok(replayed.into_iter().map(part).collect())
 }
 
 /// The shard whose data of a slot count: one that served it and was not giving it away, else one that served it, else
@@ -139,8 +295,6 @@ fn owners<'a>(replayed: impl Iterator<Item = (u32, &'a Replayed)>) -> Vec<Option
 
 #[cfg(test)]
 mod tests {
-    use raft::Position;
-
     use super::*;
 
     #[test]
@@ -149,7 +303,7 @@ mod tests {
             let mut slots = vec![SlotState::Foreign; usize::from(SLOTS)];
             slots[..4].copy_from_slice(&states);
             let outgoing = outgoing.iter().copied().collect();
-            Replayed { path: PathBuf::new(), slots, outgoing, at: Position::default() }
+            Replayed { path: PathBuf::new(), slots, outgoing }
         };
         use SlotState::{Foreign, Frozen, Served};
         // Slot 0 was frozen at its source, and 1 was served by its target already. The source of slot 2 had a clock

@@ -60,13 +60,26 @@ pub struct ArchiveLogRequest {
     /// The checksum of that entry.
     #[prost(uint32, tag = "2")]
     pub checksum: u32,
-    /// The archive has all writes of the shard until this time, for the node's status; 0: it is not known.
+    /// The archive can restore the store until this time, for the node's status; 0: it is not known.
     #[prost(uint64, tag = "3")]
     pub archived_until_ms: u64,
     /// The archive's address, as its backup was given it.
     #[prost(string, tag = "4")]
     pub archive: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetConfigurationRequest {}
+/// Backups store it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Configuration {
+    /// The message Users of meta.proto, with digests of the passwords.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub users: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<NodeSetting>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetConfigurationResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeepLogRequest {
     /// The first entry to keep.
@@ -414,6 +427,12 @@ pub struct StatusResponse {
     /// Whether its clients have to log in.
     #[prost(bool, tag = "23")]
     pub needs_login: bool,
+    /// Tells its shard from one that was formed anew, and a standalone node from any other. Not before 0.3.0.
+    #[prost(fixed64, optional, tag = "24")]
+    pub founding: ::core::option::Option<u64>,
+    /// The time of its shard, in Unix milliseconds; 0: its version does not say.
+    #[prost(uint64, tag = "25")]
+    pub now_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeSetting {
@@ -429,7 +448,7 @@ pub struct ArchiveProgress {
     /// The archive's address, as its backup was given it.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// It has all writes of the shard until this time.
+    /// It can restore the store until this time.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }
@@ -1056,6 +1075,39 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("ringfort.admin.v1.Admin", "ArchiveCheckpoint"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// The users and the settings that belong to the cluster, for a backup.
+        pub async fn get_configuration(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetConfigurationRequest>,
+        ) -> std::result::Result<tonic::Response<super::Configuration>, tonic::Status> {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/ringfort.admin.v1.Admin/GetConfiguration");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringfort.admin.v1.Admin", "GetConfiguration"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces the users, unless there are none, and changes the settings; sent to any node.
+        pub async fn set_configuration(
+            &mut self,
+            request: impl tonic::IntoRequest<super::Configuration>,
+        ) -> std::result::Result<tonic::Response<super::SetConfigurationResponse>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/ringfort.admin.v1.Admin/SetConfiguration");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringfort.admin.v1.Admin", "SetConfiguration"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Sets keys of any shard; sent to any node.
         pub async fn restore(
             &mut self,
@@ -1258,6 +1310,16 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ArchiveCheckpointRequest>,
         ) -> std::result::Result<tonic::Response<Self::ArchiveCheckpointStream>, tonic::Status>;
+        /// The users and the settings that belong to the cluster, for a backup.
+        async fn get_configuration(
+            &self,
+            request: tonic::Request<super::GetConfigurationRequest>,
+        ) -> std::result::Result<tonic::Response<super::Configuration>, tonic::Status>;
+        /// Replaces the users, unless there are none, and changes the settings; sent to any node.
+        async fn set_configuration(
+            &self,
+            request: tonic::Request<super::Configuration>,
+        ) -> std::result::Result<tonic::Response<super::SetConfigurationResponse>, tonic::Status>;
         /// Sets keys of any shard; sent to any node.
         async fn restore(
             &self,
@@ -1936,6 +1998,86 @@ pub mod admin_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.admin.v1.Admin/GetConfiguration" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetConfigurationSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::GetConfigurationRequest>
+                        for GetConfigurationSvc<T>
+                    {
+                        type Response = super::Configuration;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetConfigurationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::get_configuration(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetConfigurationSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.admin.v1.Admin/SetConfiguration" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetConfigurationSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::Configuration> for SetConfigurationSvc<T> {
+                        type Response = super::SetConfigurationResponse;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::Configuration>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::set_configuration(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetConfigurationSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -6,12 +6,13 @@ use cluster::admin::proto::{
     AcceptDataRequest, AcceptDataResponse, AddReplicaRequest, AddReplicaResponse, AnnounceResponse,
     Announced, ArchiveCheckpointRequest, ArchiveLogRequest, ArchivePiece, ArchivedHash,
     BackupPiece, BackupRequest, CancelScaleRequest, CancelScaleResponse, ChangeMemberRequest,
-    ChangeMemberResponse, CheckpointRequest, CheckpointResponse, DigestRequest, DigestResponse,
-    FinishUpgradeRequest, FinishUpgradeResponse, HistoryRequest, HistoryResponse, HistoryStep,
-    ImportRequest, ImportResponse, KeepLogRequest, KeepLogResponse, MeasurementsRequest,
-    MeasurementsResponse, RemoveReplicaRequest, RemoveReplicaResponse, Replica,
-    ReserveReplicaRequest, ReserveReplicaResponse, RestoreRequest, RestoreResponse, ScaleRequest,
-    ScaleResponse, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    ChangeMemberResponse, CheckpointRequest, CheckpointResponse, Configuration, DigestRequest,
+    DigestResponse, FinishUpgradeRequest, FinishUpgradeResponse, GetConfigurationRequest,
+    HistoryRequest, HistoryResponse, HistoryStep, ImportRequest, ImportResponse, KeepLogRequest,
+    KeepLogResponse, MeasurementsRequest, MeasurementsResponse, RemoveReplicaRequest,
+    RemoveReplicaResponse, Replica, ReserveReplicaRequest, ReserveReplicaResponse, RestoreRequest,
+    RestoreResponse, ScaleRequest, ScaleResponse, SetConfigurationResponse, StatusRequest,
+    StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use cluster::admin::{Admin, AdminError};
 use tonic::codegen::{BoxStream, tokio_stream};
@@ -173,6 +174,20 @@ impl AdminService for Echo {
     ) -> Result<Response<KeepLogResponse>, Status> {
         let is_known = request.get_ref().from == 7;
         if is_known { Ok(Response::new(KeepLogResponse {})) } else { Err(Status::aborted("")) }
+    }
+
+    async fn get_configuration(
+        &self,
+        _: Request<GetConfigurationRequest>,
+    ) -> Result<Response<Configuration>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn set_configuration(
+        &self,
+        _: Request<Configuration>,
+    ) -> Result<Response<SetConfigurationResponse>, Status> {
+        Err(Status::unimplemented(""))
     }
 
     type ArchiveCheckpointStream = BoxStream<ArchivePiece>;

@@ -60,13 +60,26 @@ pub struct ArchiveLogRequest {
     /// The checksum of that entry.
     #[prost(uint32, tag = "2")]
     pub checksum: u32,
-    /// The archive has all writes of the shard until this time, for the node's status; 0: it is not known.
+    /// The archive can restore the store until this time, for the node's status; 0: it is not known.
     #[prost(uint64, tag = "3")]
     pub archived_until_ms: u64,
     /// The archive's address, as its backup was given it.
     #[prost(string, tag = "4")]
     pub archive: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetConfigurationRequest {}
+/// Backups store it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Configuration {
+    /// The message Users of meta.proto, with digests of the passwords.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub users: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<NodeSetting>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetConfigurationResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeepLogRequest {
     /// The first entry to keep.
@@ -414,6 +427,12 @@ pub struct StatusResponse {
     /// Whether its clients have to log in.
     #[prost(bool, tag = "23")]
     pub needs_login: bool,
+    /// Tells its shard from one that was formed anew, and a standalone node from any other. Not before 0.3.0.
+    #[prost(fixed64, optional, tag = "24")]
+    pub founding: ::core::option::Option<u64>,
+    /// The time of its shard, in Unix milliseconds; 0: its version does not say.
+    #[prost(uint64, tag = "25")]
+    pub now_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeSetting {
@@ -429,7 +448,7 @@ pub struct ArchiveProgress {
     /// The archive's address, as its backup was given it.
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
-    /// It has all writes of the shard until this time.
+    /// It can restore the store until this time.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
 }

@@ -32,6 +32,11 @@ impl Group {
         self.inner.storage.folder().strangers()
     }
 
+    /// The founding of this replica's log.
+    pub fn founding(&self) -> u64 {
+        self.inner.storage.folder().foundings().of(self.id())
+    }
+
     /// Refuses a call of another founding, once this replica's own is fixed.
     pub(crate) fn check_founding(&self, theirs: Option<Founding>) -> Result<(), Status> {
         let own = self.inner.storage.folder().foundings().fixed(self.id());

@@ -125,6 +125,9 @@ pub(super) async fn start(
     let caught_up = state_machine.catch_up(&mut log).await;
     caught_up.map_err(|error| Trouble::Stopped(stop_reason(&trouble, &error)))?;
     let has_commits = state_machine.applied().is_some_and(|id| id.index() > 0);
+    if options.standalone {
+        found_standalone(storage, options.group).await?;
+    }
     exchange_marks(&options, storage, peers, has_commits || lost_state.is_some());
     let reader = log.reader();
     let network = Network {
@@ -205,6 +208,15 @@ pub(super) async fn start(
         }
     }
     Ok(group)
+}
+
+/// Nobody forms a standalone group, but its backup has to tell it from others.
+async fn found_standalone(storage: &Storage, group: crate::GroupId) -> Result<(), Trouble> {
+    let folder = Arc::clone(storage.folder());
+    if folder.foundings().of(group) != crate::founding::UNDRAWN {
+        return Ok(());
+    }
+    checkpoint::blocking(move || folder.foundings().adopt(group, random_number())).await
 }
 
 /// Starts the group's tasks. They end with it.

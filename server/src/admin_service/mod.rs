@@ -1,6 +1,7 @@
 //! The node's side of the admin protocol.
 
 mod archive;
+mod configuration;
 pub(crate) mod copies;
 mod import;
 mod measurements;
@@ -264,6 +265,22 @@ impl Admin for AdminService {
         archive::checkpoint(&self.node()?, request.into_inner()).await.map(Response::new)
     }
 
+    async fn get_configuration(
+        &self,
+        _request: Request<proto::GetConfigurationRequest>,
+    ) -> Result<Response<proto::Configuration>, Status> {
+        Ok(Response::new(configuration::get(&*self.node()?)))
+    }
+
+    async fn set_configuration(
+        &self,
+        request: Request<proto::Configuration>,
+    ) -> Result<Response<proto::SetConfigurationResponse>, Status> {
+        let set = configuration::set(&self.node()?, request.into_inner()).await;
+        set.map_err(Status::failed_precondition)?;
+        Ok(Response::new(proto::SetConfigurationResponse {}))
+    }
+
     async fn restore(
         &self,
         request: Request<proto::RestoreRequest>,
@@ -327,6 +344,8 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         memory_bytes: node.shard.keyspace.memory_bytes() as u64,
         clients: node.clients.len() as u64,
         uptime_ms: node.shard.uptime_ms(),
+        founding: Some(node.shard.group.founding()),
+        now_ms: node.shard.now_ms(),
         ready: not_ready.is_none(),
         not_ready: not_ready.unwrap_or_default(),
         supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),

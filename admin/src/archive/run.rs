@@ -1,0 +1,385 @@
+//! `ringfort admin backup s3://...`: stores the shards' logs and checkpoints, once or continuously.
+//!
+//! Each round asks every shard's leader for the entries that the archive lacks, and then stores a ledger. What was stored is
+//! in the archive itself, so another run continues there, also on another machine. A shard that fails does not stop the
+//! others, and is tried again in the next round.
+
+mod round;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use archive::{Archive, Catalog, Era, LedgerWriter, Presence, TimelineId};
+use cluster::admin::proto;
+use cluster::survey::Survey;
+use shard::base::random::random_u64;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::archiver::ShardArchiver;
+use super::checkpoints::{Copying, Stored, Task};
+use super::clock::Clock;
+use super::report::Report;
+use super::tidy::Tidy;
+use super::{millis, open, text};
+use crate::args::{AdminArgs, ArchiveArgs};
+
+/// How long one backup tries again when a shard or the storage does not answer.
+const ONCE_RETRY_MAX: Duration = Duration::from_secs(180);
+/// Between the rounds of a backup that is not continuous, and between looks for new and removed shards.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a backup that is not continuous tries to store checkpoints.
+const CHECKPOINT_ATTEMPTS_MAX: u32 = 3;
+/// Between lines about a continuous backup.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Between lines about checkpoints that are being stored.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Between two times of tidying, which lists the whole archive.
+const TIDY_INTERVAL: Duration = Duration::from_secs(3600);
+/// Checkpoints that are stored at the same time. They read whole shards.
+const CHECKPOINTS_MAX: usize = 2;
+
+/// Runs the command.
+pub(crate) async fn backup(
+    args: &AdminArgs,
+    address: &str,
+    how: &ArchiveArgs,
+) -> Result<(), String> {
+    let archive = open(address, how.key_file.as_deref()).await?;
+    let asked_at = Instant::now();
+    let survey = crate::survey(args).await?;
+    let clock = Clock::new(round::reading(&survey, asked_at.elapsed()));
+    let mut catalog = archive.claim(&survey.topology.cluster_id).await.map_err(text)?.catalog;
+    let era = catalog.ledger.era();
+    let shards = catalog
+        .shards()
+        .into_iter()
+        .map(|id| (id, ShardArchiver::resume(&catalog, era, id)))
+        .collect();
+    catalog.forget_the_past();
+    let run = Run {
+        how,
+        is_json: args.json,
+        may_take_over: how.take_over,
+        clock,
+        ledgers: LedgerWriter::new(random_u64()),
+        restorable_ms: catalog.last_ms(era),
+        archive,
+        catalog,
+        era,
+        shards,
+        survey,
+        leaving: BTreeMap::new(),
+        checkpoints: JoinSet::new(),
+        copying: Arc::default(),
+        stored_while_tidying: None,
+        configuration: None,
+        errors: Vec::new(),
+        is_foreign: false,
+        bytes: 0,
+    };
+    if how.follow { run.follow().await } else { run.once().await }
+}
+
+/// A running backup.
+struct Run<'a> {
+    how: &'a ArchiveArgs,
+    is_json: bool,
+    /// `--take-over`, until it has seen the store that it is meant for.
+    may_take_over: bool,
+    archive: Archive,
+    /// The recent part of the archive.
+    catalog: Catalog,
+    /// The last moment that can be restored, as of the last ledger that was stored.
+    restorable_ms: Option<u64>,
+    ledgers: LedgerWriter,
+    era: Era,
+    clock: Clock,
+    shards: BTreeMap<u32, ShardArchiver>,
+    /// Removed shards whose last entries are missing, and since when.
+    leaving: BTreeMap<u32, (Presence, u64)>,
+    /// The cluster as of the last round.
+    survey: Survey,
+    checkpoints: JoinSet<(TimelineId, Result<Stored, String>)>,
+    copying: Arc<Copying>,
+    /// Objects that the listing of a running `tidy` may lack.
+    stored_while_tidying: Option<Vec<(String, u64)>>,
+    /// What was stored last, and when.
+    configuration: Option<(proto::Configuration, u64)>,
+    /// What failed in the last round.
+    errors: Vec<String>,
+    /// Whether that is because the archive is another store's.
+    is_foreign: bool,
+    /// Stored by this run.
+    bytes: u64,
+}
+
+impl Run<'_> {
+    /// Stores everything that is committed now.
+    async fn once(mut self) -> Result<(), String> {
+        let (mut worked_at, mut is_failing, mut failures) = (Instant::now(), false, 0);
+        let wanted_ms = self.clock.now_ms();
+        loop {
+            let was_done = self.restorable_ms >= Some(wanted_ms);
+            self.round().await;
+            if let Some(error) = self.errors.first() {
+                if self.is_foreign || worked_at.elapsed() >= ONCE_RETRY_MAX {
+                    return Err(error.clone());
+                }
+                if !std::mem::replace(&mut is_failing, true) {
+                    eprintln!(
+                        "{error}; trying again for {} minutes",
+                        ONCE_RETRY_MAX.as_secs() / 60
+                    );
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            is_failing = false;
+            self.start_checkpoints().await;
+            let is_done = self.restorable_ms >= Some(wanted_ms);
+            match (self.checkpoints.is_empty(), is_done) {
+                // The last round has told the nodes.
+                (true, true) if was_done => break,
+                (true, false) if worked_at.elapsed() >= ONCE_RETRY_MAX => {
+                    return Err("the present cannot be restored, although nothing has failed: check the clocks".into());
+                }
+                (true, false) => tokio::time::sleep(POLL_INTERVAL / 2).await,
+                _ => {}
+            }
+            while !self.checkpoints.is_empty() {
+                match tokio::time::timeout(PROGRESS_INTERVAL, self.checkpoint_ended()).await {
+                    Ok(Ok(())) => worked_at = Instant::now(),
+                    Ok(Err(why)) if failures + 1 >= CHECKPOINT_ATTEMPTS_MAX => return Err(why),
+                    Ok(Err(why)) => {
+                        eprintln!("{why}; trying again");
+                        failures += 1;
+                    }
+                    Err(_) => self.report().print_copying(&self.copying),
+                }
+            }
+        }
+        let tidied = self.tidy().run().await?;
+        let report = self.report();
+        report.print();
+        self.how.report.as_ref().map_or(Ok(()), |path| report.write(path, tidied.bytes))
+    }
+
+    /// Stores every write soon after it was committed, until the process is ended.
+    async fn follow(mut self) -> Result<(), String> {
+        let (mut reported, mut tidied) = (None::<(Instant, Report)>, None::<Instant>);
+        let (mut worked_at, mut tidying) = (Instant::now(), JoinSet::new());
+        let tidy_interval = self.how.keep.map_or(TIDY_INTERVAL, |keep| TIDY_INTERVAL.min(keep / 2));
+        let first_ms = self.restorable_ms;
+        loop {
+            let (next, before_ms) = (Instant::now() + self.how.interval, self.restorable_ms);
+            self.round().await;
+            let report = self.report();
+            match report.errors.first() {
+                Some(error) if self.is_foreign && self.how.fail_after.is_some() => {
+                    return Err(error.clone());
+                }
+                Some(_) if self.restorable_ms > before_ms && self.errors.is_empty() => {
+                    worked_at = Instant::now()
+                }
+                Some(error)
+                    if self.how.fail_after.is_some_and(|after| worked_at.elapsed() >= after) =>
+                {
+                    return Err(error.clone());
+                }
+                Some(_) => {}
+                None => worked_at = Instant::now(),
+            }
+            self.start_checkpoints().await;
+            if self.restorable_ms > before_ms
+                && tidying.is_empty()
+                && tidied.is_none_or(|at| at.elapsed() >= tidy_interval)
+            {
+                (tidied, self.stored_while_tidying) = (Some(Instant::now()), Some(Vec::new()));
+                tidying.spawn(self.tidy().run());
+            }
+            let has_begun = before_ms == first_ms && self.restorable_ms != first_ms;
+            if has_begun
+                || reported.as_ref().is_none_or(|(at, last)| {
+                    at.elapsed() >= REPORT_INTERVAL || last.errors != report.errors
+                })
+            {
+                report.print();
+                reported = Some((Instant::now(), report));
+            }
+            self.wait_for_next_round(next).await;
+            if let Some(ended) = tidying.try_join_next() {
+                let recent = self.stored_while_tidying.take().unwrap_or_default();
+                match ended.expect("tidying does not panic") {
+                    Ok(tidied) => self.refresh(tidied.catalog, &recent),
+                    Err(why) => eprintln!("old backups are not deleted yet: {why}"),
+                }
+            }
+        }
+    }
+
+    /// Returns early when a checkpoint was stored, or shards have come or gone.
+    async fn wait_for_next_round(&mut self, next: Instant) {
+        while Instant::now() < next {
+            let look_at = next.min(Instant::now() + POLL_INTERVAL);
+            match tokio::time::timeout_at(look_at, self.checkpoint_ended()).await {
+                Ok(Ok(())) => return,
+                // The next report has it.
+                Ok(Err(_)) => {}
+                Err(_) if self.is_changing().await => return,
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Whether the cluster has other shards than in the last round, or one of them is not in the archive yet.
+    async fn is_changing(&self) -> bool {
+        let known = &self.survey.topology;
+        let has_timeline = |id| self.shards.get(&id).is_some_and(|shard| shard.timeline.is_some());
+        if !self.leaving.is_empty()
+            || (self.restorable_ms.is_some()
+                && !known.shards.iter().all(|shard| has_timeline(shard.id)))
+        {
+            return true;
+        }
+        let Some(node) =
+            self.survey.leader(0).filter(|_| known.cluster_id != cluster::STANDALONE_CLUSTER_ID)
+        else {
+            return false;
+        };
+        match async { self.survey.connect(node).await?.status().await }.await {
+            Ok(status) => status.topology.is_some_and(|now| {
+                (now.shards.len(), now.next_node_id) != (known.shards.len(), known.next_node_id)
+            }),
+            // The round finds the next leader.
+            Err(_) => true,
+        }
+    }
+
+    /// Starts to store checkpoints that are due: first where the present cannot be restored, then the oldest.
+    async fn start_checkpoints(&mut self) {
+        let (every_ms, now_ms) = (millis(self.how.checkpoint_every), self.clock.now_ms());
+        let mut due = Vec::new();
+        for id in
+            self.survey.topology.shards.iter().map(|shard| shard.id).filter(|_| !self.is_foreign)
+        {
+            let Some(shard) = self.shards.get(&id).filter(|shard| !shard.checkpoints.is_storing)
+            else {
+                continue;
+            };
+            let Some(timeline) = shard.timeline.clone() else { continue };
+            let parts = self.catalog.start_that_reaches(&timeline, shard.mark.index);
+            let oldest_ms = parts.and_then(|parts| Some(parts.last()?.at_ms));
+            let last = &shard.checkpoints;
+            if oldest_ms.is_none() || now_ms.abs_diff(last.checked_ms) >= every_ms {
+                due.push((
+                    (last.error.is_some(), oldest_ms.is_some(), last.checked_ms),
+                    timeline,
+                    oldest_ms,
+                ));
+            }
+        }
+        due.sort();
+        for (_, timeline, oldest_ms) in due {
+            if self.checkpoints.len() < CHECKPOINTS_MAX {
+                self.start_checkpoint(timeline, oldest_ms).await;
+            }
+        }
+    }
+
+    async fn start_checkpoint(&mut self, timeline: TimelineId, oldest_ms: Option<u64>) {
+        let shard = self.shards.get_mut(&timeline.shard).expect("it was just found");
+        let checkpoint_of =
+            |node: &cluster::survey::Surveyed| node.group().map_or(0, |group| group.checkpoint);
+        // A new timeline takes the checkpoint at which it begins. Later ones are of the present.
+        let is_first = oldest_ms.is_none() && shard.checkpoints.index == 0;
+        let wanted = if is_first { shard.begins_at } else { shard.mark.index };
+        let nodes = self.survey.shard(timeline.shard).unwrap_or_default();
+        // A follower has more time.
+        let follower = nodes.into_iter().find(|node| {
+            let fits = if is_first {
+                checkpoint_of(node) == wanted
+            } else {
+                node.group().is_some_and(|group| group.applied >= wanted)
+            };
+            !node.leads() && node.is_ready() && fits
+        });
+        let Some(node) = follower.or_else(|| self.survey.leader(timeline.shard)) else { return };
+        let Ok(admin) = self.survey.connect(node).await else { return };
+        let task = Task {
+            archive: self.archive.clone(),
+            timeline: timeline.clone(),
+            clock: self.clock,
+            before: shard.checkpoints.clone(),
+            oldest_ms,
+            every_ms: millis(self.how.checkpoint_every),
+            end: (shard.mark.index, shard.mark.until_ms),
+            copying: Arc::clone(&self.copying),
+        };
+        shard.checkpoints.is_storing = true;
+        let is_renewed = !is_first && checkpoint_of(node) < wanted;
+        self.checkpoints.spawn(async move { (timeline, task.run(admin, is_renewed).await) });
+    }
+
+    /// Waits until a checkpoint was stored; for ever if none is being stored.
+    async fn checkpoint_ended(&mut self) -> Result<(), String> {
+        let Some(ended) = self.checkpoints.join_next().await else {
+            return std::future::pending().await;
+        };
+        let (timeline, stored) = ended.expect("storing a checkpoint does not panic");
+        let shard = self.shards.get_mut(&timeline.shard);
+        let stored = stored.map_err(|why| {
+            format!("shard {}: its checkpoint was not stored: {why}", timeline.shard)
+        });
+        if let Some(shard) = shard.filter(|shard| shard.timeline.as_ref() == Some(&timeline)) {
+            if let Ok((after, _)) = &stored {
+                shard.checkpoints = after.clone();
+            }
+            (shard.checkpoints.is_storing, shard.checkpoints.error) =
+                (false, stored.as_ref().err().cloned());
+        }
+        self.add(stored?.1.as_slice());
+        Ok(())
+    }
+
+    /// Notes objects that were stored.
+    fn add(&mut self, stored: &[(String, u64)]) {
+        for (name, bytes) in stored {
+            self.catalog.add(name, *bytes);
+            self.bytes += bytes;
+        }
+        self.catalog.sort();
+        self.stored_while_tidying.iter_mut().for_each(|recent| recent.extend_from_slice(stored));
+    }
+
+    /// Continues with what the archive really has.
+    fn refresh(&mut self, mut listed: Catalog, recent: &[(String, u64)]) {
+        recent.iter().for_each(|(name, bytes)| listed.add(name, *bytes));
+        listed.sort();
+        listed.ledger.merge(std::mem::take(&mut self.catalog.ledger));
+        if listed.ledger.era() > self.era {
+            self.era = listed.ledger.era();
+            let resumed = |id| (id, ShardArchiver::resume(&listed, self.era, id));
+            self.shards = listed.shards().into_iter().map(resumed).collect();
+        }
+        self.catalog = listed;
+    }
+
+    fn tidy(&self) -> Tidy {
+        let (archive, now_ms) = (self.archive.clone(), self.clock.now_ms());
+        Tidy { archive, now_ms, keep: self.how.keep, can_delete: self.ledgers.can_delete }
+    }
+
+    fn report(&self) -> Report {
+        let of_checkpoints =
+            self.shards.values().filter_map(|shard| shard.checkpoints.error.clone());
+        Report {
+            is_json: self.is_json,
+            until_ms: self.restorable_ms,
+            shards: self.survey.topology.shards.len(),
+            stored_bytes: self.bytes,
+            errors: self.errors.iter().cloned().chain(of_checkpoints).collect(),
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The users and the cluster's settings in a backup.
+
+use std::path::Path;
+
+use cluster::admin::proto::Configuration;
+use cluster::survey::Survey;
+use prost::Message;
+use shard::base::atomic_file::{self, Readers};
+
+use crate::args::{AdminArgs, RestoreArgs};
+use crate::rdb_file::cannot;
+
+/// Beside the RDB files of a backup.
+const FILE: &str = "configuration";
+
+/// The error for a backup that lacks them.
+pub(crate) const NONE: &str = "this backup has no users and settings, and nothing was restored: leave out --users and --settings";
+
+/// Asks a node. `None`: none that is ready has a version that tells.
+pub(crate) async fn read(survey: &Survey) -> Result<Option<Configuration>, String> {
+    let tells = |node: &&cluster::survey::Surveyed| {
+        node.answer.as_ref().is_ok_and(|status| status.founding.is_some())
+    };
+    let Some(node) = survey
+        .nodes
+        .iter()
+        .filter(tells)
+        .max_by_key(|node| (node.is_ready(), node.shard == 0, node.leads()))
+    else {
+        return Ok(None);
+    };
+    let read = async { survey.connect(node).await?.configuration().await }.await;
+    read.map(Some).map_err(|error| format!("the users and settings are not stored: {error}"))
+}
+
+/// Writes them into the folder of a backup. Only its owner may read the file, which has digests of passwords.
+pub(crate) async fn save(survey: &Survey, dir: &Path) -> Result<(), String> {
+    let (Some(configuration), path) = (read(survey).await?, dir.join(FILE)) else { return Ok(()) };
+    atomic_file::write(&path, &configuration.encode_to_vec(), Readers::Owner)
+        .map_err(|error| cannot("write", &path, &error))
+}
+
+/// Reads those beside the first file to restore, if they are wanted.
+pub(crate) fn load(how: &RestoreArgs) -> Result<Option<Configuration>, String> {
+    let Some(first) = how.from.first().filter(|_| how.users || how.settings) else {
+        return Ok(None);
+    };
+    let path = first.with_file_name(FILE);
+    match std::fs::read(&path) {
+        Ok(bytes) => Configuration::decode(&bytes[..])
+            .map(Some)
+            .map_err(|error| format!("{} is damaged: {error}", path.display())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(NONE.into()),
+        Err(error) => Err(cannot("read", &path, &error)),
+    }
+}
+
+/// Gives the cluster the part that is wanted.
+pub(crate) async fn restore(
+    args: &AdminArgs,
+    stored: Option<Configuration>,
+    how: &RestoreArgs,
+) -> Result<(), String> {
+    let Some(Configuration { users, mut settings }) = stored else { return Ok(()) };
+    settings.retain(|setting| how.settings && !setting.is_default);
+    let shown: Vec<String> =
+        settings.iter().map(|one| format!("{} = {}", one.name, one.value)).collect();
+    let wanted =
+        Configuration { users: if how.users { users } else { Default::default() }, settings };
+    let survey = crate::survey(args).await?;
+    let node = survey.nodes.iter().find(|node| node.is_ready()).ok_or("no node is ready")?;
+    let set = async { survey.connect(node).await?.configure(wanted).await }.await;
+    set.map_err(|error| {
+        format!("the keys were restored, but not the users and settings: {error}")
+    })?;
+    if how.users && !args.json {
+        println!("the users were replaced by those of the backup");
+    }
+    if !shown.is_empty() && !args.json {
+        let is_alone = survey.topology.cluster_id == cluster::STANDALONE_CLUSTER_ID;
+        let lasting =
+            if is_alone { "; until the next start, unless you send CONFIG REWRITE" } else { "" };
+        println!("settings restored: {}{lasting}", shown.join(", "));
+    }
+    Ok(())
+}
