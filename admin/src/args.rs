@@ -210,6 +210,12 @@ pub(crate) struct ImportArgs {
     /// What to compare at the switch. Keys that differ are copied again.
     #[arg(long, value_enum, default_value_t = Compared::Sample)]
     pub(crate) compare: Compared,
+    /// Switch although the cluster cannot have some keys or commands of the source.
+    #[arg(long, requires = "switch")]
+    pub(crate) accept_missing: bool,
+    /// Replace the copy also if the source has restarted with fewer keys.
+    #[arg(long, conflicts_with = "cancel")]
+    pub(crate) recopy: bool,
     /// Copy the keys as they are now, without following later writes.
     #[arg(long, conflicts_with = "cancel")]
     pub(crate) once: bool,
@@ -344,7 +350,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 pub(crate) enum Compared {
     /// All; takes about as long as copying them.
     All,
-    /// 10,000 random keys.
+    /// 10,000 random keys and the number of keys; all if that finds a difference.
     Sample,
     /// None.
     None,

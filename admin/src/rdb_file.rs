@@ -49,7 +49,7 @@ pub(super) fn check(path: &Path) -> Result<Content, String> {
                 content.database_max = content.database_max.max(database);
                 last = Some(key);
             }
-            Record::Skipped { what, why } => content.unreadable.push(format!("{what}: {why}")),
+            Record::Skipped { what, why, .. } => content.unreadable.push(format!("{what}: {why}")),
             Record::Library(_) => content.has_library = true,
             Record::End => break,
         }
@@ -121,7 +121,7 @@ impl Records {
                     let record = match record {
                         Record::End => return Ok(None),
                         Record::Library(text) => Record::Library(text.into_owned().into()),
-                        Record::Skipped { what, why } => Record::Skipped { what, why },
+                        Record::Skipped { what, why, key } => Record::Skipped { what, why, key },
                         Record::Key { database, key, expires_at_ms, payload } => {
                             let key = key.into_owned().into();
                             Record::Key { database, key, expires_at_ms, payload }

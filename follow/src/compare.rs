@@ -6,9 +6,9 @@ use bytes::Bytes;
 use keyspace::{Call, Clock, Keyspace, Observer, lookup};
 use resp::Reply;
 
+use crate::{Endpoint, FollowError, Keys};
+
 pub use crate::keys::Entry;
-use crate::keys::Keys;
-use crate::{Endpoint, FollowError};
 
 /// A batch is complete once it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -47,7 +47,7 @@ enum Next {
 impl KeyReader {
     /// Connects to the source.
     pub async fn connect(endpoint: &Endpoint, extent: Extent) -> Result<KeyReader, FollowError> {
-        let mut keys = Keys::connect(&endpoint.locate().await?, endpoint).await?;
+        let mut keys = Keys::open(endpoint).await?;
         let databases = keys.databases().await?;
         let total: u64 = databases.iter().map(|(_, keys)| keys).sum();
         let parts = databases.into_iter().map(|(database, keys)| {
@@ -144,6 +144,9 @@ impl ValueComparison {
             self.fields()
         } else if is("stream") {
             vec![without_details(self.run(&[b"XINFO", b"STREAM", b"k", b"FULL", b"COUNT", b"0"]))]
+        } else if let Reply::Array(registers) = self.run(&[b"PFDEBUG", b"GETREG", b"k"]) {
+            // The string of a HyperLogLog also has an encoding, and perhaps its last estimate.
+            registers
         } else {
             vec![self.run(&[b"DUMP", b"k"])]
         };

@@ -125,17 +125,6 @@ pub enum FollowError {
         /// The master that was read.
         address: String,
     },
-    /// The source does not report which keys change.
-    #[error(
-        "{address} does not report changes ({reply}): set notify-keyspace-events to KA there, or \
-         stop all writes before you copy it"
-    )]
-    NoNotifications {
-        /// The server.
-        address: String,
-        /// Its reply to CONFIG SET.
-        reply: String,
-    },
     /// The snapshot cannot be read.
     #[error("the snapshot of {address} cannot be read: {why}")]
     BadSnapshot {

@@ -20,6 +20,8 @@ use crate::{Endpoint, Event, FollowError, Position, info};
 /// How often it is checked whether the source's last writes have arrived.
 const ARRIVAL_INTERVAL: Duration = Duration::from_millis(5);
 
+const LATE: &str = "its last writes did not arrive before the pause ended";
+
 /// How a source is read.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -62,6 +64,8 @@ pub struct Progress {
     pub lag_seconds: u64,
     /// How often the connection was lost and restored.
     pub reconnects: u64,
+    /// Whether changes may go unnoticed: the source is read by its keys, and has not reported any.
+    pub is_in_doubt: bool,
 }
 
 /// Reads one master of the source, and reconnects by itself. Dropping it ends the connection and
@@ -158,6 +162,7 @@ impl Follower {
             lag_bytes: source_offset - state.stored.max(snapshot.offset).min(source_offset),
             lag_seconds: oldest.map_or(0, |(at, _)| at.elapsed().as_secs()),
             reconnects: state.reconnects,
+            is_in_doubt: state.is_in_doubt,
         }
     }
 
@@ -193,6 +198,20 @@ impl Follower {
             }
         }
         let offset = offset.ok_or_else(|| source.broken("no offset in INFO"))?;
+        self.last_writes(offset, until).await?.ok_or_else(|| source.lost(LATE))
+    }
+
+    /// For a source that is read by its keys and cannot be paused: waits until the changes so far have been received.
+    /// Returns the offset that [`Follower::next`] reaches with the last of them.
+    pub async fn catch_up(&mut self, for_ms: u64) -> Result<u64, FollowError> {
+        let source = self.connect_to_master().await?;
+        self.last_writes(0, Instant::now() + Duration::from_millis(for_ms))
+            .await?
+            .ok_or_else(|| source.lost(LATE))
+    }
+
+    /// `None`: they have not arrived in time.
+    async fn last_writes(&self, offset: u64, until: Instant) -> Result<Option<u64>, FollowError> {
         let paused = Instant::now();
         loop {
             let (end, heard_at) = {
@@ -202,10 +221,10 @@ impl Follower {
             if self.by_scan && heard_at > Some(paused) || !self.by_scan && end >= offset {
                 // Slots that moved lately would be missing.
                 self.endpoint.locate().await?;
-                return Ok(end);
+                return Ok(Some(end));
             }
             if Instant::now() > until {
-                return Err(source.lost("its last writes did not arrive before the pause ended"));
+                return Ok(None);
             }
             sleep(ARRIVAL_INTERVAL).await;
         }

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use resp::Value;
 
 use crate::connection::Connection;
-use crate::{Address, Endpoint, FollowError, info};
+use crate::{Address, Endpoint, FollowError, Position, info};
 
 /// How many keys a step of SCAN looks at. A source is blocked for less than a millisecond.
 const SCAN_COUNT: &str = "500";
 /// Values that are on their way at a time. Each may be large, and a request takes a round trip.
 const VALUES_MAX: usize = 32;
+/// The same for questions with short answers.
+const NAMES_MAX: usize = 1_000;
 
 /// A key as the source has it now.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +28,8 @@ pub struct Entry {
     pub payload: Bytes,
 }
 
-pub(crate) struct Keys {
+/// A connection for questions about the source's keys.
+pub struct Keys {
     connection: Connection,
     /// Redis 7.0 tells when a key expires, earlier ones how soon.
     tells_time: bool,
@@ -34,6 +37,52 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
+    /// Connects to an endpoint's present master.
+    pub async fn open(endpoint: &Endpoint) -> Result<Keys, FollowError> {
+        Keys::connect(&endpoint.locate().await?, endpoint).await
+    }
+
+    /// Where the source is in its history now.
+    pub async fn position(&mut self) -> Result<Position, FollowError> {
+        let info = self.connection.text(&["INFO", "replication"]).await?;
+        let replication_id = info::field(&info, "master_replid").unwrap_or_default().to_owned();
+        let offset = info::number(&info, "master_repl_offset")
+            .ok_or_else(|| self.connection.broken("no offset in INFO"))?;
+        Ok(Position { replication_id, offset, database: 0 })
+    }
+
+    /// Changes with each start of the source; empty: it does not say.
+    pub async fn run_id(&mut self) -> Result<String, FollowError> {
+        let info = self.connection.text(&["INFO", "server"]).await?;
+        Ok(info::field(&info, "run_id").unwrap_or_default().to_owned())
+    }
+
+    /// The keys of a command, as the source finds them.
+    pub async fn keys_of(&mut self, command: &[Bytes]) -> Result<Vec<Bytes>, FollowError> {
+        let request = [&["COMMAND".into(), "GETKEYS".into()], command].concat();
+        match self.connection.call(&request).await? {
+            Value::Array(keys) => Ok(keys.into_iter().filter_map(bulk).collect()),
+            Value::Error(reply) if reply.contains("no key arguments") => Ok(Vec::new()),
+            Value::Error(reply) => Err(self.connection.refused("COMMAND GETKEYS", reply)),
+            _ => Err(self.connection.broken("no list of keys")),
+        }
+    }
+
+    /// The texts of its libraries of functions. A source that refuses FUNCTION has none.
+    pub(crate) async fn libraries(&mut self) -> Result<Vec<Bytes>, FollowError> {
+        let Value::Array(libraries) =
+            self.connection.call(&["FUNCTION", "LIST", "WITHCODE"]).await?
+        else {
+            return Ok(Vec::new());
+        };
+        let code = |library| {
+            let Value::Array(fields) = library else { return None };
+            let mut fields = fields.into_iter().map(bulk);
+            fields.find(|field| field.as_deref() == Some(b"library_code")).and(fields.next()?)
+        };
+        Ok(libraries.into_iter().filter_map(code).collect())
+    }
+
     pub(crate) async fn connect(
         master: &Address,
         endpoint: &Endpoint,
@@ -43,7 +92,7 @@ impl Keys {
     }
 
     /// The databases that have keys, and how many.
-    pub(crate) async fn databases(&mut self) -> Result<Vec<(u32, u64)>, FollowError> {
+    pub async fn databases(&mut self) -> Result<Vec<(u32, u64)>, FollowError> {
         let info = self.connection.text(&["INFO", "keyspace"]).await?;
         Ok(info::databases(&info).collect())
     }
@@ -84,7 +133,7 @@ impl Keys {
 
     /// The values of the first of these keys, which are removed from `names`. `None`: the key is
     /// gone.
-    pub(crate) async fn values(
+    pub async fn values(
         &mut self,
         database: u32,
         names: &mut Vec<Bytes>,
@@ -115,6 +164,30 @@ impl Keys {
             entries.push((key, entry));
         }
         Ok(entries)
+    }
+
+    /// Those of these keys that the source does not have.
+    pub async fn lacking(
+        &mut self,
+        database: u32,
+        names: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, FollowError> {
+        self.select(database).await?;
+        let (expiry, mut lacking) =
+            (if self.tells_time { "PEXPIRETIME" } else { "PTTL" }, Vec::new());
+        for names in names.chunks(NAMES_MAX) {
+            let requests: Vec<[&[u8]; 2]> =
+                names.iter().map(|name| [expiry.as_bytes(), name]).collect();
+            self.connection
+                .send(&requests.iter().map(|request| &request[..]).collect::<Vec<_>>())
+                .await?;
+            for name in names {
+                lacking.extend(
+                    (self.reply(expiry).await? == Value::Integer(-2)).then(|| name.clone()),
+                );
+            }
+        }
+        Ok(lacking)
     }
 
     async fn select(&mut self, database: u32) -> Result<(), FollowError> {

@@ -30,6 +30,7 @@ use bytes::Bytes;
 pub use endpoint::{Endpoint, discover};
 pub use error::FollowError;
 pub use follower::{Follower, Options, Progress};
+pub use keys::{Entry, Keys};
 pub use url::{Address, SourceUrl};
 
 /// Where in a source's history a reader is.

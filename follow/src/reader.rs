@@ -259,7 +259,7 @@ fn owned(record: Record<'_>) -> Record<'static> {
             Record::Key { database, key: key.into_owned().into(), expires_at_ms, payload }
         }
         Record::Library(text) => Record::Library(text.into_owned().into()),
-        Record::Skipped { what, why } => Record::Skipped { what, why },
+        Record::Skipped { what, why, key } => Record::Skipped { what, why, key },
         Record::End => Record::End,
     }
 }

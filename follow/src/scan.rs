@@ -7,11 +7,11 @@
 //! - Keys that the source wrote at once arrive one after the other, and a key that changes fast
 //!   skips values.
 //! - FLUSHALL, FLUSHDB and SWAPDB are not reported: the keys that they remove stay in the target.
-//! - Functions are not copied.
+//! - Functions are copied with the keys, and later changes of them are not reported.
 //! - Nobody stores what was reported while the connection was lost, so everything is read again.
 //!
 //! `notify-keyspace-events` stays set at the source. A service that hides this setting has to have it
-//! set to KA; one notification during the copy is taken as proof.
+//! set to KA; until a notification has arrived, that is in doubt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -127,12 +127,9 @@ impl Scan {
                 return Err(problem);
             }
         };
-        let doubt = listener.doubt.take();
+        spool.state().is_in_doubt = listener.is_in_doubt;
         let copy_and_follow = async {
             copier.copy(&mut keys).await?;
-            if let Some(doubt) = doubt.filter(|_| spool.state().end == 0) {
-                return Err(doubt);
-            }
             spool.say("following".into());
             copier.follow(&mut keys).await
         };
@@ -148,6 +145,11 @@ impl Copier {
         let databases = keys.databases().await?;
         let count = databases.iter().map(|(_, keys)| keys).sum();
         self.send(vec![Event::SnapshotStarted { keys: Some(count) }]).await?;
+        let libraries = keys.libraries().await?.into_iter();
+        self.send(
+            libraries.map(|code| Event::Record(Record::Library(code.to_vec().into()))).collect(),
+        )
+        .await?;
         for (database, _) in databases {
             let mut cursor = "0".to_owned();
             loop {
@@ -217,35 +219,29 @@ fn change(key: Bytes, entry: Option<Entry>) -> Vec<Bytes> {
 /// Hears which keys change.
 pub(crate) struct Listener {
     connection: Connection,
-    /// What is wrong if no notification arrives, since the source hides its settings.
-    doubt: Option<FollowError>,
+    /// Whether the source may not send notifications: it hides that setting, or refuses to change it.
+    is_in_doubt: bool,
 }
 
 impl Listener {
     async fn connect(master: &Address, endpoint: &Endpoint) -> Result<Listener, FollowError> {
         let mut connection = Connection::open(master, &endpoint.url).await?;
-        let problem = |reply| FollowError::NoNotifications { address: master.to_string(), reply };
-        let doubt = match connection.call(&["CONFIG", "GET", SETTING]).await? {
+        let is_in_doubt = match connection.call(&["CONFIG", "GET", SETTING]).await? {
             Value::Array(setting) => {
                 let classes = match setting.get(1) {
                     Some(Value::Bulk(classes)) => String::from_utf8_lossy(classes).into_owned(),
                     _ => String::new(),
                 };
-                if !CLASSES.chars().all(|class| classes.contains(class)) {
-                    let classes = format!("{classes}{CLASSES}");
-                    let set = connection.call(&["CONFIG", "SET", SETTING, &classes]).await?;
-                    if let Value::Error(reply) = set {
-                        return Err(problem(reply));
-                    }
-                }
-                None
+                let set = ["CONFIG", "SET", SETTING, &format!("{classes}{CLASSES}")];
+                !CLASSES.chars().all(|class| classes.contains(class))
+                    && matches!(connection.call(&set).await?, Value::Error(_))
             }
-            Value::Error(reply) => Some(problem(reply)),
+            Value::Error(_) => true,
             _ => return Err(connection.broken("no setting")),
         };
         match connection.call(&["PSUBSCRIBE", "__keyspace@*__:*"]).await? {
             Value::Error(reply) => Err(connection.refused("PSUBSCRIBE", reply)),
-            _ => Ok(Listener { connection, doubt }),
+            _ => Ok(Listener { connection, is_in_doubt }),
         }
     }
 
@@ -265,6 +261,7 @@ impl Listener {
                 }
             }
             if !changes.is_empty() {
+                spool.state().is_in_doubt = false;
                 intake.add_to_stream(&changes)?;
                 changes.clear();
             }

@@ -60,6 +60,8 @@ pub(crate) struct State {
     pub(crate) master: Option<Address>,
     /// What the receiver does: a sentence.
     pub(crate) doing: String,
+    /// See [`crate::Progress::is_in_doubt`].
+    pub(crate) is_in_doubt: bool,
     pub(crate) reconnects: u64,
     /// All notifications from before this time have arrived, if the source is scanned.
     pub(crate) heard_at: Option<tokio::time::Instant>,

@@ -143,6 +143,11 @@ impl<'a> View<'a> {
         self.is_live(packed).then(|| self.found(packed))
     }
 
+    /// The keys in the slot of this one, which must be locked.
+    pub(crate) fn table_beside(&self, key: &[u8]) -> Option<&crate::table::Table> {
+        Some(self.locks.get(self.keyspace, KeyRef { db: self.db, key })?.data.table())
+    }
+
     /// Whether a key has not expired.
     pub(crate) fn is_live(&self, packed: &Packed) -> bool {
         if is_live(packed, self.now_ms) {

@@ -9,13 +9,16 @@
 //! there, where the next command gives it more time. So while a slot has a position, the leader does not delete
 //! its expired keys, as no replica does in Redis: the source sends a DEL.
 
+mod listing;
+
 use resp::{ArgVec, Reply};
 
+pub use self::listing::{COUNT_KEYS, LIST_KEYS};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply};
 use crate::command::{
-    Arg, ArgKind, Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec, level,
-    lookup,
+    Arg, ArgKind, Args, BUDGETS, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec,
+    level, lookup,
 };
 use crate::events::{self, Classes};
 use crate::keyspace::{Call, Keyspace};
@@ -28,6 +31,12 @@ use crate::wire::{Fault, WireReader, put_string, put_varint};
 /// What a slot stores: the name of its position, and of the importer's own notes.
 const POSITION: &[u8] = b"\0import-position";
 const NOTES: &[u8] = b"\0import-notes";
+
+/// And that of the position of its last command that has failed.
+const FAILED: &[u8] = b"\0import-failed";
+
+/// The reply to a skipped command at or before that position: its first reply may not have arrived.
+const MAY_HAVE_FAILED: Reply<'static> = Reply::error("ERR it has run before, and may have failed");
 
 const NOTES_NUMBER_BYTES: usize = 8;
 
@@ -164,6 +173,7 @@ const END_IMPORT: Command = Command {
     run: Run::Write(|txn, args| {
         let slot = slot_of(args[1]);
         in_kept_replies(txn, |txn| {
+            txn.remove(&once::record_name(slot, FAILED));
             let removed = [POSITION, NOTES].map(|name| txn.remove(&once::record_name(slot, name)));
             Reply::Integer(removed.into_iter().map(i64::from).sum())
         })
@@ -177,29 +187,58 @@ fn import(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (slot, db) = (slot_of(args[1]), txn.db());
     let (epoch, now_ms) = two_numbers(args[2]).map_err(malformed)?;
     let commands = read_commands(args[3], slot).map_err(malformed)?;
-    let name = once::record_name(slot, POSITION);
-    let position = kept(txn, &name).map(|stored| two_numbers(&stored)).transpose();
-    let before = position.map_err(malformed)?.unwrap_or_default();
-    let mut position = before;
-    let entry_ms = txn.now_ms();
-    let replies = commands.iter().map(|(number, args)| {
-        if *number > 0 {
-            // Requests may be repeated with other commands beside these, so each is checked.
-            if (epoch, *number) <= position {
-                return Reply::Null;
+    let names = [POSITION, FAILED].map(|name| once::record_name(slot, name));
+    let mut stored = |name| kept(txn, name).map_or(Ok((0, 0)), |stored| two_numbers(&stored));
+    let before = [stored(&names[0]).map_err(malformed)?, stored(&names[1]).map_err(malformed)?];
+    let [mut position, mut failed] = before;
+    let (entry_ms, is_new) = (txn.now_ms(), txn.keyspace.level() >= BUDGETS);
+    let replies = commands.iter().map(|(number, words)| {
+        let at = (epoch, *number);
+        if *number == 0 {
+            if let Some(reply) = listing::answer(txn, args[1], words) {
+                return reply;
             }
-            position = (epoch, *number);
+        } else if at <= position {
+            // Requests may be repeated with other commands beside these, so each is checked.
+            return if at <= failed && epoch == failed.0 { MAY_HAVE_FAILED } else { Reply::Null };
+        } else {
+            position = at;
         }
         txn.set_now_ms(now_ms.min(entry_ms));
-        let reply = run(txn, db, args);
+        if is_new && needs_the_present(txn, words, entry_ms) {
+            txn.set_now_ms(entry_ms);
+        }
+        let reply = run(txn, db, words);
         txn.set_now_ms(entry_ms);
+        if is_new
+            && *number > 0
+            && matches!(&reply, Reply::Error(text) if !text.starts_with("BUSYKEY"))
+        {
+            failed = at;
+        }
         reply
     });
     let replies = replies.collect();
-    if position > before {
-        keep(txn, &name, &[position.0, position.1].map(u64::to_be_bytes).concat());
+    for ((name, before), now) in names.iter().zip(before).zip([position, failed]) {
+        if now > before {
+            keep(txn, name, &[now.0, now.1].map(u64::to_be_bytes).concat());
+        }
     }
     Ok(Reply::Array(replies))
+}
+
+/// Whether it is about a stream that has not expired by now either. Its pending entries and consumers get times, which
+/// must not be old.
+fn needs_the_present(txn: &Txn<'_>, args: Args<'_>, entry_ms: u64) -> bool {
+    let Some(command) = lookup(args).filter(|command| command.spec.group == Group::Stream) else {
+        return false;
+    };
+    let mut has_expired = false;
+    let _ = command.spec.key_indexes(args, &mut |index| {
+        let expiry = txn.peek(args[index]).and_then(|found| found.expires_at_ms());
+        has_expired |= expiry.is_some_and(|at_ms| at_ms <= entry_ms);
+    });
+    !has_expired
 }
 
 /// Two numbers of eight bytes, the highest byte first.

@@ -15,12 +15,13 @@ use resp::{Reply, Value};
 use super::plan::SlotCommand;
 use super::target::Target;
 
-/// The writes that have the effect of `command`, in this order. `now_ms` is the time of the epoch's commands.
+/// The writes that have the effect of `command`, in this order; `None`: it fails here. `now_ms` is the time of the epoch's
+/// commands.
 pub(super) async fn split(
     target: &Target,
     command: &Command,
     now_ms: u64,
-) -> Result<Vec<SlotCommand>, String> {
+) -> Result<Option<Vec<SlotCommand>>, String> {
     let words: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
     let database = u8::try_from(command.database).expect("the plan has checked it");
     let row = keyspace::lookup(&words).expect("the plan has found it");
@@ -32,11 +33,14 @@ pub(super) async fn split(
     found.expect("the plan has found them");
     let copies = Keyspace::new(1);
     for (key, copy) in keys.iter().zip(fetch(target, database, &keys, now_ms).await?) {
-        if let Some((payload, expires_at_ms)) = copy {
-            run(&copies, now_ms, &restore(key, expires_at_ms, &payload));
+        if let Some((payload, expires_at_ms)) = copy
+            && run(&copies, now_ms, &restore(key, expires_at_ms, &payload)).is_none()
+        {
+            return Ok(None);
         }
     }
     let written = run(&copies, now_ms, &words.iter().map(|word| word.to_vec()).collect::<Vec<_>>());
+    let Some(written) = written else { return Ok(None) };
     let writes = keys.iter().rev().filter(|key| written.0.contains(**key)).map(|key| {
         let args = match read(&copies, now_ms, key) {
             Some((payload, expires_at_ms)) => restore(key, expires_at_ms, &payload),
@@ -47,7 +51,7 @@ pub(super) async fn split(
     });
     let (mut seen, mut unique) = (BTreeSet::new(), Vec::new());
     unique.extend(writes.filter(|write| seen.insert(write.args[1].clone())));
-    Ok(unique)
+    Ok(Some(unique))
 }
 
 /// A command that takes one element from a list or set and adds it to another one.
@@ -100,7 +104,7 @@ impl<'a> MovedElement<'a> {
         target: &Target,
         database: u8,
         now_ms: u64,
-    ) -> Result<Vec<SlotCommand>, String> {
+    ) -> Result<Option<Vec<SlotCommand>>, String> {
         let mut question = ImportedCommands::new(0, now_ms);
         question.push(0, &self.read);
         let reads = vec![(slot_of(self.source), database, question)];
@@ -108,8 +112,8 @@ impl<'a> MovedElement<'a> {
         let element = match (reply, self.named) {
             (Some(Value::Integer(1)), Some(member)) => Bytes::copy_from_slice(member),
             (Some(Value::Bulk(element)), None) => element,
-            // This command has run before, and later ones have taken the element.
-            _ => return Ok(Vec::new()),
+            // Perhaps this command has run before, and later ones have taken the element.
+            _ => return Ok(None),
         };
         let write = |key: &[u8], args: &[&[u8]]| SlotCommand {
             slot: slot_of(key),
@@ -118,10 +122,10 @@ impl<'a> MovedElement<'a> {
             args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         };
         let [add, destination] = self.add;
-        Ok(vec![
+        Ok(Some(vec![
             write(self.destination, &[add, destination, &element]),
             write(self.source, &self.remove),
-        ])
+        ]))
     }
 }
 
@@ -186,11 +190,15 @@ impl Observer for Written {
     }
 }
 
-fn run(copies: &Keyspace, now_ms: u64, args: &[Vec<u8>]) -> Written {
+/// `None`: it has failed.
+fn run(copies: &Keyspace, now_ms: u64, args: &[Vec<u8>]) -> Option<Written> {
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let command = keyspace::lookup(&args).expect("it was looked up before");
     let mut written = Written::default();
     let calls = [Call { command, args: &args, db: 0 }];
-    copies.write(&calls, Clock { now_ms, seed: 1 }, &mut written, &mut |_| {});
-    written
+    let mut has_failed = false;
+    copies.write(&calls, Clock { now_ms, seed: 1 }, &mut written, &mut |reply| {
+        has_failed = matches!(reply, Reply::Error(_))
+    });
+    (!has_failed).then_some(written)
 }

@@ -1,30 +1,39 @@
-//! Compares the copy with the source, key by key, and copies again what differs. The source must be paused.
+//! Compares the copy with the source, key by key and both ways. The source must be paused.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use follow::compare::{Entry, Extent, KeyReader, ValueComparison};
-use follow::{Endpoint, FollowError};
-use keyspace::slot::slot_of;
+use follow::{Endpoint, FollowError, Keys};
 
 use super::across;
-use super::plan::SlotCommand;
+use super::feed::Copy;
 use super::target::Target;
 
 /// Names of keys that are reported.
 const SHOWN_MAX: usize = 10;
+/// Slots whose keys are listed by one request, up to a thousand of each.
+const SLOTS_AT_ONCE: usize = 256;
 
 /// What a comparison found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Comparison {
     pub(super) keys: u64,
-    /// Keys that were missing or different, and were copied again.
+    /// Keys that were missing, different or left over, and were made equal.
     pub(super) repaired: u64,
     /// The names of the first of them.
     pub(super) names: Vec<String>,
 }
 
 impl Comparison {
+    /// Counts keys that were made equal.
+    pub(super) fn note<'k>(&mut self, repaired: impl Iterator<Item = &'k [u8]>) {
+        for key in repaired {
+            self.repaired += 1;
+            self.names
+                .extend((self.names.len() < SHOWN_MAX).then(|| key.escape_ascii().to_string()));
+        }
+    }
+
     /// Adds the result of another master.
     pub(super) fn add(&mut self, other: Comparison) {
         self.keys += other.keys;
@@ -38,7 +47,8 @@ impl Comparison {
 pub(super) struct Comparer {
     reader: KeyReader,
     values: ValueComparison,
-    pub(super) found: Comparison,
+    /// Keys so far.
+    pub(super) keys: u64,
 }
 
 impl Comparer {
@@ -47,15 +57,15 @@ impl Comparer {
         extent: Extent,
     ) -> Result<Comparer, FollowError> {
         let reader = KeyReader::connect(endpoint, extent).await?;
-        Ok(Comparer { reader, values: ValueComparison::default(), found: Comparison::default() })
+        Ok(Comparer { reader, values: ValueComparison::default(), keys: 0 })
     }
 
-    /// Compares the next batch. Returns the commands that repair the copy; `None`: there are no more keys.
+    /// Compares the next batch. Returns the keys that differ; `None`: there are no more keys.
     pub(super) async fn next(
         &mut self,
         target: &Target,
         now_ms: u64,
-    ) -> Result<Option<Vec<SlotCommand>>, String> {
+    ) -> Result<Option<Vec<Copy>>, String> {
         let batch = self.reader.next().await.map_err(|error| error.to_string())?;
         let Some(batch) = batch else { return Ok(None) };
         let mut by_database: BTreeMap<u32, Vec<Entry>> = BTreeMap::new();
@@ -67,18 +77,46 @@ impl Comparer {
             let database = u8::try_from(database).map_err(|_| "an unknown database".to_owned())?;
             let keys: Vec<&[u8]> = entries.iter().map(|entry| &entry.key[..]).collect();
             let copies = across::fetch(target, database, &keys, now_ms).await?;
-            self.found.keys += entries.len() as u64;
-            for (entry, copy) in entries.iter().zip(copies) {
-                if !is_same(&self.values, entry, copy.as_ref()) {
-                    self.found.repaired += 1;
-                    if self.found.names.len() < SHOWN_MAX {
-                        self.found.names.push(entry.key.escape_ascii().to_string());
-                    }
-                    repairs.push(repair(entry, database));
-                }
-            }
+            self.keys += entries.len() as u64;
+            let different = entries
+                .into_iter()
+                .zip(copies)
+                .filter(|(entry, copy)| !is_same(&self.values, entry, copy.as_ref()));
+            repairs
+                .extend(different.map(|(entry, _)| ((database, entry.key.to_vec()), Some(entry))));
         }
         Ok(Some(repairs))
+    }
+}
+
+/// Finds the keys of the cluster that the source does not have.
+pub(super) struct Leftovers {
+    source: Keys,
+    /// Databases with the cursors of some slots.
+    left: Vec<(u8, Vec<(u16, i64)>)>,
+}
+
+impl Leftovers {
+    pub(super) async fn start(
+        endpoint: &Endpoint,
+        slots: &[u16],
+        databases: &[u8],
+    ) -> Result<Leftovers, FollowError> {
+        let cursors = |slots: &[u16]| slots.iter().map(|slot| (*slot, 0)).collect();
+        let left = databases.iter().flat_map(|database| {
+            slots.chunks(SLOTS_AT_ONCE).map(move |slots| (*database, cursors(slots)))
+        });
+        Ok(Leftovers { source: Keys::open(endpoint).await?, left: left.collect() })
+    }
+
+    /// Looks at the next keys; `None`: there are no more.
+    pub(super) async fn next(&mut self, target: &Target) -> Result<Option<Vec<Copy>>, String> {
+        let Some((database, mut cursors)) = self.left.pop() else { return Ok(None) };
+        let names = target.list_keys(database, &mut cursors).await?;
+        self.left.extend((!cursors.is_empty()).then_some((database, cursors)));
+        let lacking =
+            self.source.lacking(database.into(), names).await.map_err(|error| error.to_string())?;
+        Ok(Some(lacking.into_iter().map(|name| ((database, name.to_vec()), None)).collect()))
     }
 }
 
@@ -87,10 +125,4 @@ fn is_same(values: &ValueComparison, entry: &Entry, copy: Option<&across::Copy>)
         *expires_at_ms == entry.expires_at_ms.unwrap_or(0)
             && values.is_same(&entry.payload, payload) == Some(true)
     })
-}
-
-fn repair(entry: &Entry, database: u8) -> SlotCommand {
-    let args = across::restore(&entry.key, entry.expires_at_ms.unwrap_or(0), &entry.payload);
-    let args = args.into_iter().map(Bytes::from).collect();
-    SlotCommand { slot: slot_of(&entry.key), database, databases: Vec::new(), args }
 }

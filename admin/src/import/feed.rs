@@ -1,21 +1,27 @@
 //! Feeds the events of one master to the cluster's slots, and knows how far the cluster is.
 
-use std::cell::RefCell;
+mod settling;
+
+use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use follow::{Command, Event, Position};
+use follow::{Command, Endpoint, Event, Position};
 use keyspace::Record;
 use keyspace::slot::{SLOTS, slot_of};
 use resp::Value;
 use shard::base::clock::unix_ms;
 
+pub(super) use self::settling::Copy;
+use self::settling::Settling;
 use super::across;
 use super::lanes::{Lanes, Outcome};
+use super::master::Import;
 use super::notes::{Master, Notes};
-use super::plan::{Plan, SlotCommand, plan};
+use super::plan::{Plan, SlotCommand, keys, plan};
 use super::target::Target;
+use super::unsettled::Unsettled;
 
 /// Numbers of the stream's commands begin here, above those of the snapshot's records.
 const STREAM: u64 = 1 << 62;
@@ -24,9 +30,9 @@ const PLACES_MAX: usize = 1_000;
 /// Commands run as if the epoch had begun this much earlier, so that differences between clocks do no harm.
 const CLOCKS_DIFFER_MS: u64 = 60_000;
 
-/// A server without persistence has no keys after a restart. Its replicas would delete theirs, too.
-const SOURCE_IS_EMPTY: &str = "the source has lost all of its keys, perhaps by a restart without persistence: the \
-    cluster keeps what was copied. End the import with --cancel";
+/// After a restart or a failover, a source may lack this part of the keys: they may have expired while the importer was
+/// away. A server without persistence lacks all but the newest, and its replicas would delete theirs, too.
+const LOST_ONE_IN_MAX: u64 = 10;
 
 /// The notes of all masters.
 pub(super) type SharedNotes = Rc<RefCell<Notes>>;
@@ -48,8 +54,12 @@ pub(super) struct Feed {
     notes: SharedNotes,
     /// Its index in the notes.
     index: usize,
-    slots: Vec<u16>,
+    pub(super) slots: Vec<u16>,
     replaces: bool,
+    /// `--recopy`, and whether the source is read by its keys.
+    may_shrink: bool,
+    by_scan: bool,
+    settling: Settling,
     lanes: Lanes,
     /// Records of the snapshot so far.
     records: u64,
@@ -58,18 +68,11 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    /// Continues where the notes say. `replaces`: whether keys of the snapshot replace existing ones.
-    pub(super) fn new(
-        target: &Rc<Target>,
-        outcome: &Rc<Outcome>,
-        notes: &SharedNotes,
-        index: usize,
-        slots: &Option<Vec<(u16, u16)>>,
-        replaces: bool,
-    ) -> Feed {
-        let ranges = slots.iter().flatten();
-        let slots = match slots {
-            Some(_) => ranges.flat_map(|(first, last)| *first..=*last).collect(),
+    /// Continues where the notes say.
+    pub(super) fn new(import: &Import, index: usize, endpoint: &Endpoint) -> Feed {
+        let Import { target, outcome, notes, .. } = import;
+        let slots = match &endpoint.slots {
+            Some(ranges) => ranges.iter().flat_map(|(first, last)| *first..=*last).collect(),
             None => (0..SLOTS).collect(),
         };
         let Master { epoch, began_ms, .. } = notes.borrow().masters[index];
@@ -80,7 +83,10 @@ impl Feed {
             notes: notes.clone(),
             index,
             slots,
-            replaces,
+            replaces: import.replaces,
+            may_shrink: import.may_shrink,
+            by_scan: import.options.by_scan,
+            settling: Settling::new(endpoint.clone()),
             records: 0,
             places: VecDeque::new(),
         }
@@ -88,12 +94,11 @@ impl Feed {
 
     /// Passes an event on; `position` is the place after it.
     pub(super) async fn take(&mut self, event: Event, position: Position) -> Result<Next, String> {
+        self.note_failures();
         match event {
             Event::SnapshotStarted { keys } => {
-                if keys == Some(0) && !self.notes.borrow().databases.is_empty() {
-                    return Err(SOURCE_IS_EMPTY.into());
-                }
-                self.begin_snapshot().await?;
+                let history = self.check_source(keys, position).await?;
+                self.begin_snapshot(history).await?;
             }
             Event::Record(record) => self.restore(record).await?,
             Event::SnapshotEnded => {
@@ -119,6 +124,8 @@ impl Feed {
     /// Up to where the cluster has everything; `None`: the snapshot is not complete.
     pub(super) fn stored(&mut self) -> Option<Position> {
         let stored = self.lanes.stored();
+        self.note_failures();
+        self.settling.forget_upto(stored);
         while self.places.len() > 1 && self.places[1].0 <= stored {
             self.places.pop_front();
         }
@@ -130,34 +137,53 @@ impl Feed {
     }
 
     /// Waits until the cluster has everything that was passed on.
-    pub(super) async fn drain(&self) -> Result<(), String> {
+    pub(super) async fn drain(&mut self) -> Result<(), String> {
         self.lanes.drain().await;
+        self.note_failures();
         self.outcome.fatal.borrow().clone().map_or(Ok(()), Err)
-    }
-
-    /// Runs commands that make keys equal to the source's. The source must be paused, and its last event was at
-    /// `place`.
-    pub(super) async fn repair(
-        &mut self,
-        repairs: Vec<SlotCommand>,
-        place: Option<&Position>,
-    ) -> Result<(), String> {
-        if repairs.is_empty() {
-            return Ok(());
-        }
-        // In an epoch of their own they come after the stream so far, and before what may follow.
-        self.begin_epoch(place.cloned()).await?;
-        for command in repairs {
-            self.remember_database(command.database).await?;
-            self.records += 1;
-            self.lanes.push(self.records, command).await;
-        }
-        self.drain().await
     }
 
     /// The epoch's time.
     pub(super) fn now_ms(&self) -> u64 {
         self.notes.borrow().masters[self.index].began_ms
+    }
+
+    /// What differs from the source.
+    pub(super) fn unsettled(&self) -> RefMut<'_, Unsettled> {
+        RefMut::map(self.notes.borrow_mut(), |notes| &mut notes.masters[self.index].unsettled)
+    }
+
+    /// The databases in which keys were written, if the cluster has no others than the source's.
+    pub(super) fn own_databases(&self) -> Vec<u8> {
+        let notes = self.notes.borrow();
+        if notes.owns_all { notes.databases.clone() } else { Vec::new() }
+    }
+
+    /// Fails if a snapshot with so many keys would replace a larger copy of an earlier run of the source. Returns the name
+    /// of the present run.
+    async fn check_source(
+        &mut self,
+        keys: Option<u64>,
+        position: Position,
+    ) -> Result<String, String> {
+        let history =
+            if self.by_scan { self.settling.run_id().await? } else { position.replication_id };
+        let Master { history: known, place, .. } = self.notes.borrow().masters[self.index].clone();
+        let is_same = !history.is_empty()
+            && (history == known
+                || place.as_ref().is_some_and(|place| place.replication_id == history));
+        let Some(keys) = keys.filter(|_| !is_same && !self.may_shrink) else { return Ok(history) };
+        self.drain().await?;
+        let copied = self.target.count_keys(&self.slots, &self.own_databases()).await?;
+        // Nodes of 0.2.0 do not count.
+        let copied = copied.unwrap_or(u64::from(place.is_some()));
+        if keys >= copied - copied / LOST_ONE_IN_MAX {
+            return Ok(history);
+        }
+        Err(format!(
+            "the source has lost keys, perhaps by a restart without persistence: it has {keys}, and the cluster keeps its \
+             {copied}. End the import with --cancel, or replace the copy with --recopy"
+        ))
     }
 
     fn reach(&mut self, number: u64, place: Position) {
@@ -169,9 +195,13 @@ impl Feed {
     }
 
     /// Begins a snapshot, without the keys of the last one.
-    async fn begin_snapshot(&mut self) -> Result<(), String> {
-        self.begin_epoch(None).await?;
-        if !self.notes.borrow().owns_all {
+    async fn begin_snapshot(&mut self, history: String) -> Result<(), String> {
+        self.drain().await?;
+        let owns_all = self.notes.borrow().owns_all;
+        self.unsettled().begin_snapshot(owns_all);
+        self.notes.borrow_mut().masters[self.index].history = history;
+        self.begin_epoch(None, unix_ms() - CLOCKS_DIFFER_MS).await?;
+        if !owns_all {
             return Ok(());
         }
         let databases = self.notes.borrow().databases.clone();
@@ -181,15 +211,16 @@ impl Feed {
     }
 
     /// Begins an epoch, whose commands run after all earlier ones. `place`: the cluster has everything before it.
-    async fn begin_epoch(&mut self, place: Option<Position>) -> Result<(), String> {
+    async fn begin_epoch(&mut self, place: Option<Position>, began_ms: u64) -> Result<(), String> {
         self.drain().await?;
-        let (epoch, began_ms, text) = {
+        self.settling.begin_epoch();
+        let (epoch, text) = {
             let mut notes = self.notes.borrow_mut();
             notes.epoch += 1;
-            let (epoch, began_ms) = (notes.epoch, unix_ms() - CLOCKS_DIFFER_MS);
+            let epoch = notes.epoch;
             let master = &mut notes.masters[self.index];
             (master.epoch, master.began_ms, master.place) = (epoch, began_ms, place);
-            (epoch, began_ms, notes.next())
+            (epoch, notes.next())
         };
         Notes::store(&self.target, &text).await?;
         self.lanes = Lanes::start(&self.target, &self.outcome, epoch, began_ms);
@@ -219,7 +250,15 @@ impl Feed {
                 let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
                 self.run_on_all_shards(words.map(Bytes::copy_from_slice).into()).await?;
             }
-            Record::Skipped { what, why } => self.outcome.fail(format!("{what}: {why}")),
+            Record::Skipped { why, key: Some((database, key)), .. }
+                if database <= u8::MAX.into() =>
+            {
+                self.remember_database(database as u8).await?;
+                self.unsettled().refuse((database as u8, key), &why);
+            }
+            Record::Skipped { what, why, .. } => {
+                self.unsettled().leave_out(format!("{what}: {why}"))
+            }
             Record::End => {}
         }
         Ok(())
@@ -227,7 +266,12 @@ impl Feed {
 
     /// Runs a command whose last write gets the number `top`.
     async fn run(&mut self, command: Command, top: u64) -> Result<Next, String> {
-        match plan(command, unix_ms()) {
+        let (keys, removes) = keys(command.database, &command.args);
+        let plan = plan(command, unix_ms());
+        self.note_command(top, keys, removes, plan == Plan::Copy);
+        match plan {
+            Plan::Copy => {}
+            Plan::Unknown(database, args) => self.note_unknown(top, database, &args).await,
             Plan::InSlots(commands) => {
                 let first = top + 1 - commands.len() as u64;
                 for (number, command) in (first..).zip(commands) {
@@ -252,13 +296,14 @@ impl Feed {
                 self.run_on_all_shards(args).await?;
             }
             Plan::StartAnew => return Ok(Next::StartAnew),
-            Plan::Refused(why) => self.outcome.fail(why),
+            Plan::Refused(why) => self.unsettled().leave_out(why),
         }
         Ok(Next::Continue)
     }
 
     /// Empties databases in this master's slots.
-    async fn flush(&self, databases: &[u8], number: u64) {
+    async fn flush(&mut self, databases: &[u8], number: u64) {
+        self.note_flush(databases);
         let Some((&database, others)) = databases.split_first() else { return };
         for &slot in &self.slots {
             // In a slot, FLUSHALL empties the databases that are named beside it.
@@ -272,7 +317,7 @@ impl Feed {
         let what = args.iter().take(2).map(|arg| String::from_utf8_lossy(arg).into_owned());
         let what = what.collect::<Vec<_>>().join(" ");
         if let Value::Error(error) = self.target.run_on_all_shards(args).await? {
-            self.outcome.fail(format!("{what}: {error}"));
+            self.unsettled().leave_out(format!("{what}: {error}"));
         }
         Ok(())
     }

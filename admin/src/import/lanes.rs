@@ -24,8 +24,6 @@ const WAITING_MAX: usize = 4_096;
 /// A request ends after this many commands or bytes. A larger value goes alone.
 const REQUEST_COMMANDS_MAX: usize = 1_024;
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// Errors that are kept for the report.
-const ERRORS_SHOWN_MAX: usize = 10;
 
 /// What waits in a lane.
 enum Item {
@@ -45,22 +43,15 @@ struct Numbered {
 pub(super) struct Outcome {
     /// Keys that existed and were kept.
     pub(super) kept: Cell<u64>,
-    /// Commands that returned an error, and the first of these errors.
-    pub(super) failed: Cell<u64>,
-    pub(super) errors: RefCell<Vec<String>>,
     /// Why the import has to stop.
     pub(super) fatal: RefCell<Option<String>>,
 }
 
-impl Outcome {
-    /// Counts a command that did not run as at the source.
-    pub(super) fn fail(&self, what: String) {
-        self.failed.set(self.failed.get() + 1);
-        let mut errors = self.errors.borrow_mut();
-        if errors.len() < ERRORS_SHOWN_MAX {
-            errors.push(what);
-        }
-    }
+/// A command that returned an error.
+pub(super) struct Failed {
+    pub(super) number: u64,
+    pub(super) command: Command,
+    pub(super) error: String,
 }
 
 struct Lane {
@@ -94,7 +85,13 @@ impl Lanes {
         epoch: u64,
         now_ms: u64,
     ) -> Lanes {
-        let sender = Sender { target: target.clone(), outcome: outcome.clone(), epoch, now_ms };
+        let sender = Sender {
+            target: target.clone(),
+            outcome: outcome.clone(),
+            failed: Rc::default(),
+            epoch,
+            now_ms,
+        };
         let lanes = (0..LANES).map(|_| {
             let (items, waiting) = mpsc::channel(WAITING_MAX);
             let progress = Rc::<Progress>::default();
@@ -157,6 +154,11 @@ impl Lanes {
         busy.map(|lane| lane.progress.first.get() - 1).min().unwrap_or(self.last.get())
     }
 
+    /// The commands that have failed since the last call. Call it after [`Lanes::stored`], which counts them as stored.
+    pub(super) fn take_failed(&self) -> Vec<Failed> {
+        self.sender.failed.take()
+    }
+
     /// Waits until all commands are stored, or a lane has failed for good.
     pub(super) async fn drain(&self) {
         for lane in &self.lanes {
@@ -172,6 +174,8 @@ impl Lanes {
 struct Sender {
     target: Rc<Target>,
     outcome: Rc<Outcome>,
+    /// No more than the lanes hold: the feed takes them before it adds others.
+    failed: Rc<RefCell<Vec<Failed>>>,
     epoch: u64,
     now_ms: u64,
 }
@@ -182,8 +186,8 @@ struct Group {
     database: u8,
     databases: Vec<u8>,
     commands: ImportedCommands,
-    /// For messages: name and key of each.
-    labels: Vec<Bytes>,
+    /// Their numbers and arguments, in case that they fail.
+    labels: Vec<(u64, Command)>,
 }
 
 /// The task of one lane.
@@ -228,7 +232,11 @@ impl Sender {
 
     /// Runs a command on copies of its keys, and writes the results one after the other.
     async fn combine(&self, command: &Command, top: u64) -> Result<(), String> {
-        let writes = across::split(&self.target, command, self.now_ms).await?;
+        let Some(writes) = across::split(&self.target, command, self.now_ms).await? else {
+            let error = "it cannot be repeated".into();
+            self.failed.borrow_mut().push(Failed { number: top, command: command.clone(), error });
+            return Ok(());
+        };
         let first = top + 1 - writes.len() as u64;
         for (number, write) in (first..).zip(writes) {
             self.send(vec![(number, write)]).await?;
@@ -261,7 +269,7 @@ impl Sender {
             let group = &mut groups[index];
             group.commands.push(number, &args);
             group.databases.extend(databases);
-            group.labels.push(args[0].clone());
+            group.labels.push((number, Command { database: database.into(), args }));
         }
         self.request(groups).await
     }
@@ -277,7 +285,7 @@ impl Sender {
             match reply {
                 Value::Array(replies) => {
                     for (reply, label) in replies.into_iter().zip(labels) {
-                        self.note(reply, &label);
+                        self.note(reply, label);
                     }
                 }
                 other => return Err(format!("the cluster refuses commands: {other:?}")),
@@ -286,14 +294,12 @@ impl Sender {
         Ok(())
     }
 
-    fn note(&self, reply: Value, name: &[u8]) {
+    fn note(&self, reply: Value, (number, command): (u64, Command)) {
         match reply {
             Value::Error(text) if text.starts_with("BUSYKEY") => {
                 self.outcome.kept.set(self.outcome.kept.get() + 1);
             }
-            Value::Error(text) => {
-                self.outcome.fail(format!("{}: {text}", String::from_utf8_lossy(name)));
-            }
+            Value::Error(error) => self.failed.borrow_mut().push(Failed { number, command, error }),
             _ => {}
         }
     }

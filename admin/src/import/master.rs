@@ -1,5 +1,7 @@
 //! The import of one master of the source, from its snapshot to the switch.
 
+mod switching;
+
 use std::cell::{Cell, RefCell};
 use std::path::Path;
 use std::rc::Rc;
@@ -8,15 +10,13 @@ use std::time::{Duration, Instant};
 use follow::compare::Extent;
 use follow::{Endpoint, Follower, Options, Position, Progress};
 
-use super::compare::{Comparer, Comparison};
+use super::compare::Comparison;
 use super::feed::{Feed, Next, SharedNotes};
 use super::lanes::Outcome;
 use super::target::Target;
 
 /// Interval at which the display and the spool learn how far the cluster is.
 const TICK: Duration = Duration::from_millis(200);
-/// Writes at the source are paused again this long before they would go on.
-const PAUSE_MARGIN: Duration = Duration::from_secs(20);
 /// With less than this many seconds missing, the switch begins.
 const SWITCH_LAG_MAX_SECONDS: u64 = 1;
 /// Before this time it is not known how far the source is ahead.
@@ -30,6 +30,8 @@ pub(super) struct Import {
     pub(super) options: Options,
     /// Whether keys of the snapshot replace existing ones.
     pub(super) replaces: bool,
+    /// Whether a snapshot with fewer keys may replace the copy.
+    pub(super) may_shrink: bool,
     /// When to end.
     pub(super) until: Until,
     /// How long writes at the source stay paused after the switch.
@@ -68,11 +70,15 @@ pub(super) struct Status {
 }
 
 /// The end of a master's import.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Switched {
     /// From the pause of the source's writes until the cluster had all of them.
     pub(super) took: Duration,
     pub(super) compared: Comparison,
+    /// The source has refused to pause its writes.
+    pub(super) is_unpaused: bool,
+    /// To let writes go on if the switch is called off.
+    pub(super) follower: Option<Follower>,
 }
 
 /// Imports one master until the end that `import` names. `from`: where to continue.
@@ -91,6 +97,7 @@ pub(super) async fn run(
             (_, Next::StartAnew) => master = master.start_anew(spool).await?,
             (Until::Snapshot, Next::SnapshotEnded) => {
                 master.feed.drain().await?;
+                master.give_up_unsettled();
                 return Ok(Switched::default());
             }
             (Until::Switch, _) if master.may_switch() => {
@@ -99,7 +106,7 @@ pub(super) async fn run(
                     // The application stays with the source. If this fails too, the pause ends by itself.
                     let _ = master.follower.resume_writes().await;
                 }
-                return switched;
+                return Ok(Switched { follower: Some(master.follower), ..switched? });
             }
             _ => {}
         }
@@ -116,6 +123,10 @@ struct Master {
     started: Instant,
     /// When writes at the source were paused last.
     paused: Instant,
+    /// The source refuses that.
+    is_unpaused: bool,
+    /// Commands so far that do more than delete a key, which a source also does by itself.
+    writes: u64,
     ticks: tokio::time::Interval,
     /// Whether it was counted as ready for the switch.
     is_ready: bool,
@@ -138,8 +149,7 @@ impl Master {
         let follower = Follower::start(endpoint.clone(), from.clone(), spool, options).await;
         let follower = follower.map_err(|error| error.to_string())?;
         status.follows.set(!follower.progress().has_snapshot);
-        let Import { target, outcome, notes, replaces, .. } = &*import;
-        let feed = Feed::new(target, outcome, notes, index, &endpoint.slots, *replaces);
+        let feed = Feed::new(&import, index, &endpoint);
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         Ok(Master {
@@ -151,6 +161,8 @@ impl Master {
             status,
             started: Instant::now(),
             paused: Instant::now(),
+            is_unpaused: false,
+            writes: 0,
             ticks,
             is_ready: false,
             place: from,
@@ -159,7 +171,7 @@ impl Master {
 
     /// Loads a new snapshot instead of following further.
     async fn start_anew(self, spool: &Path) -> Result<Master, String> {
-        let Master { import, index, endpoint, follower, feed, status, .. } = self;
+        let Master { import, index, endpoint, follower, mut feed, status, .. } = self;
         feed.drain().await?;
         drop(follower);
         Master::start(import, index, endpoint, None, spool, status).await
@@ -171,6 +183,9 @@ impl Master {
             event = self.follower.next() => event,
             _ = self.ticks.tick() => {
                 self.look();
+                if let Some(place) = self.place.as_ref().filter(|_| self.status.follows.get()) {
+                    self.feed.settle_resting(place).await?;
+                }
                 return Ok(Next::Continue);
             }
         };
@@ -184,7 +199,11 @@ impl Master {
             }
             follow::Event::Record(_) => count(&self.status.keys, 1),
             follow::Event::SnapshotEnded => self.status.follows.set(true),
-            follow::Event::Commands(commands) => count(&self.status.commands, commands.len()),
+            follow::Event::Commands(commands) => {
+                count(&self.status.commands, commands.len());
+                self.writes +=
+                    commands.iter().filter(|command| command.args.len() > 2).count() as u64;
+            }
         }
         self.place = Some(position.clone());
         self.feed.take(event, position).await
@@ -212,50 +231,11 @@ impl Master {
         self.import.ready.get() == self.import.masters
     }
 
-    /// Pauses the source's writes, takes the last of them, and compares the copy.
-    async fn switch(&mut self) -> Result<Switched, String> {
-        let begun = Instant::now();
-        let last = self.pause().await?;
-        while !self.status.follows.get()
-            || self.place.as_ref().is_none_or(|place| place.offset < last)
-        {
-            if self.step().await? != Next::Continue {
-                return Err(
-                    "the source has begun a new history during the switch: try again".into()
-                );
-            }
-            self.keep_paused().await?;
+    /// Without following, keys of the snapshot that have failed stay missing.
+    fn give_up_unsettled(&mut self) {
+        let mut unsettled = self.feed.unsettled();
+        for key in unsettled.keys(false).cloned().collect::<Vec<_>>() {
+            unsettled.refuse(key, "the cluster refuses its value");
         }
-        self.feed.drain().await?;
-        let mut switched = Switched { took: begun.elapsed(), ..Switched::default() };
-        if let Some(extent) = self.import.compared {
-            let comparer = Comparer::start(&self.endpoint, extent).await;
-            let mut comparer = comparer.map_err(|error| error.to_string())?;
-            while let Some(repairs) = comparer.next(&self.import.target, self.feed.now_ms()).await?
-            {
-                self.status.compared.set(Some(comparer.found.keys));
-                self.feed.repair(repairs, self.place.as_ref()).await?;
-                self.keep_paused().await?;
-            }
-            switched.compared = comparer.found;
-        }
-        // From here on the application has the whole time.
-        self.pause().await?;
-        Ok(switched)
-    }
-
-    /// Pauses them again before they would go on.
-    async fn keep_paused(&mut self) -> Result<(), String> {
-        if self.paused.elapsed() + PAUSE_MARGIN > self.import.pause {
-            self.pause().await?;
-        }
-        Ok(())
-    }
-
-    /// Pauses the source's writes, and returns the offset after the last one.
-    async fn pause(&mut self) -> Result<u64, String> {
-        self.paused = Instant::now();
-        let pause_ms = u64::try_from(self.import.pause.as_millis()).unwrap_or(u64::MAX);
-        self.follower.pause_writes(pause_ms).await.map_err(|error| error.to_string())
     }
 }

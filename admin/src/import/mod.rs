@@ -15,6 +15,7 @@ mod plan;
 mod report;
 mod rewrite;
 mod target;
+mod unsettled;
 
 use std::cell::{Cell, RefCell};
 use std::io::IsTerminal as _;
@@ -28,7 +29,7 @@ use tokio::task::{JoinSet, LocalSet};
 
 use self::feed::SharedNotes;
 use self::lanes::Outcome;
-use self::master::{Import, Status, Switched, Until};
+use self::master::{Import, Status, Until};
 use self::notes::Notes;
 use self::target::Target;
 use crate::args::{AdminArgs, Compared, Existing, ImportArgs};
@@ -106,6 +107,13 @@ async fn cancel(target: &Target) -> Result<(), String> {
     };
     target.end().await?;
     println!("the cluster no longer follows {}; it has kept what was copied", notes.source);
+    report::print_missing(&notes.missing());
+    match notes.masters.iter().map(|master| master.unsettled.keys(false).count()).sum() {
+        0 => {}
+        count @ 1usize.. => {
+            println!("{count} keys were still to be copied again, and may differ from the source's")
+        }
+    }
     Ok(())
 }
 
@@ -123,6 +131,7 @@ fn shared(
         notes: notes.clone(),
         options: Options { by_scan: args.scan, ..Options::default() },
         replaces: args.existing != Some(Existing::Keep),
+        may_shrink: args.recopy,
         until: match () {
             () if args.once => Until::Snapshot,
             () if args.switch => Until::Switch,
@@ -176,12 +185,12 @@ async fn import_all(
                     display.end();
                     return Err(why);
                 }
-                display.show(&statuses, &target, &outcome);
+                display.show(&statuses, &target, &notes.borrow());
             }
             _ = &mut interrupted => {
                 display.end();
                 println!("stopped: run the same command again to continue, or with --switch to finish");
-                return Ok(());
+                return expect_nothing_missing(&notes.borrow().missing());
             }
             master = masters.join_next() => match master {
                 Some(master) => {
@@ -196,27 +205,36 @@ async fn import_all(
             return Err(why);
         }
     }
-    target.end().await?;
     display.end();
-    finish(args, json, &statuses, &outcome, ended)
+    let missing = notes.borrow().missing();
+    if args.switch && !args.accept_missing && !missing.is_empty() {
+        for mut follower in ended.into_iter().filter_map(|master| master.follower) {
+            // If this fails, the pause ends by itself.
+            let _ = follower.resume_writes().await;
+        }
+        let last = notes.borrow_mut().next();
+        Notes::store(&target, &last).await?;
+        let why = expect_nothing_missing(&missing).err().unwrap_or_default();
+        return Err(format!(
+            "{why}, so do not switch: delete them at the source, or add --accept-missing"
+        ));
+    }
+    target.end().await?;
+    print!("{}", report::result(args, json, &statuses, &outcome, ended, &missing));
+    if args.accept_missing || missing.is_empty() { Ok(()) } else { Err(not_imported(&missing)) }
+}
+
+/// Names what is missing.
+fn expect_nothing_missing(missing: &[String]) -> Result<(), String> {
+    report::print_missing(missing);
+    if missing.is_empty() { Ok(()) } else { Err(not_imported(missing)) }
+}
+
+fn not_imported(missing: &[String]) -> String {
+    format!("{} commands or keys of the source could not be imported", missing.len())
 }
 
 fn prepare(spool: &Path) -> Result<(), String> {
     std::fs::create_dir_all(spool)
         .map_err(|error| format!("cannot create the folder {}: {error}", spool.display()))
-}
-
-/// Prints the result. Fails if anything differs from the source.
-fn finish(
-    args: &ImportArgs,
-    json: bool,
-    statuses: &[Rc<Status>],
-    outcome: &Outcome,
-    ended: Vec<Switched>,
-) -> Result<(), String> {
-    print!("{}", report::result(args, json, statuses, outcome, ended));
-    match outcome.failed.get() {
-        0 => Ok(()),
-        count => Err(format!("{count} commands or keys of the source could not be imported")),
-    }
 }

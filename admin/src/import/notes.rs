@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use shard::base::random::random_u64;
 
 use super::target::Target;
+use super::unsettled::Unsettled;
 
 /// The slot that has the notes.
 const SLOT: u16 = 0;
@@ -42,6 +43,12 @@ pub(super) struct Master {
     /// Everything before this place is stored; `None`: the snapshot is not complete.
     #[serde(with = "place")]
     pub(super) place: Option<Position>,
+    /// Names the run of the source that the last snapshot came from.
+    #[serde(default)]
+    pub(super) history: String,
+    /// What differs although the place is reached.
+    #[serde(default)]
+    pub(super) unsettled: Unsettled,
 }
 
 impl Notes {
@@ -51,6 +58,8 @@ impl Notes {
             epoch: 0,
             began_ms: 0,
             place: None,
+            history: String::new(),
+            unsettled: Unsettled::default(),
         };
         let masters = endpoints.iter().map(master).collect();
         let (number, importer, epoch, databases) = Default::default();
@@ -105,6 +114,11 @@ impl Notes {
                     .into())
             }
         }
+    }
+
+    /// A sentence for everything that cannot be copied.
+    pub(super) fn missing(&self) -> Vec<String> {
+        self.masters.iter().flat_map(|master| master.unsettled.missing()).collect()
     }
 
     /// Whether the source still has the same masters with the same slots.

@@ -6,6 +6,7 @@ use keyspace::command::{AccessRule, Coverage, DatabaseCommand, Flags, KeyAccess}
 use keyspace::slot::slot_of;
 
 use super::rewrite;
+use super::unsettled::Key;
 
 /// What to do for a command of the source.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,6 +21,10 @@ pub(super) enum Plan {
     OnAllShards(Vec<Bytes>),
     /// Load a new snapshot: the cluster has no such command.
     StartAnew,
+    /// Copy its keys from the source: here it could have another effect.
+    Copy,
+    /// The same with the keys that the source finds in it.
+    Unknown(u8, Vec<Bytes>),
     /// It cannot run here, for this reason.
     Refused(String),
 }
@@ -40,11 +45,10 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
     let Ok(database) = u8::try_from(database) else {
         return Plan::Refused(format!("database {database} does not exist in the cluster"));
     };
-    let args = rewrite::to_absolute_times(args, now_ms);
+    let args = rewrite::without_limit(rewrite::to_absolute_times(args, now_ms));
     let words: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
-    let name = || String::from_utf8_lossy(words.first().unwrap_or(&&b""[..])).to_uppercase();
     let Some(row) = keyspace::lookup(&words).filter(|row| row.spec.accepts(words.len())) else {
-        return Plan::Refused(format!("the cluster does not know this form of {}", name()));
+        return Plan::Unknown(database, args);
     };
     match row.spec.coverage {
         Coverage::Scripts => return Plan::OnAllShards(args),
@@ -56,8 +60,11 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
     let mut keys = Vec::new();
     let found = row.spec.key_indexes(&words, &mut |index| keys.push(index));
     let Some(first) = keys.first().filter(|_| found.is_ok()) else {
-        return Plan::Refused(format!("{} names no key", name()));
+        return Plan::Unknown(database, args);
     };
+    if rewrite::is_inexact(&args) {
+        return Plan::Copy;
+    }
     let slot = slot_of(words[*first]);
     if keys.iter().all(|index| slot_of(words[*index]) == slot) {
         let databases = match row.spec.flags.has(Flags::OTHER_DB) {
@@ -77,9 +84,33 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
         });
         return Plan::InSlots(deleted.collect());
     }
+    if row.spec.flags.has(Flags::OTHER_DB) && words.len() > 1 + keys.len() + 1 {
+        // It names a database, and the importer's copies are in one.
+        return Plan::Copy;
+    }
     let slots = keys.iter().map(|index| slot_of(words[*index])).collect();
     let args = rewrite::without_conditions(args);
     Plan::Across(slots, Command { database: database.into(), args })
+}
+
+/// The keys that a command may read or write, and whether it deletes them. None if it is not known.
+pub(super) fn keys(database: u32, args: &[Bytes]) -> (Vec<Key>, bool) {
+    let words: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
+    let Some((row, database)) = keyspace::lookup(&words).zip(u8::try_from(database).ok()) else {
+        return (Vec::new(), false);
+    };
+    let mut indexes = Vec::new();
+    if row.spec.accepts(words.len()) {
+        let _ = row.spec.key_indexes(&words, &mut |index| indexes.push(index));
+    }
+    let options = indexes
+        .last()
+        .filter(|_| row.spec.flags.has(Flags::OTHER_DB))
+        .map_or(&[][..], |last| &words[last + 1..]);
+    let databases = options.iter().filter_map(|word| parse_database(word)).chain([database]);
+    let keys = databases.flat_map(|database| indexes.iter().map(move |index| (database, *index)));
+    let keys = keys.map(|(database, index)| (database, words[index].to_vec())).collect();
+    (keys, matches!(row.spec.access, AccessRule::All(KeyAccess::Removes)))
 }
 
 fn parse_database(word: &[u8]) -> Option<u8> {
@@ -132,7 +163,25 @@ mod tests {
         assert_eq!(plan_of("FUNCTION FLUSH"), Plan::OnAllShards(words("FUNCTION FLUSH")));
         assert_eq!(plan_of("SWAPDB 0 1"), Plan::StartAnew);
         for line in ["FT.CREATE i", "GET", "KEYS *"] {
-            assert!(matches!(plan_of(line), Plan::Refused(_)), "{line}");
+            assert_eq!(plan_of(line), Plan::Unknown(2, words(line)));
         }
+    }
+
+    #[test]
+    fn what_could_have_another_effect_is_copied() {
+        for line in [
+            "COPY a b DB 3",
+            "SORT {l} BY w* STORE {l}d",
+            "XADD s IDMP p i 1-1 f v",
+            "TOPK.ADD k a",
+        ] {
+            assert_eq!(plan_of(line), Plan::Copy, "{line}");
+        }
+        assert!(keys(2, &words("COPY a b DB 3")).0.contains(&(3, b"b".to_vec())));
+        let trimmed = "XADD s NOMKSTREAM MAXLEN = 9 1-1 LIMIT 5";
+        assert_eq!(
+            plan_of("XADD s NOMKSTREAM MAXLEN = 9 LIMIT 5 1-1 LIMIT 5"),
+            in_slots(&[("s", trimmed, &[])])
+        );
     }
 }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::compare::Comparison;
 use super::lanes::Outcome;
 use super::master::{Status, Switched};
+use super::notes::Notes;
 use super::target::Target;
 use crate::args::ImportArgs;
 
@@ -42,6 +43,10 @@ struct Now {
     compared: Option<u64>,
     /// Commands and keys that could not be imported.
     failed: u64,
+    /// Keys that have to be copied again, since the cluster could not repeat a command.
+    pending: u64,
+    /// Whether other keys may differ too, which only a comparison finds.
+    is_in_doubt: bool,
     /// What it does before the first key arrives, or while the cluster does not answer.
     state: Option<String>,
 }
@@ -53,13 +58,13 @@ impl Display {
     }
 
     /// Prints the state if it is time to.
-    pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, outcome: &Outcome) {
+    pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, notes: &Notes) {
         let interval = if self.is_terminal { Duration::ZERO } else { LINE_INTERVAL };
         let elapsed = self.shown_at.map(|at| at.elapsed());
         if elapsed.is_some_and(|elapsed| elapsed < interval) {
             return;
         }
-        let mut now = Now::of(statuses, target, outcome);
+        let mut now = Now::of(statuses, target, notes);
         let writes: u64 = statuses.iter().map(|status| status.commands.get()).sum();
         now.writes_per_second = elapsed.map_or(0, |elapsed| {
             ((writes - self.writes) as f64 / elapsed.as_secs_f64().max(0.001)) as u64
@@ -87,7 +92,7 @@ impl Display {
 }
 
 impl Now {
-    fn of(statuses: &[Rc<Status>], target: &Target, outcome: &Outcome) -> Now {
+    fn of(statuses: &[Rc<Status>], target: &Target, notes: &Notes) -> Now {
         let sum = |of: &dyn Fn(&Status) -> u64| statuses.iter().map(|status| of(status)).sum();
         let keys = sum(&|status| status.keys.get());
         let first = statuses.iter().find(|status| !status.follows.get() && status.keys.get() == 0);
@@ -102,7 +107,14 @@ impl Now {
             lag_bytes: sum(&|status| status.progress.borrow().lag_bytes),
             writes_per_second: 0,
             compared: statuses.iter().filter_map(|status| status.compared.get()).reduce(u64::add),
-            failed: outcome.failed.get(),
+            failed: notes.missing().len() as u64,
+            pending: notes
+                .masters
+                .iter()
+                .map(|master| master.unsettled.keys(false).count() as u64)
+                .sum(),
+            is_in_doubt: notes.masters.iter().any(|master| master.unsettled.has_unnamed)
+                || statuses.iter().any(|status| status.progress.borrow().is_in_doubt),
             state: trouble.or_else(|| preparing.filter(|state| !state.is_empty() && keys == 0)),
         }
     }
@@ -122,6 +134,13 @@ impl fmt::Display for Now {
             None => {
                 f.write_str("following: ")?;
                 match self.lag_bytes {
+                    0 if self.is_in_doubt => f.write_str(
+                        "some changes may be unknown until the switch compares all keys",
+                    )?,
+                    0 if self.pending > 0 => {
+                        write!(f, "{} keys have to be copied again", self.pending)?
+                    }
+                    0 if self.failed > 0 => f.write_str("the cluster has all that it can take")?,
                     0 => f.write_str("the cluster has everything")?,
                     bytes => write!(f, "{} s behind, {} to go", self.lag_seconds, size(bytes))?,
                 }
@@ -153,26 +172,35 @@ pub(super) fn result(
     statuses: &[Rc<Status>],
     outcome: &Outcome,
     ended: Vec<Switched>,
+    missing: &[String],
 ) -> String {
+    let is_unpaused = ended.iter().any(|master| master.is_unpaused);
     let took = ended.iter().map(|master| master.took).max().unwrap_or_default();
     let mut compared = Comparison::default();
     ended.into_iter().for_each(|master| compared.add(master.compared));
     if json {
-        return result_json(args, statuses, outcome, took, &compared);
+        return result_json(args, statuses, outcome, (took, is_unpaused), &compared, missing);
     }
     let mut text = String::new();
     if args.switch {
         let (took, pause) = (took.as_secs_f64(), args.pause);
+        let except = if missing.is_empty() { "" } else { ", except for what is named below" };
         let _ = writeln!(
             text,
-            "switch your clients to the cluster now: it has every write of the source\n\
-             the last writes took {took:.3} s; writes at the source stay paused for {pause} s"
+            "switch your clients to the cluster now: it has every write of the source{except}"
         );
+        let _ = match is_unpaused {
+            true => writeln!(text, "the source cannot be paused: any later write there is lost"),
+            false => writeln!(
+                text,
+                "the last writes took {took:.3} s; writes at the source stay paused for {pause} s"
+            ),
+        };
     } else {
         let keys: u64 = statuses.iter().map(|status| status.keys.get()).sum();
         let _ = writeln!(text, "{keys} keys copied");
     }
-    if compared.keys > 0 {
+    if compared.keys > 0 || compared.repaired > 0 {
         let _ = write!(text, "{} keys compared: ", compared.keys);
         let _ = match compared.repaired {
             0 => writeln!(text, "all are equal"),
@@ -185,10 +213,16 @@ pub(super) fn result(
     if outcome.kept.get() > 0 {
         let _ = writeln!(text, "{} keys already existed and were kept", outcome.kept.get());
     }
-    for error in &*outcome.errors.borrow() {
-        let _ = writeln!(text, "not imported: {error}");
-    }
-    text
+    text + &shown_missing(missing)
+}
+
+/// Names what cannot be imported.
+pub(super) fn print_missing(missing: &[String]) {
+    eprint!("{}", shown_missing(missing));
+}
+
+fn shown_missing(missing: &[String]) -> String {
+    missing.iter().map(|what| ["not imported: ", what, "\n"].concat()).collect()
 }
 
 /// The result as the last line of JSON.
@@ -196,8 +230,9 @@ fn result_json(
     import: &ImportArgs,
     statuses: &[Rc<Status>],
     outcome: &Outcome,
-    took: Duration,
+    (took, is_unpaused): (Duration, bool),
     compared: &Comparison,
+    missing: &[String],
 ) -> String {
     let keys: u64 = statuses.iter().map(|status| status.keys.get()).sum();
     let result = serde_json::json!({
@@ -208,8 +243,9 @@ fn result_json(
         "compared": compared.keys,
         "different": compared.repaired,
         "different_names": compared.names,
-        "failed": outcome.failed.get(),
-        "errors": *outcome.errors.borrow(),
+        "is_paused": import.switch && !is_unpaused,
+        "failed": missing.len(),
+        "errors": missing,
     });
     format!("{result}\n")
 }
@@ -229,6 +265,8 @@ mod tests {
             writes_per_second: 0,
             compared: None,
             failed: 0,
+            pending: 0,
+            is_in_doubt: false,
             state: Some("receiving the snapshot".into()),
         };
         assert_eq!(now.to_string(), "receiving the snapshot");
@@ -241,6 +279,8 @@ mod tests {
         let hint = "to switch, run this with --switch";
         let done = format!("following: the cluster has everything, 70 writes/s; {hint}");
         assert_eq!(now.to_string(), done);
+        now.pending = 2;
+        assert!(now.to_string().starts_with("following: 2 keys have to be copied again"));
         now.compared = Some(20);
         assert_eq!(now.to_string(), "switching: 20 keys compared");
     }

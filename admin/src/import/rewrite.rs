@@ -95,6 +95,59 @@ pub(super) fn without_conditions(mut args: Vec<Bytes>) -> Vec<Bytes> {
     args
 }
 
+/// Commands whose effect depends on more than their keys and arguments: on other keys and the locale, on chance, on the
+/// last digits of a sine, or on when a structure was last read.
+const INEXACT: [&str; 12] = [
+    "sort",
+    "topk.add",
+    "topk.incrby",
+    "cf.add",
+    "cf.addnx",
+    "cf.insert",
+    "cf.insertnx",
+    "geosearchstore",
+    "georadius",
+    "georadiusbymember",
+    "tdigest.add",
+    "tdigest.merge",
+];
+
+/// Whether the cluster could execute a command without an error, and with another effect than the source.
+pub(super) fn is_inexact(args: &[Bytes]) -> bool {
+    // Whether a message is a duplicate depends on when it arrives.
+    let is_idempotent =
+        stream_options(args).any(|index| is(args, index, "idmp") || is(args, index, "idmpauto"));
+    is_idempotent || INEXACT.iter().any(|name| is(args, 0, name))
+}
+
+/// A master sends how far it has trimmed a stream, and leaves the LIMIT beside that, which its replicas ignore.
+pub(super) fn without_limit(mut args: Vec<Bytes>) -> Vec<Bytes> {
+    loop {
+        let Some(index) = stream_options(&args).find(|index| is(&args, *index, "limit")) else {
+            return args;
+        };
+        args.drain(index..args.len().min(index + 2));
+    }
+}
+
+/// Where the options of XADD or XTRIM begin, each.
+fn stream_options(args: &[Bytes]) -> impl Iterator<Item = usize> {
+    let width = |index: usize| match () {
+        () if ["nomkstream", "keepref", "delref", "acked"]
+            .iter()
+            .any(|word| is(args, index, word)) =>
+        {
+            Some(1)
+        }
+        () if is(args, index, "maxlen") || is(args, index, "minid") => {
+            Some(2 + usize::from(is(args, index + 1, "=") || is(args, index + 1, "~")))
+        }
+        () => is(args, index, "limit").then_some(2),
+    };
+    let first = (is(args, 0, "xadd") || is(args, 0, "xtrim")).then_some(2);
+    std::iter::successors(first, move |index| Some(index + width(*index)?))
+}
+
 fn is(args: &[Bytes], index: usize, word: &str) -> bool {
     args.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
 }

@@ -11,7 +11,7 @@ use cluster::Address;
 use cluster::admin::proto::{ImportCommand, ImportRequest};
 use cluster::admin::{Admin, AdminError};
 use keyspace::slot::SLOTS;
-use keyspace::{ImportedCommands, end_import_args, import_notes_args};
+use keyspace::{COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args};
 use resp::{ReplyDecoder, Value};
 use shard::forward::MESSAGE_BYTES_MAX;
 use tls::Wire;
@@ -105,6 +105,50 @@ impl Target {
         lists.collect()
     }
 
+    /// How many keys these slots have in these databases; `None`: its nodes are too old to tell.
+    pub(super) async fn count_keys(
+        &self,
+        slots: &[u16],
+        databases: &[u8],
+    ) -> Result<Option<u64>, String> {
+        let mut keys = 0;
+        for (database, slots) in databases.iter().flat_map(|database| {
+            slots.chunks(SMALL_COMMANDS_MAX).map(move |slots| (*database, slots))
+        }) {
+            let questions = slots.iter().map(|slot| (*slot, database, question(&[COUNT_KEYS])));
+            for replies in self.read(questions.collect()).await? {
+                let [Value::Integer(count)] = replies[..] else { return Ok(None) };
+                keys += count as u64;
+            }
+        }
+        Ok(Some(keys))
+    }
+
+    /// Names of keys at these cursors of slots, which are replaced by those that have more.
+    pub(super) async fn list_keys(
+        &self,
+        database: u8,
+        cursors: &mut Vec<(u16, i64)>,
+    ) -> Result<Vec<Bytes>, String> {
+        let questions = cursors
+            .iter()
+            .map(|(slot, at)| (*slot, database, question(&[LIST_KEYS, at.to_string().as_bytes()])));
+        let (answers, mut names) = (self.read(questions.collect()).await?, Vec::new());
+        for ((slot, _), replies) in std::mem::take(cursors).into_iter().zip(answers) {
+            let [Value::Array(items)] = &replies[..] else {
+                return Err("the cluster cannot list its keys for the comparison: upgrade its nodes, or add --compare none".into());
+            };
+            for item in items {
+                match item {
+                    Value::Bulk(name) => names.push(name.clone()),
+                    Value::Integer(next @ 1..) => cursors.push((slot, *next)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(names)
+    }
+
     /// Stores the importer's notes in a slot, or only reads them.
     pub(super) async fn notes(
         &self,
@@ -166,6 +210,13 @@ impl Target {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// A command that only reads.
+fn question(args: &[&[u8]]) -> ImportedCommands {
+    let mut commands = ImportedCommands::new(0, u64::MAX);
+    commands.push(0, args);
+    commands
 }
 
 /// The request for an internal command.

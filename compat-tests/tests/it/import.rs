@@ -1,5 +1,7 @@
 //! `ringfort admin import`: a running Redis moves into a cluster.
 
+mod completeness;
+
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +14,8 @@ use compat_tests::redis::Redis;
 use compat_tests::resp::Value;
 use compat_tests::standalone::program;
 use compat_tests::wait;
+
+pub(crate) use self::completeness::Importer;
 
 const STEP_LIMIT: Duration = Duration::from_secs(60);
 /// An importer takes some seconds to catch up and to compare all keys.

@@ -11,6 +11,7 @@ mod differences;
 mod errors;
 mod events;
 mod generator;
+mod imported;
 mod monitor;
 mod random;
 mod stories;

@@ -28,7 +28,7 @@ const BLOCK_COMMANDS: usize = 1_000;
 const DIFFERENCES_MAX: usize = 10;
 
 /// The groups whose commands are compared.
-const GROUPS: [&str; 11] = [
+pub(super) const GROUPS: [&str; 11] = [
     "string",
     "bitmap",
     "hyperloglog",
@@ -43,7 +43,7 @@ const GROUPS: [&str; 11] = [
 ];
 
 /// Commands that are left out, with the reason.
-const EXCLUDED: [(&str, &str); 14] = [
+pub(super) const EXCLUDED: [(&str, &str); 14] = [
     ("hscan", "its items are no pairs with NOVALUES; stories have both"),
     ("restore", "the payloads of Redis 8.8 have a newer version; stories have both directions"),
     ("wait", "blocks"),
@@ -271,7 +271,7 @@ const BUILDERS: [&str; 18] = [
     "xreadgroup",
 ];
 
-fn block(rows: &[Row], generator: &mut Generator) -> Vec<Step> {
+pub(super) fn block(rows: &[Row], generator: &mut Generator) -> Vec<Step> {
     let mut block = limits(generator.random());
     let limited = !block.is_empty();
     let refused = [b"SET", generator::LEX_WRONG, b"v"];

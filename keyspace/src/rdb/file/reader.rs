@@ -36,6 +36,8 @@ pub enum Record<'b> {
         what: String,
         /// Why it cannot be loaded.
         why: String,
+        /// Its database and name, if it is a key.
+        key: Option<(u64, Vec<u8>)>,
     },
     /// The end of the file.
     End,
@@ -61,7 +63,7 @@ impl RdbReader {
     /// The record at the start of `bytes`, and its length; `None` if `bytes` is too short for it.
     pub fn next<'b>(&mut self, bytes: &'b [u8]) -> Result<Option<(usize, Record<'b>)>, ReadFault> {
         if let Some(what) = self.metadata.take() {
-            return Ok(Some((0, Record::Skipped { what, why: NO_MODULES.into() })));
+            return Ok(Some((0, Record::Skipped { what, why: NO_MODULES.into(), key: None })));
         }
         let mut reader = Reader::new(bytes);
         match self.record(&mut reader) {
@@ -146,8 +148,14 @@ impl RdbReader {
             Ok(payload) => Ok(Some(Record::Key { database, key, expires_at_ms, payload })),
             Err(fault) => {
                 *reader = start;
-                let what = name_of(&key, database);
-                skipped((kind, dialect), &self.templates, reader, what, fault).map(Some)
+                skipped(
+                    (kind, dialect),
+                    &self.templates,
+                    reader,
+                    (database, key.into_owned()),
+                    fault,
+                )
+                .map(Some)
             }
         }
     }
@@ -166,7 +174,7 @@ impl RdbReader {
         }
         let what = format!("keys of the slots {}", names.join(", "));
         let why = "they had not all arrived: the node that owned these slots has them".into();
-        Ok(Record::Skipped { what, why })
+        Ok(Record::Skipped { what, why, key: None })
     }
 }
 
@@ -208,9 +216,10 @@ fn skipped(
     (kind, dialect): (u8, Dialect),
     templates: &Templates,
     reader: &mut Reader<'_>,
-    what: String,
+    (database, key): (u64, Vec<u8>),
     fault: Fault,
 ) -> Result<Record<'static>, ReadFault> {
+    let what = name_of(&key, database);
     let why = match skip::value(kind, dialect, templates, reader) {
         Ok(None) => fault.to_owned(),
         Ok(Some(module)) => format!("its value belongs to the module {module}"),
@@ -218,13 +227,13 @@ fn skipped(
         // It is unknown where the next key begins.
         Err(fault) => return Err(format!("{what} and all after it: {fault}").into()),
     };
-    Ok(Record::Skipped { what, why })
+    Ok(Record::Skipped { what, why, key: Some((database, key)) })
 }
 
 fn module_data(reader: &mut Reader<'_>) -> Result<Record<'static>, ReadFault> {
     let what = format!("data of the module {}", skip::module_name(reader.length()?));
     skip::module_data(reader)?;
-    Ok(Record::Skipped { what, why: NO_MODULES.into() })
+    Ok(Record::Skipped { what, why: NO_MODULES.into(), key: None })
 }
 
 /// The names of what modules know of the next key.

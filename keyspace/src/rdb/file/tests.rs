@@ -66,7 +66,7 @@ fn records(file: &[u8]) -> Vec<(u64, String, Option<u64>)> {
                         let key = String::from_utf8(key.into_owned()).unwrap();
                         found.push((database, key, expires_at_ms));
                     }
-                    Record::Skipped { what, why } => {
+                    Record::Skipped { what, why, .. } => {
                         found.push((99, format!("{what}: {why}"), None))
                     }
                     Record::Library(code) => {
