@@ -117,7 +117,11 @@ fn date(text: &str) -> Result<(Timestamp, &'static str), String> {
     {
         std::mem::swap(zone, year);
     }
-    let text = words.join(" ");
+    let mut text = words.join(" ");
+    // Python and Java log a comma before the milliseconds.
+    if text.get(19..20) == Some(",") {
+        text.replace_range(19..20, ".");
+    }
     for format in FORMATS {
         let Ok((parts, length)) = BrokenDownTime::parse_prefix(format, &text) else { continue };
         let (Ok(civil), rest) = (parts.to_datetime(), text[length..].trim()) else { continue };

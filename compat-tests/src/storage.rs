@@ -315,7 +315,7 @@ fn list(request: &Request, state: &State) -> Answer {
         let size = object.len();
         text += &format!(
             "<Contents><Key>{name}</Key><Size>{size}</Size>\
-             <LastModified>2026-01-01T00:00:00.000Z</LastModified></Contents>"
+             <LastModified>2100-01-01T00:00:00.000Z</LastModified></Contents>"
         );
     }
     Answer::new(text + "</R>")

@@ -62,6 +62,7 @@ pub(crate) async fn backup(
         how,
         is_json: args.json,
         may_take_over: how.take_over,
+        began_ms: clock.now_ms(),
         clock,
         ledgers: LedgerWriter::new(random_u64()),
         restorable_ms: catalog.last_ms(era),
@@ -96,6 +97,7 @@ struct Run<'a> {
     ledgers: LedgerWriter,
     era: Era,
     clock: Clock,
+    began_ms: u64,
     shards: BTreeMap<u32, ShardArchiver>,
     /// Removed shards whose last entries are missing, and since when.
     leaving: BTreeMap<u32, (Presence, u64)>,
@@ -119,7 +121,7 @@ impl Run<'_> {
     /// Stores everything that is committed now.
     async fn once(mut self) -> Result<(), String> {
         let (mut worked_at, mut is_failing, mut failures) = (Instant::now(), false, 0);
-        let wanted_ms = self.clock.now_ms();
+        let wanted_ms = self.began_ms;
         loop {
             let was_done = self.restorable_ms >= Some(wanted_ms);
             self.round().await;
@@ -260,6 +262,8 @@ impl Run<'_> {
     /// Starts to store checkpoints that are due: first where the present cannot be restored, then the oldest.
     async fn start_checkpoints(&mut self) {
         let (every_ms, now_ms) = (millis(self.how.checkpoint_every), self.clock.now_ms());
+        // One backup takes one checkpoint of each shard, however long that takes.
+        let is_done = |checked_ms| !self.how.follow && checked_ms >= self.began_ms;
         let mut due = Vec::new();
         for id in
             self.survey.topology.shards.iter().map(|shard| shard.id).filter(|_| !self.is_foreign)
@@ -272,7 +276,9 @@ impl Run<'_> {
             let parts = self.catalog.start_that_reaches(&timeline, shard.mark.index);
             let oldest_ms = parts.and_then(|parts| Some(parts.last()?.at_ms));
             let last = &shard.checkpoints;
-            if oldest_ms.is_none() || now_ms.abs_diff(last.checked_ms) >= every_ms {
+            if oldest_ms.is_none()
+                || (now_ms.abs_diff(last.checked_ms) >= every_ms && !is_done(last.checked_ms))
+            {
                 due.push((
                     (last.error.is_some(), oldest_ms.is_some(), last.checked_ms),
                     timeline,

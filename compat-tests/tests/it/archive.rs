@@ -1,5 +1,7 @@
 //! `ringfort admin backup URL`, and restoring to a moment. A storage server stands in for S3.
 
+mod completeness;
+
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
