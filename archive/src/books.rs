@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
+use crate::objects::ASIDE_TIMEOUT;
 use crate::progress::Progress;
 use crate::{Archive, ArchiveError, Catalog, Key, Ledger, RecordWriter, VERSION};
 
@@ -16,6 +17,9 @@ const LEDGERS: &str = "ledger";
 const READS_MAX: usize = 5;
 /// Ledgers that are read at the same time. Every run leaves one in a bucket that forbids deleting.
 const READ_AT_ONCE: usize = 16;
+
+/// Ledgers after which a run tries again to delete one. Tidying deletes those that it has left.
+const DELETE_AGAIN_EVERY: u64 = 30;
 
 /// Whose archive it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,8 +63,10 @@ impl LedgerWriter {
         self.stored += 1;
         let name = |number: u64| format!("{LEDGERS}/{}-{number:012}", self.run);
         archive.write_json(&name(self.stored), ledger).await?;
-        if self.stored > 2 {
-            self.can_delete = archive.delete(&[name(self.stored - 2)]).await.is_ok();
+        if self.stored > 2 && (self.can_delete || self.stored.is_multiple_of(DELETE_AGAIN_EVERY)) {
+            let old = [name(self.stored - 2)];
+            let deleted = tokio::time::timeout(ASIDE_TIMEOUT, archive.delete(&old)).await;
+            self.can_delete = matches!(deleted, Ok(Ok(())));
         }
         Ok(())
     }

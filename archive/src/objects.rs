@@ -1,6 +1,7 @@
 //! Reads, writes and lists an archive's objects.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
@@ -10,6 +11,9 @@ use serde::de::DeserializeOwned;
 
 use crate::failure::{explain, is_about_bucket};
 use crate::{ArchiveError, CheckpointWriter, Key, RecordWriter, Records, store};
+
+/// For a request without which the work goes on. Others are repeated for minutes.
+pub(crate) const ASIDE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An archive in object storage or in a folder.
 #[derive(Clone)]
@@ -64,11 +68,19 @@ impl Archive {
 
     /// Whether an object is there.
     pub async fn has(&self, name: &str) -> Result<bool, ArchiveError> {
-        match self.store.head(&self.path(name)).await {
+        // Not HEAD, whose errors have no text.
+        match self.store.get_range(&self.path(name), 0..1).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(_) if self.is_empty(name).await => Ok(false),
             Err(error) => Err(self.failed(&error)),
         }
+    }
+
+    /// Whether an object has no bytes, so that no range of it can be read.
+    pub(crate) async fn is_empty(&self, name: &str) -> bool {
+        let found = tokio::time::timeout(ASIDE_TIMEOUT, self.store.get(&self.path(name))).await;
+        matches!(found, Ok(Ok(found)) if found.meta.size == 0)
     }
 
     /// Starts to store a checkpoint that has at most this many bytes.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use object_store::buffered::BufWriter;
-use object_store::{GetOptions, GetRange, ObjectStoreExt};
+use object_store::{GetOptions, GetRange};
 use tokio::io::AsyncWriteExt;
 
 use crate::codec::{Decoder, Encoder};
@@ -191,8 +191,7 @@ impl Records {
         let path = self.archive.path(&self.name);
         let found = match self.archive.store.get_opts(&path, options).await {
             Ok(found) => found,
-            // An empty object has no range.
-            Err(_) if self.archive.store.head(&path).await.is_ok_and(|meta| meta.size == 0) => {
+            Err(_) if self.archive.is_empty(&self.name).await => {
                 return Err(self.damaged("it is empty"));
             }
             Err(error) => return Err(failed(error)),
