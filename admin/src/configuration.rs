@@ -71,7 +71,7 @@ pub(crate) async fn restore(
     let node = survey.nodes.iter().find(|node| node.is_ready()).ok_or("no node is ready")?;
     let set = async { survey.connect(node).await?.configure(wanted).await }.await;
     set.map_err(|error| {
-        format!("the keys were restored, but not the users and settings: {error}")
+        format!("the users and settings, and so the keys, were not restored: {error}")
     })?;
     if how.users && !args.json {
         println!("the users were replaced by those of the backup");

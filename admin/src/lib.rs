@@ -11,6 +11,7 @@ mod certs;
 mod configuration;
 pub mod control;
 mod digest;
+mod evictions;
 mod import;
 mod moment;
 mod names;

@@ -10,13 +10,15 @@ const FORMS: &str =
     "write it as 2026-12-22T03:00:00Z, \"2026-12-22 04:00 +01:00\", \"10min ago\" or @1797908400";
 
 /// A date with its time, as `strptime` writes it. A zone may follow each.
-const FORMATS: [&str; 15] = [
+const FORMATS: [&str; 17] = [
     "%Y-%m-%dT%H:%M:%S%.f",
     "%Y-%m-%d %H:%M:%S%.f",
     "%Y/%m/%d %H:%M:%S%.f",
     "%Y-%m-%dT%H:%M",
     "%Y-%m-%d %H:%M",
     "%Y%m%dT%H%M%S%.f",
+    "%Y-%m-%d %I:%M:%S %p",
+    "%Y-%m-%d %I:%M %p",
     // `date`, in three locales, with the zone moved to the end.
     "%a %b %d %H:%M:%S%.f %Y",
     "%a %b %d %I:%M:%S %p %Y",
@@ -194,7 +196,7 @@ mod tests {
     #[test]
     fn what_is_not_clear_is_refused() {
         let texts = "yesterday|@x|@-5|-3h ago|2026-13-01T00:00:00Z|01/02/2026 03:00:00|20261222|03:00|26-12-22 03:00||\
-            2026-12-22 03:00:00 CST|2026-12-22 03:00:00 PM|Mon Dec 22 03:00:00 UTC 2026|2026-12-22 03:00:00 Europe/Berlin";
+            2026-12-22 03:00:00 CST|2026-12-22 15:00:00 AM|Mon Dec 22 03:00:00 UTC 2026|2026-12-22 03:00:00 Europe/Berlin";
         texts
             .split('|')
             .for_each(|text| assert!(parse(text).is_err(), "{text}: {:?}", parse(text)));

@@ -75,12 +75,18 @@ pub(super) async fn run(args: &AdminArgs, how: &RestoreArgs) -> Result<(), Strin
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
     let files: Vec<Part> = how.from.iter().map(part).collect();
     let stored = crate::configuration::load(how)?;
-    restore(args, &files, How { replace: how.replace, partial: how.partial }).await?;
-    crate::configuration::restore(args, stored, how).await
+    let configure = crate::configuration::restore(args, stored, how);
+    restore(args, &files, How { replace: how.replace, partial: how.partial }, configure).await
 }
 
-/// Restores the keys of all files, on the shards that own them now.
-pub(super) async fn restore(args: &AdminArgs, files: &[Part], how: How) -> Result<(), String> {
+/// Restores the keys of all files, on the shards that own them now. `configure` runs once the files are found to be
+/// good, and before the keys, which may need its `maxmemory`.
+pub(super) async fn restore(
+    args: &AdminArgs,
+    files: &[Part],
+    how: How,
+    configure: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
     // All files are checked before anything is changed.
     let contents = files.iter().map(|file| check(&file.path));
     let contents: Vec<Content> = contents.collect::<Result<_, _>>()?;
@@ -93,6 +99,7 @@ pub(super) async fn restore(args: &AdminArgs, files: &[Part], how: How) -> Resul
     }
     let node = survey.nodes.iter().find(|node| node.is_ready()).ok_or("no node is ready")?;
     let admin = survey.connect(node).await.map_err(|error| error.to_string())?;
+    configure.await?;
     let mut too_large = 0;
     for (file, content) in files.iter().zip(&contents) {
         let path = &file.path;
@@ -116,6 +123,7 @@ pub(super) async fn restore(args: &AdminArgs, files: &[Part], how: How) -> Resul
     if !how.replace && !args.json && contents.iter().any(|content| content.has_library) {
         println!("existing function libraries were kept: --replace overwrites them");
     }
+    crate::evictions::expect_none_since(&survey).await?;
     match too_large {
         0 => Ok(()),
         _ => Err(format!("{too_large} keys are too large for the log; the others were restored")),

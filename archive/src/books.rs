@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt};
+use object_store::ObjectStoreExt;
 use serde::{Deserialize, Serialize};
 
 use crate::objects::ASIDE_TIMEOUT;
 use crate::progress::Progress;
-use crate::{Archive, ArchiveError, Catalog, Key, Ledger, RecordWriter, VERSION};
+use crate::{Archive, ArchiveError, Catalog, Era, Key, Ledger, RecordWriter, VERSION};
 
 const OWNER: &str = "ringfort-backup.json";
 const PROGRESS: &str = "progress.json";
 const LEDGERS: &str = "ledger";
+const ERAS: &str = "eras";
 
 /// A run deletes its older ledgers, so one may be gone between a list and its reading.
 const READS_MAX: usize = 5;
@@ -132,7 +134,11 @@ impl Archive {
         };
         let mut listing = self.ledgers().await?;
         let catalog = &mut listing.catalog;
-        self.list(None, |name, object| catalog.add(name, object.size)).await?;
+        // A file that is empty was cut off.
+        self.list(None, |name, object| {
+            catalog.add(if object.size > 0 { name } else { "" }, object.size)
+        })
+        .await?;
         catalog.sort();
         let has_ledger = catalog.ledger.seen().is_some();
         match progress {
@@ -155,9 +161,29 @@ impl Archive {
         self.write(&restored(founding), &RecordWriter::default()).await.map(drop)
     }
 
-    /// Whether [`Archive::note_restored`] was called.
-    pub async fn was_restored(&self, founding: u64) -> Result<bool, ArchiveError> {
-        self.has(&restored(founding)).await
+    /// When [`Archive::note_restored`] was called, by the storage's clock.
+    pub async fn restored_at_ms(&self, founding: u64) -> Result<Option<u64>, ArchiveError> {
+        let name = restored(founding);
+        match self
+            .store
+            .get(&self.path(&name))
+            .await
+            .map_err(|error| self.failed_to_read(&name, &error))
+        {
+            Ok(found) => Ok(u64::try_from(found.meta.last_modified.timestamp_millis()).ok()),
+            Err(ArchiveError::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tells running backups that a history has begun.
+    pub async fn note_era(&self, era: Era) -> Result<(), ArchiveError> {
+        self.write(&format!("{ERAS}/{era}"), &RecordWriter::default()).await.map(drop)
+    }
+
+    /// Whether [`Archive::note_era`] was called.
+    pub async fn has_era(&self, era: Era) -> Result<bool, ArchiveError> {
+        self.has(&format!("{ERAS}/{era}")).await
     }
 
     /// The last ledgers of all runs, merged.

@@ -88,11 +88,6 @@ impl Catalog {
         &self.timelines
     }
 
-    /// All stored states of users and settings.
-    pub fn configurations(&self) -> &BTreeSet<ConfigurationObject> {
-        &self.configurations
-    }
-
     /// The shards that have objects.
     pub fn shards(&self) -> BTreeSet<u32> {
         self.timelines.iter().map(|one| one.id.shard).collect()
@@ -152,7 +147,9 @@ impl Catalog {
     /// Sentences about objects that must have been there. They are the only sign of most losses in the archives of
     /// 0.2.0, which have no ledger.
     pub fn holes(&self) -> Vec<String> {
-        let mut holes = Vec::new();
+        let gone = self.ledger.configurations.difference(&self.configurations);
+        let mut holes: Vec<String> =
+            gone.map(|one| format!("{} is missing or damaged", one.name())).collect();
         for timeline in self.timelines.iter().filter(|_| self.ledger.owner.is_none()) {
             let (Coverage { chains, starts, .. }, folder) =
                 (self.coverage(timeline), timeline.id.folder());
@@ -192,7 +189,7 @@ impl Catalog {
                 shards.extend(coverage.start_for(at_ms).map(|start| coverage.plan(start, at_ms)));
             }
         }
-        let mut of_era = self.configurations.iter().filter(|one| one.era == era);
+        let mut of_era = self.ledger.configurations.iter().filter(|one| one.era == era);
         let configuration =
             of_era.clone().rfind(|one| one.at_ms <= at_ms).or_else(|| of_era.next());
         Some(RestorePlan { shards, configuration: configuration.copied() })

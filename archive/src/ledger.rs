@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::names::{Era, TimelineId};
+use crate::names::{ConfigurationObject, Era, TimelineId};
 use crate::{Owner, Span, Times};
 
 /// How far a timeline is.
@@ -74,6 +74,8 @@ pub struct Ledger {
     pub(crate) seen: Option<Observation>,
     /// The moments that a backup has called stored.
     pub(crate) promised: BTreeMap<Era, Times>,
+    /// The users and settings that were stored.
+    pub configurations: BTreeSet<ConfigurationObject>,
     pub(crate) horizon: Horizon,
 }
 
@@ -145,6 +147,7 @@ impl Ledger {
             self.seen = other.seen;
         }
         other.promised.iter().for_each(|(era, times)| self.promise(*era, times));
+        self.configurations.extend(other.configurations);
         self.give_up_before(other.horizon);
     }
 
@@ -160,6 +163,9 @@ impl Ledger {
         self.horizon = Horizon { era, from_ms };
         self.marks.retain(|_, mark| mark.until_ms >= from_ms);
         self.periods.retain(|period| period.era >= era && period.times.last_ms() >= Some(from_ms));
+        let first =
+            self.configurations.iter().rfind(|one| one.era == era && one.at_ms <= from_ms).copied();
+        self.configurations.retain(|one| one.era >= era && Some(*one) >= first);
         self.promised.retain(|known, _| *known >= era);
         self.promised.values_mut().for_each(|times| *times = times.since(from_ms));
     }

@@ -37,7 +37,9 @@ pub struct LogObject {
 }
 
 /// The users and settings of a store from a moment on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct ConfigurationObject {
     /// The history.
     pub era: Era,

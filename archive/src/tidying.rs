@@ -49,8 +49,12 @@ impl Catalog {
                 self.timelines.push(timeline);
             }
         }
-        let kept =
-            self.configurations.iter().rfind(|one| one.era == era && one.at_ms <= from_ms).copied();
+        let kept = self
+            .ledger
+            .configurations
+            .iter()
+            .rfind(|one| one.era == era && one.at_ms <= from_ms)
+            .copied();
         let is_old = |one: &crate::ConfigurationObject| one.era < era || Some(*one) < kept;
         old.configurations = self.configurations.extract_if(.., is_old).collect();
         self.ledger.give_up_before(Horizon { era, from_ms });

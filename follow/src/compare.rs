@@ -53,6 +53,7 @@ impl KeyReader {
         let parts = databases.into_iter().map(|(database, keys)| {
             let next = match extent {
                 Extent::All => Next::Cursor("0".into()),
+                Extent::Sample(count) if total <= count => Next::Cursor("0".into()),
                 // Each key has the same chance.
                 Extent::Sample(count) => Next::Random((count * keys).div_ceil(total.max(1))),
             };

@@ -39,6 +39,8 @@ pub(super) struct ShardArchiver {
     pub(super) stored: Vec<(String, u64)>,
     /// Writes after this time are missing, since the shard no longer had them; until the run takes it.
     pub(super) gap_after_ms: Option<u64>,
+    /// The shard has other entries than the timeline, as after it started on an old copy of its folder.
+    pub(super) is_rewound: bool,
 }
 
 /// What the shards of a round share.
@@ -144,6 +146,10 @@ impl ShardArchiver {
         }
         let timeline = TimelineId::new(shard, round.era, round.clock.now_ms(), random_u64() as u32);
         let at = position(start.at)?;
+        self.is_rewound = self.timeline.is_some() && at.index < index;
+        if self.is_rewound {
+            return Err("its log differs from the stored one".into());
+        }
         let mut fresh = ShardArchiver {
             last: (at, start.checksum),
             begins_at: at.index,

@@ -54,7 +54,9 @@ pub(crate) async fn list(args: &AdminArgs, how: &BackupsArgs) -> Result<(), Stri
         _ if !how.verify => Ok(()),
         0 if moments.is_empty() => Err("the backup cannot restore any moment".into()),
         0 => Ok(()),
-        count => Err(format!("{count} parts of the backup cannot be read")),
+        count => Err(format!(
+            "{count} parts of the backup cannot be read: one `backup --checkpoint-every 1s` makes later moments independent of them"
+        )),
     }
 }
 

@@ -64,8 +64,8 @@ pub(crate) async fn restore(
         bad: Vec::new(),
     };
     let parts = restoring.parts(at_ms).await?;
-    files::restore(args, &parts, How { replace: how.replace, partial: false }).await?;
-    configuration::restore(args, wanted, how).await?;
+    let configure = configuration::restore(args, wanted, how);
+    files::restore(args, &parts, How { replace: how.replace, partial: false }, configure).await?;
     if target.topology.cluster_id == restoring.existing.cluster {
         for founding in target
             .nodes

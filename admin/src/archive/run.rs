@@ -365,7 +365,7 @@ impl Run<'_> {
         listed.sort();
         listed.ledger.merge(std::mem::take(&mut self.catalog.ledger));
         if listed.ledger.era() > self.era {
-            self.era = listed.ledger.era();
+            (self.era, self.restorable_ms, self.configuration) = (listed.ledger.era(), None, None);
             let resumed = |id| (id, ShardArchiver::resume(&listed, self.era, id));
             self.shards = listed.shards().into_iter().map(resumed).collect();
         }

@@ -71,10 +71,11 @@ impl Feed {
     /// Continues where the notes say.
     pub(super) fn new(import: &Import, index: usize, endpoint: &Endpoint) -> Feed {
         let Import { target, outcome, notes, .. } = import;
-        let slots = match &endpoint.slots {
+        let mut slots: Vec<u16> = match &endpoint.slots {
             Some(ranges) => ranges.iter().flat_map(|(first, last)| *first..=*last).collect(),
             None => (0..SLOTS).collect(),
         };
+        slots.sort_unstable();
         let Master { epoch, began_ms, .. } = notes.borrow().masters[index];
         Feed {
             lanes: Lanes::start(target, outcome, epoch, began_ms),
@@ -198,11 +199,15 @@ impl Feed {
     async fn begin_snapshot(&mut self, history: String) -> Result<(), String> {
         self.drain().await?;
         let owns_all = self.notes.borrow().owns_all;
+        let is_again = self.notes.borrow().masters[self.index].epoch > 0;
         self.unsettled().begin_snapshot(owns_all);
         self.notes.borrow_mut().masters[self.index].history = history;
         self.begin_epoch(None, unix_ms() - CLOCKS_DIFFER_MS).await?;
         if !owns_all {
             return Ok(());
+        }
+        if is_again {
+            self.run_on_all_shards(vec!["FUNCTION".into(), "FLUSH".into()]).await?;
         }
         let databases = self.notes.borrow().databases.clone();
         self.records += 1;
@@ -267,6 +272,9 @@ impl Feed {
     /// Runs a command whose last write gets the number `top`.
     async fn run(&mut self, command: Command, top: u64) -> Result<Next, String> {
         let (keys, removes) = keys(command.database, &command.args);
+        if self.is_of_another_master(&keys) {
+            return Ok(Next::Continue);
+        }
         let plan = plan(command, unix_ms());
         self.note_command(top, keys, removes, plan == Plan::Copy);
         match plan {
@@ -285,6 +293,12 @@ impl Feed {
             Plan::Across(slots, command) => {
                 let first = top + 1 - width(&command);
                 self.lanes.combine(&slots, command, first, top).await;
+            }
+            Plan::Flush(_) if !self.notes.borrow().owns_all => {
+                let what =
+                    "FLUSHDB or FLUSHALL: its keys cannot be told from the cluster's own, and stay";
+                self.unsettled().leave_out(what.into());
+                self.unsettled().has_unnamed = true;
             }
             Plan::Flush(Some(database)) => self.flush(&[database], top).await,
             Plan::Flush(None) => {

@@ -37,6 +37,8 @@ use cluster::survey::Survey;
 
 /// Interval at which the cluster stores how far the import is.
 const NOTES_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the nodes are asked whether they have evicted keys.
+const EVICTIONS_INTERVAL: Duration = Duration::from_secs(3);
 /// The variable with the source's password, as for redis-cli: other users can see a command's arguments.
 const PASSWORD: &str = "REDISCLI_AUTH";
 /// Keys that the comparison reads if it does not read all.
@@ -79,7 +81,9 @@ pub(super) async fn run(args: &AdminArgs, import: &ImportArgs) -> Result<(), Str
         }
     };
     notes.take_over(&target).await?;
-    LocalSet::new().run_until(import_all(import, args.json, target, endpoints, notes)).await
+    LocalSet::new()
+        .run_until(import_all(import, args.json, (target, &survey), endpoints, notes))
+        .await
 }
 
 /// The peer addresses of all nodes that are ready, which any request may be sent to.
@@ -152,7 +156,7 @@ fn shared(
 async fn import_all(
     args: &ImportArgs,
     json: bool,
-    target: Rc<Target>,
+    (target, before): (Rc<Target>, &Survey),
     endpoints: Vec<Endpoint>,
     notes: Notes,
 ) -> Result<(), String> {
@@ -172,7 +176,8 @@ async fn import_all(
     }
     let mut display = report::Display::new(std::io::stdout().is_terminal(), json);
     let mut ticks = tokio::time::interval(NOTES_INTERVAL);
-    let mut ended = Vec::new();
+    let (mut ended, mut evictions) =
+        (Vec::new(), std::pin::pin!(watch_evictions(before, &target, &notes)));
     // One listener for all rounds: a Ctrl-C between two listeners is lost.
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
@@ -187,9 +192,14 @@ async fn import_all(
                 }
                 display.show(&statuses, &target, &notes.borrow());
             }
+            why = &mut evictions => {
+                display.end();
+                return Err(why);
+            }
             _ = &mut interrupted => {
                 display.end();
                 println!("stopped: run the same command again to continue, or with --switch to finish");
+                expect_no_eviction(before, &target, &notes).await?;
                 return expect_nothing_missing(&notes.borrow().missing());
             }
             master = masters.join_next() => match master {
@@ -206,22 +216,63 @@ async fn import_all(
         }
     }
     display.end();
+    let kept = expect_no_eviction(before, &target, &notes).await;
+    finish((args, json), &import, &statuses, ended, kept).await
+}
+
+/// Ends the import and prints the result, unless the switch has to be called off. `kept`: whether no key was evicted.
+async fn finish(
+    (args, json): (&ImportArgs, bool),
+    import: &Import,
+    statuses: &[Rc<Status>],
+    ended: Vec<master::Switched>,
+    kept: Result<(), String>,
+) -> Result<(), String> {
+    let Import { target, outcome, notes, .. } = import;
     let missing = notes.borrow().missing();
-    if args.switch && !args.accept_missing && !missing.is_empty() {
+    if kept.is_err() || (args.switch && !args.accept_missing && !missing.is_empty()) {
         for mut follower in ended.into_iter().filter_map(|master| master.follower) {
             // If this fails, the pause ends by itself.
             let _ = follower.resume_writes().await;
         }
+        kept?;
         let last = notes.borrow_mut().next();
-        Notes::store(&target, &last).await?;
+        Notes::store(target, &last).await?;
         let why = expect_nothing_missing(&missing).err().unwrap_or_default();
         return Err(format!(
             "{why}, so do not switch: delete them at the source, or add --accept-missing"
         ));
     }
     target.end().await?;
-    print!("{}", report::result(args, json, &statuses, &outcome, ended, &missing));
+    print!("{}", report::result(args, json, statuses, outcome, ended, &missing));
     if args.accept_missing || missing.is_empty() { Ok(()) } else { Err(not_imported(&missing)) }
+}
+
+/// Returns why the import has to stop, once the cluster evicts keys.
+async fn watch_evictions(before: &Survey, target: &Target, notes: &SharedNotes) -> String {
+    loop {
+        tokio::time::sleep(EVICTIONS_INTERVAL).await;
+        if let Err(why) = expect_no_eviction(before, target, notes).await {
+            return why;
+        }
+    }
+}
+
+/// After an eviction, the next run has to copy everything again.
+async fn expect_no_eviction(
+    before: &Survey,
+    target: &Target,
+    notes: &SharedNotes,
+) -> Result<(), String> {
+    let Err(why) = crate::evictions::expect_none_since(before).await else { return Ok(()) };
+    let last = {
+        let mut notes = notes.borrow_mut();
+        for master in &mut notes.masters {
+            (master.place, master.unsettled.has_unnamed) = (None, true);
+        }
+        notes.next()
+    };
+    Notes::store(target, &last).await.and(Err(why))
 }
 
 /// Names what is missing.

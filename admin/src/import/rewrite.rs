@@ -117,7 +117,11 @@ pub(super) fn is_inexact(args: &[Bytes]) -> bool {
     // Whether a message is a duplicate depends on when it arrives.
     let is_idempotent =
         stream_options(args).any(|index| is(args, index, "idmp") || is(args, index, "idmpauto"));
-    is_idempotent || INEXACT.iter().any(|name| is(args, 0, name))
+    // Only Redis 8 limits that number to the stream's.
+    let sets_count = is(args, 0, "xgroup")
+        && is(args, 1, "create")
+        && (5..args.len()).any(|index| is(args, index, "entriesread"));
+    is_idempotent || sets_count || INEXACT.iter().any(|name| is(args, 0, name))
 }
 
 /// A master sends how far it has trimmed a stream, and leaves the LIMIT beside that, which its replicas ignore.

@@ -433,6 +433,9 @@ pub struct StatusResponse {
     /// The time of its shard, in Unix milliseconds; 0: its version does not say.
     #[prost(uint64, tag = "25")]
     pub now_ms: u64,
+    /// Since it started.
+    #[prost(uint64, tag = "26")]
+    pub evicted_keys: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeSetting {

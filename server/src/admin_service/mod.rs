@@ -346,6 +346,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         uptime_ms: node.shard.uptime_ms(),
         founding: Some(node.shard.group.founding()),
         now_ms: node.shard.now_ms(),
+        evicted_keys: node.shard.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
         ready: not_ready.is_none(),
         not_ready: not_ready.unwrap_or_default(),
         supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),

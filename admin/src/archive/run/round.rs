@@ -87,6 +87,10 @@ impl Run<'_> {
 
     /// Begins another history if the clocks were set back, or if another store may continue the archive.
     async fn choose_era(&mut self) -> Result<(), String> {
+        if self.archive.has_era(self.era + 1).await.map_err(text)? {
+            let listed = self.archive.listing().await.map_err(text)?.catalog;
+            self.refresh(listed, &[]);
+        }
         let seen_ms = self.catalog.ledger.seen().map_or(0, |seen| seen.at_ms);
         let mut is_new = self.clock.now_ms() + CLOCKS_DIFFER_MS < seen_ms;
         if is_new {
@@ -94,6 +98,12 @@ impl Run<'_> {
                 "the clocks were set back from {}: the backup begins again, beside the earlier one",
                 shown(seen_ms)
             );
+        }
+        if let Some((id, _)) = self.shards.iter().find(|(_, shard)| shard.is_rewound) {
+            eprintln!(
+                "shard {id} has lost writes that are stored: the backup begins again, beside the earlier one"
+            );
+            is_new = true;
         }
         for shard in &self.survey.topology.shards {
             let nodes = shard.replicas.iter().map(|replica| replica.node_id).collect();
@@ -107,12 +117,14 @@ impl Run<'_> {
             }
             let founding =
                 leader.answer.as_ref().ok().and_then(|status| status.founding).unwrap_or(0);
+            // If the earlier store was still backed up after that, the restore was only a trial.
+            let restored_ms = self.archive.restored_at_ms(founding).await.map_err(text)?;
             self.is_foreign =
-                !self.may_take_over && !self.archive.was_restored(founding).await.map_err(text)?;
+                !self.may_take_over && restored_ms.is_none_or(|ms| ms + CLOCKS_DIFFER_MS < seen_ms);
             if self.is_foreign {
                 return Err(format!(
-                    "{} has the backup of another store, or of shard {} before it lost its data: restore it first, \
-                     choose another folder, or add --take-over",
+                    "{} has the backup of another store, or of shard {} before it lost its data: choose another folder. If that \
+                     store is gone, restore its backup first, or add --take-over",
                     self.archive.address(),
                     shard.id
                 ));
@@ -122,6 +134,7 @@ impl Run<'_> {
         (self.is_foreign, self.may_take_over) =
             (false, self.may_take_over && self.survey.leader(0).is_none());
         if is_new {
+            self.archive.note_era(self.era + 1).await.map_err(text)?;
             (self.era, self.restorable_ms, self.configuration) = (self.era + 1, None, None);
             self.shards.clear();
             self.leaving.clear();
@@ -208,14 +221,19 @@ impl Run<'_> {
     async fn store_configuration(&mut self) -> Result<(), String> {
         let Some(now) = crate::configuration::read(&self.survey).await? else { return Ok(()) };
         let at_ms = self.clock.now_ms();
-        let is_recent = |ms: u64| at_ms.abs_diff(ms) < millis(self.how.checkpoint_every);
+        let is_recent =
+            |ms: u64| at_ms.abs_diff(ms + CLOCKS_DIFFER_MS) < millis(self.how.checkpoint_every);
         if self.configuration.as_ref().is_some_and(|(last, ms)| *last == now && is_recent(*ms)) {
             return Ok(());
         }
-        let (name, mut records) =
-            (ConfigurationObject { era: self.era, at_ms }.name(), RecordWriter::default());
+        // The last moment of this round has to get them, and is a little earlier.
+        let earliest_ms = self.configuration.as_ref().map_or(0, |(_, ms)| ms + 1);
+        let at_ms = at_ms.saturating_sub(CLOCKS_DIFFER_MS).max(earliest_ms);
+        let object = ConfigurationObject { era: self.era, at_ms };
+        let (name, mut records) = (object.name(), RecordWriter::default());
         records.put_record(now.encode_to_vec().into());
         self.archive.write(&name, &records).await.map_err(text)?;
+        self.catalog.ledger.configurations.insert(object);
         self.configuration = Some((now, at_ms));
         Ok(())
     }

@@ -114,6 +114,20 @@ impl Feed {
         }
     }
 
+    /// Whether a key's slot was only passing through this master. Then its owner's keys have to be compared.
+    pub(super) fn is_of_another_master(&mut self, keys: &[Key]) -> bool {
+        let is_foreign =
+            keys.iter().any(|(_, key)| self.slots.binary_search(&slot_of(key)).is_err());
+        if is_foreign {
+            self.notes
+                .borrow_mut()
+                .masters
+                .iter_mut()
+                .for_each(|master| master.unsettled.has_unnamed = true);
+        }
+        is_foreign
+    }
+
     /// Notes a command that the cluster does not know.
     pub(super) async fn note_unknown(&mut self, number: u64, database: u8, args: &[Bytes]) {
         match self.settling.ask(async |source| source.keys_of(args).await).await {
@@ -122,12 +136,12 @@ impl Feed {
                 self.unsettled()
                     .leave_out(format!("the command {name}: the cluster does not have it"));
             }
-            Ok(keys) => self.note_command(
-                number,
-                keys.iter().map(|key| (database, key.to_vec())).collect(),
-                false,
-                true,
-            ),
+            Ok(keys) => {
+                let keys: Vec<Key> = keys.iter().map(|key| (database, key.to_vec())).collect();
+                if !self.is_of_another_master(&keys) {
+                    self.note_command(number, keys, false, true);
+                }
+            }
             Err(_) => self.unsettled().has_unnamed = true,
         }
     }

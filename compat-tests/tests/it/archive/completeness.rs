@@ -160,3 +160,14 @@ fn users_and_settings_are_restored_on_request() {
         }
     }
 }
+
+#[test]
+fn a_backup_whose_folder_is_taken_over_fails() {
+    let (node, folder) = (Standalone::start(&["fsync=no"]), Folder::new());
+    let words = ["backup", &folder.address(), "--follow", "--interval", "1s"];
+    let follow =
+        Process::start("backup", &mut super::command(node.port, &[], &words), folder.0.path());
+    wait::until_true("the backup to begin", LIMIT, || follow.log().contains("are stored"));
+    folder.expect(Standalone::start(&["fsync=no"]).port, "backup", &["--take-over"]);
+    wait::until_true("it to fail", LIMIT, || follow.log().contains("the backup of another store"));
+}

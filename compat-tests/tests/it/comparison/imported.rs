@@ -32,17 +32,36 @@ fn import_random_commands(start: fn(&[&str]) -> Redis) {
         let rows: Vec<Row> = all.iter().flat_map(Row::callable).filter(is_sent).cloned().collect();
         let importer = Importer::new(redis.port, node.port);
         let following = importer.follow(&[]);
+        let mut sent = Vec::new();
         for _ in 0..BLOCKS {
             let mut client = Client::connect(redis.port).expect("it runs");
-            block(&rows, &mut generator)
-                .iter()
-                .flatten()
-                .for_each(|words| drop(client.call(words)));
+            for words in block(&rows, &mut generator).into_iter().flatten() {
+                if !client.call(&words).is_error() {
+                    sent.push(words);
+                }
+            }
         }
         drop(following);
         let (is_done, said) = importer.run(&["--switch", "--compare", "all"]);
-        assert!(is_done && said.contains("all are equal"), "seed {seed}: {said}");
+        assert!(
+            is_done && said.contains("all are equal"),
+            "seed {seed}: {said}{}",
+            last_commands(&sent, &said)
+        );
     }
+}
+
+/// The last commands that name the first key which the importer has found to differ.
+fn last_commands(sent: &[super::Words], said: &str) -> String {
+    let names = said.split("copied again: ").nth(1).unwrap_or_default();
+    let key = names.split([',', '\n']).next().unwrap_or_default();
+    let shown = |word: &Vec<u8>| word[..word.len().min(30)].escape_ascii().to_string();
+    let about =
+        sent.iter().rev().filter(|words| words.iter().take(4).any(|word| shown(word) == key));
+    about
+        .take(25)
+        .map(|words| words.iter().take(16).map(shown).collect::<Vec<_>>().join(" ") + "\n")
+        .collect()
 }
 
 #[test]

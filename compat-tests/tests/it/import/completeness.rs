@@ -173,3 +173,23 @@ fn a_service_without_client_and_config_is_scanned_and_switched() {
         (2, 7)
     );
 }
+
+#[test]
+fn an_import_fails_if_the_cluster_evicts_keys() {
+    let redis = Redis::start_newer(&AT_ONCE);
+    let node = Standalone::start(&["fsync=no", "maxmemory=3mb", "maxmemory-policy=allkeys-lru"]);
+    let fill = "for i = 1, 6000 do redis.call('SET', i, string.rep('x', 1000)) end";
+    call(redis.port, &["EVAL", fill, "0"]);
+    let (is_done, said) = Importer::new(redis.port, node.port).run(&["--once"]);
+    assert!(!is_done && said.contains("has evicted keys"), "{said}");
+}
+
+#[test]
+fn a_flush_at_the_source_leaves_the_clusters_own_keys() {
+    let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
+    send(node.port, "SET own 1");
+    let _following = Importer::new(redis.port, node.port).follow(&["--existing", "replace"]);
+    send(redis.port, "FLUSHDB ; SET after 1");
+    wait::until_true("the writes", STEP_LIMIT, || send(node.port, "EXISTS after").integer() == 1);
+    assert_eq!(send(node.port, "EXISTS own").integer(), 1);
+}
