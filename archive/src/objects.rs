@@ -68,8 +68,8 @@ impl Archive {
 
     /// Whether an object is there.
     pub async fn has(&self, name: &str) -> Result<bool, ArchiveError> {
-        // Not HEAD, whose errors have no text.
-        match self.store.get_range(&self.path(name), 0..1).await {
+        // Not HEAD, whose errors have no text. Some servers mistake a range that ends at byte 0.
+        match self.store.get_range(&self.path(name), 0..2).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::NotFound { .. }) => Ok(false),
             Err(_) if self.is_empty(name).await => Ok(false),
