@@ -284,7 +284,7 @@ pub(crate) fn vote_reply(reply: &VoteResponse<TypeConfig>) -> pb::VoteReply {
         vote: Some(vote(&reply.vote)),
         last: reply.last_log_id.as_ref().map(log_id),
         granted: reply.vote_granted,
-        unix_ms: Some(crate::clocks::own_unix_ms()),
+        unix_ms: None,
     }
 }
 

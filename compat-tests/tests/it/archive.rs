@@ -110,7 +110,9 @@ fn a_continuous_backup_ends_when_it_has_failed_for_as_long_as_wanted() {
     node.client().call(&["SET", "key", "value"]);
     until("the backup to end", &|| backup.is_finished());
     let (done, text) = backup.join().expect("no panic");
-    assert!(!done && text.contains("ringfort: shard 0: "), "{text}");
+    // The shard's log or the ledger fails first.
+    let last_word = text.lines().find(|line| line.starts_with("ringfort: "));
+    assert!(!done && last_word.is_some_and(|line| line.contains("Not a directory")), "{text}");
 }
 
 #[test]

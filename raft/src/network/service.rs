@@ -221,7 +221,10 @@ impl Raft for Receiver {
         if reply.vote_granted {
             group.has_voted(term);
         }
-        Ok(Response::new(wire::vote_reply(&reply)))
+        Ok(Response::new(pb::VoteReply {
+            unix_ms: Some(own_unix_ms()),
+            ..wire::vote_reply(&reply)
+        }))
     }
 
     async fn pre_vote(
@@ -230,7 +233,10 @@ impl Raft for Receiver {
     ) -> Result<Response<pb::VoteReply>, Status> {
         let (request, group) = self.candidacy(request)?;
         let reply = group.raft()?.pre_vote(request).await.map_err(stopped)?;
-        Ok(Response::new(wire::vote_reply(&reply)))
+        Ok(Response::new(pb::VoteReply {
+            unix_ms: Some(own_unix_ms()),
+            ..wire::vote_reply(&reply)
+        }))
     }
 
     async fn transfer_leader(
