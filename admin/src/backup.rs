@@ -6,9 +6,9 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
+use base::atomic_file;
 use cluster::admin::proto;
 use keyspace::RdbTarget;
-use shard::base::atomic_file;
 
 use super::archive;
 use super::names::Names;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use base::atomic_file::{self, Readers};
 use cluster::admin::proto::Configuration;
 use cluster::survey::Survey;
 use prost::Message;
-use shard::base::atomic_file::{self, Readers};
 
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::rdb_file::cannot;

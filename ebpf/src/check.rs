@@ -13,13 +13,13 @@ use std::net::SocketAddr;
 
 use crate::client::{Exchange, Kind, Request};
 use crate::fingerprint::Fingerprint;
-use crate::grpc::proto::raft;
 use crate::grpc::{PeerEvent, PeerMessage};
 use crate::names::Names;
 use crate::output::describe;
 use crate::tcp::End;
 use crate::wire::{Event, What};
 use crate::writes::{Entry, EntryId, Writes, is_success};
+use proto::raft;
 
 /// How long a suspected violation is held back. Noticing a loss takes less: the tracer reads the counts between
 /// batches of segments.

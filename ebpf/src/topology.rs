@@ -11,8 +11,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::grpc::proto::admin::{StatusRequest, StatusResponse};
 use crate::names::Replica;
+use proto::admin::{StatusRequest, StatusResponse};
 
 /// Default peer addresses of nodes started by `ringfort up` and by `ringfort serve`.
 const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];

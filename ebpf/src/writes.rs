@@ -11,11 +11,11 @@ use std::net::SocketAddr;
 
 use crate::client::{Exchange, Kind};
 use crate::fingerprint::Fingerprint;
-use crate::grpc::proto::raft;
 use crate::grpc::{Call, PeerEvent, PeerMessage, commands, matched_index, records_of};
 use crate::names::Names;
 use crate::tcp::End;
 use crate::wire::{Event, What};
+use proto::raft;
 
 /// How long an entry or a forwarded command is remembered: longer than any client waits for a reply.
 const RETENTION_NS: u64 = 10_000_000_000;

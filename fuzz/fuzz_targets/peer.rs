@@ -7,14 +7,14 @@
 
 #[path = "../../raft/src/checksum.rs"]
 mod checksum;
-#[path = "../../raft/src/pb.rs"]
-mod pb;
 #[path = "../targets/peer.rs"]
 mod target;
 #[path = "../../raft/src/types.rs"]
 mod types;
 #[path = "../../raft/src/wire.rs"]
 mod wire;
+
+use proto::raft as pb;
 
 /// As the crate defines it.
 type Level = u32;

@@ -19,7 +19,6 @@ mod log;
 mod machine;
 mod marks;
 mod network;
-mod pb;
 mod refill;
 #[cfg(feature = "sim")]
 pub mod sim;
@@ -53,3 +52,5 @@ pub use trouble::Trouble;
 pub type NodeId = u64;
 /// A Raft group's id: its shard's number.
 pub type GroupId = u32;
+
+use proto::raft as pb;

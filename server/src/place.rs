@@ -18,11 +18,11 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
+use base::atomic_file::{self, Readers};
+use base::random::random_id;
 use cluster::admin::proto;
 use cluster::admin::proto::unplaced_server::{Unplaced, UnplacedServer};
 use prost::Message;
-use shard::base::atomic_file::{self, Readers};
-use shard::base::random::random_id;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status};
 

@@ -12,10 +12,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::random::random_u64;
 use bytes::{Buf, BytesMut};
 use keyspace::{Needs, RdbTarget, RdbWriter};
 use resp::{ArgVec, Limits, Parser};
-use shard::base::random::random_u64;
 use shard::psync::{BACKLOG_KEPT, Lost, PING_INTERVAL, Position};
 use tokio::task::spawn_blocking;
 

@@ -7,8 +7,8 @@ mod redis;
 
 use std::path::Path;
 
+use base::atomic_file::{self, Readers};
 use keyspace::limits::{LIMITS, Limits};
-use shard::base::atomic_file::{self, Readers};
 use shard::base::settings::{Settings, startup};
 use toml_edit::{DocumentMut, Item, Value};
 

@@ -7,10 +7,10 @@ use archive::{
     Archive, CLOCKS_DIFFER_MS, Catalog, CheckpointObject, Era, LogObject, Mark, Position, Presence,
     RecordWriter, TimelineId,
 };
+use base::random::random_u64;
 use cluster::admin::{Admin, proto};
 use cluster::survey::{Survey, Surveyed};
 use prost::Message;
-use shard::base::random::random_u64;
 use tonic::Streaming;
 
 use super::checkpoints::Checkpoints;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use archive::{Archive, Catalog, Era, LedgerWriter, Presence, TimelineId};
+use base::random::random_u64;
 use cluster::admin::proto;
 use cluster::survey::Survey;
-use shard::base::random::random_u64;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use archive::{Archive, ArchiveError, CLOCKS_DIFFER_MS, Catalog, Join, LedgerWriter, RecordWriter};
+use base::random::random_u64;
 use cluster::admin::proto::ArchivedEntry;
 use futures::StreamExt;
 use prost::Message;
 use shard::base::clock::unix_ms;
-use shard::base::random::random_u64;
 use shard::replay::time_of;
 
 use super::{millis, shown_span, text};

@@ -1,9 +1,9 @@
 //! What the importer remembers between its runs. The cluster stores it, so that any machine can go on with an
 //! import.
 
+use base::random::random_u64;
 use follow::{Endpoint, Position};
 use serde::{Deserialize, Serialize};
-use shard::base::random::random_u64;
 
 use super::target::Target;
 use super::unsettled::Unsettled;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::Method;
-use super::proto::{forward, meta, migrate, raft};
+use proto::{forward, meta, migrate, raft};
 
 /// A message of a known method.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::proto::{forward, meta, migrate, raft};
+use proto::{forward, meta, migrate, raft};
 
 /// A method of one of Ringfort's services, or any other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -7,7 +7,6 @@
 mod entry;
 mod message;
 mod method;
-pub mod proto;
 mod stream;
 
 use std::collections::{HashMap, VecDeque};

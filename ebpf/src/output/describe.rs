@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use crate::client::{Exchange, Kind, Request};
-use crate::grpc::proto::forward::Outcome;
-use crate::grpc::proto::{migrate, raft};
 use crate::grpc::{PeerMessage, commands, records_of};
+use proto::forward::Outcome;
+use proto::{migrate, raft};
 
 /// Commands whose arguments and replies may be secrets; their values are never shown. ONCE can contain any of the others.
 const SECRET: [&str; 6] = ["auth", "hello", "acl", "config", "migrate", "once"];

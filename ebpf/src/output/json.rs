@@ -4,11 +4,11 @@ use serde_json::{Map, Value, json};
 
 use super::{describe, text};
 use crate::client::{Exchange, Kind};
-use crate::grpc::proto::raft;
 use crate::grpc::{PeerEvent, PeerMessage, last_index, matched_index};
 use crate::names::Names;
 use crate::tcp::End;
 use crate::wire::{Event, What};
+use proto::raft;
 
 /// An event as an object.
 pub fn object(event: &Event, names: &Names, style: text::Style, redirected: Option<&str>) -> Value {

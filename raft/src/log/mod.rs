@@ -29,7 +29,7 @@
 //! harms nothing, because nothing is served before an entry of the new term is applied.
 //!
 //! Segments have one of two formats. Format 1 is that of 0.1.0, with memberships and the groups' states in
-//! openraft's JSON. Format 2 has them in messages of our own (`proto/raft.proto`), and names the version
+//! openraft's JSON. Format 2 has them in messages of our own (`raft.proto`), and names the version
 //! that wrote it. It is used as soon as a group of the node is at feature level 1: a new segment begins
 //! then. Both will always be readable. What a newer version wrote is distinguished from damage, and never
 //! dropped.

@@ -6,12 +6,12 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::atomic_file::{self, Readers};
 use cluster::meta::proto::meta_client::MetaClient;
 use cluster::meta::proto::{self, ObeyRequest};
 use cluster::topology::{Change, USERS_BYTES_MAX, UserList, UserRecord};
 use prost::Message as _;
 use raft::NodeId;
-use shard::base::atomic_file::{self, Readers};
 use shard::forward::stamped;
 use shard::meta::{ChangeError, TopologyCache};
 use shard::user_name::DEFAULT;

@@ -9,8 +9,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use base::atomic_file::{self, Readers};
 use cluster::topology::{UserList, UserRecord};
-use shard::base::atomic_file::{self, Readers};
 use shard::base::settings::{Settings, printable};
 use shard::user_name::DEFAULT;
 

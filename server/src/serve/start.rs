@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
+use base::random::random_u64;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::topology::Topology;
 use keyspace::{DATABASES_MAX, Keyspace};
@@ -12,7 +13,6 @@ use raft::{
 };
 use shard::any_slots::AnySlots;
 use shard::base::clock::{unix_ms, uptime_ms};
-use shard::base::random::random_u64;
 use shard::base::stats::Stats;
 use shard::base::{free, long_work, settings};
 use shard::batch::Batcher;

@@ -20,10 +20,10 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use base::atomic_file::{self, Readers};
+use base::random::random_id;
 use cluster::Address;
 use serde::{Deserialize, Serialize};
-use shard::base::atomic_file::{self, Readers};
-use shard::base::random::random_id;
 use tls::{Authority, Credentials, Wire};
 
 use super::ports;

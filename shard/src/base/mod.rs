@@ -1,11 +1,9 @@
 //! What everything else is built on: settings, measurements, and small tools. Knows no shard and no client.
 
-pub mod atomic_file;
 pub mod clock;
 pub mod free;
 pub mod hangups;
 pub mod long_work;
 pub mod measure;
-pub mod random;
 pub mod settings;
 pub mod stats;

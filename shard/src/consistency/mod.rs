@@ -16,9 +16,7 @@ mod comparison;
 mod digester;
 mod driver;
 mod pin_point;
-/// The messages and the service of `proto/consistency.proto`.
-#[path = "../gen/ringfort.consistency.v1.rs"]
-pub mod proto;
+pub use ::proto::consistency as proto;
 mod service;
 
 use std::sync::Arc;

@@ -5,9 +5,7 @@
 
 mod configuring;
 pub mod link;
-/// The messages and the service of `proto/forward.proto`.
-#[path = "../gen/ringfort.forward.v1.rs"]
-pub mod proto;
+pub use ::proto::forward as proto;
 mod report;
 pub mod service;
 mod silence;

@@ -20,8 +20,8 @@ use keyspace::entry::{EntryReader, Record};
 use parking_lot::Mutex;
 use raft::{Committed, Level, Machine, Pinned, UnitId, Unreadable};
 
-use crate::base::atomic_file::{self, Readers};
 use crate::base::clock::unix_ms;
+use base::atomic_file::{self, Readers};
 
 const APPLYING: &str = "applying";
 const SKIPPED: &str = "skipped";

@@ -16,7 +16,7 @@ use prost::Message;
 use raft::{Peers, Trouble};
 use tokio::sync::watch;
 
-use crate::base::atomic_file::{self, Readers};
+use base::atomic_file::{self, Readers};
 
 /// The file in the data folder.
 const FILE: &str = "topology";

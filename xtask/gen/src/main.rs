@@ -1,6 +1,5 @@
-//! Writes, into the directory named by the second argument, the Rust code of the `.proto` files
-//! named by the following: one file per protobuf package. The first argument says what of them:
-//! `messages`, or `services`, which are messages with clients and servers.
+//! Writes, into the directory named by the first argument, the Rust code of the `.proto` files
+//! named by the following: one file per protobuf package.
 //!
 //! protox compiles in Rust, so nobody needs protoc. Where the files go, and whether they are
 //! fresh, is `cargo xtask gen`'s and `verify`'s business.
@@ -15,14 +14,8 @@ const HEADER: &str = "\
 ";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    const USAGE: &str = "usage: xtask-gen messages|services OUT_DIR FILE.proto...";
+    const USAGE: &str = "usage: xtask-gen OUT_DIR FILE.proto...";
     let mut arguments = std::env::args_os().skip(1).map(PathBuf::from);
-    let services = match arguments.next().and_then(|what| what.into_os_string().into_string().ok())
-    {
-        Some(what) if what == "services" => true,
-        Some(what) if what == "messages" => false,
-        _ => return Err(USAGE.into()),
-    };
     let out = arguments.next().ok_or(USAGE)?;
     let protos: Vec<PathBuf> = arguments.collect();
     let includes: Vec<PathBuf> =
@@ -33,8 +26,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Entries and chunks pass through as slices of the received buffer, not as copies.
         .bytes(".")
         .emit_rerun_if_changed(false)
-        .build_client(services)
-        .build_server(services)
         .out_dir(&out)
         .compile_fds(descriptors)?;
 

@@ -3,21 +3,7 @@
 use prost::Message;
 
 use compat_tests::golden::Release;
-
-#[allow(dead_code, reason = "it also has the records of archives")]
-#[path = "../../../../cluster/src/gen/ringfort.admin.v1.rs"]
-mod admin;
-#[path = "../../../../shard/src/gen/ringfort.consistency.v1.rs"]
-mod consistency;
-#[path = "../../../../shard/src/gen/ringfort.forward.v1.rs"]
-mod forward;
-#[path = "../../../../cluster/src/gen/ringfort.meta.v1.rs"]
-mod meta;
-#[path = "../../../../shard/src/gen/ringfort.migrate.v1.rs"]
-mod migrate;
-#[allow(dead_code, reason = "it also has the records of the log")]
-#[path = "../../../../raft/src/gen/ringfort.raft.v1.rs"]
-mod raft;
+use proto::{admin, consistency, forward, meta, migrate, raft};
 
 /// Decodes the messages of a file and encodes them again. Returns their number, or an error for the first that
 /// changed.

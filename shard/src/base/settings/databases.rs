@@ -8,7 +8,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use crate::base::atomic_file::{self, Readers};
+use base::atomic_file::{self, Readers};
 
 /// The file in the data folder.
 const FILE: &str = "databases";

@@ -22,9 +22,7 @@ mod backoff;
 mod driver;
 mod host;
 mod progress;
-/// The messages and the service of `proto/migrate.proto`.
-#[path = "../../gen/ringfort.migrate.v1.rs"]
-pub mod proto;
+pub use ::proto::migrate as proto;
 mod service;
 mod step_sender;
 #[cfg(test)]
