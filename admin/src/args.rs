@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::error::{Error, Result};
+
 /// `ringfort admin`.
 #[derive(Clone, Debug, Args)]
 pub struct AdminArgs {
@@ -143,9 +145,9 @@ pub(crate) enum AdminCommand {
     Restore(RestoreArgs),
     /// Copy a running Redis or Valkey, and follow its writes until your application switches.
     ///
-    /// The source keeps serving, and stays as it is. First all keys are copied, then every write follows. Stop it at any
-    /// time; the same command continues, from any machine. With --switch it finishes: it pauses writes at the source,
-    /// copies the last of them, compares keys, and says when to switch.
+    /// The source keeps serving, and stays as it is. First all keys are copied, then every write follows. Stop it at
+    /// any time; the same command continues, from any machine. With --switch it finishes: it pauses writes at the
+    /// source, copies the last of them, compares keys, and says when to switch.
     Import(ImportArgs),
     /// Create certificates for a cluster, and the authority that signs them; contacts no node.
     ///
@@ -339,10 +341,11 @@ pub(crate) struct RestoreArgs {
 }
 
 /// A time between two repetitions: 10s, 5min, 1d.
-fn interval(text: &str) -> Result<Duration, String> {
-    let interval = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+fn interval(text: &str) -> Result<Duration> {
+    let interval =
+        humantime::parse_duration(text).map_err(|error| Error::Usage(error.to_string()))?;
     let is_short = interval < Duration::from_secs(1);
-    if is_short { Err("at least 1s".into()) } else { Ok(interval) }
+    if is_short { Err(Error::Usage("at least 1s".into())) } else { Ok(interval) }
 }
 
 /// Which keys an import compares.

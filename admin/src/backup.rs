@@ -1,5 +1,5 @@
-//! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in object
-//! storage are in `archive`.
+//! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in
+//! object storage are in `archive`.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -8,68 +8,73 @@ use std::time::Duration;
 
 use base::atomic_file;
 use cluster::admin::proto;
+use cluster::survey::{Survey, Surveyed};
 use keyspace::RdbTarget;
 
 use super::archive;
-use super::names::Names;
-use super::rdb_file::{cannot, check};
+use super::names::NameList;
+use super::rdb_file::check;
 use super::survey;
 use crate::args::{AdminArgs, BackupArgs};
-use cluster::survey::{Survey, Surveyed};
+
+use crate::error::{Error, Result};
 
 /// Longest wait for the next piece of a backup.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs the command: into files, or into an archive.
-pub(super) async fn run(args: &AdminArgs, how: &BackupArgs) -> Result<(), String> {
-    let target = target(how.redis.as_deref(), how.valkey.as_deref())?;
-    match archive::address(&how.to) {
-        None if how.archive.follow
-            || how.archive.keep.is_some()
-            || how.archive.key_file.is_some()
-            || how.archive.report.is_some() =>
+pub(super) async fn run(args: &AdminArgs, options: &BackupArgs) -> Result<()> {
+    let target = target(options.redis.as_deref(), options.valkey.as_deref())?;
+    match archive::address(&options.to) {
+        None if options.archive.follow
+            || options.archive.keep.is_some()
+            || options.archive.key_file.is_some()
+            || options.archive.report.is_some() =>
         {
-            Err("--follow, --keep, --key-file and --report need an address such as s3://bucket/folder"
-                .into())
+            Err(Error::Usage(
+                "--follow, --keep, --key-file and --report need an address such as \
+                s3://bucket/folder"
+                    .into(),
+            ))
         }
-        None => backup(args, &how.to, how.without_leader, &target).await,
-        Some(_) if how.without_leader || !target.is_empty() => {
-            Err("--without-leader, --redis and --valkey need a folder".into())
+        None => backup(args, &options.to, options.without_leader, &target).await,
+        Some(_) if options.without_leader || !target.is_empty() => {
+            Err(Error::Usage("--without-leader, --redis and --valkey need a folder".into()))
         }
-        Some(address) => archive::backup(args, address, &how.archive).await,
+        Some(address) => archive::backup(args, address, &options.archive).await,
     }
 }
 
-/// The program for which files are written, as nodes get it: `redis-7.0`. Empty: this one.
-fn target(redis: Option<&str>, valkey: Option<&str>) -> Result<String, String> {
+/// The target program as it is sent to nodes, such as `redis-7.0`. Empty: Ringfort itself.
+fn target(redis: Option<&str>, valkey: Option<&str>) -> Result<String> {
     let (name, version) = match (redis, valkey) {
         (Some(version), _) => ("redis", version),
         (_, Some(version)) => ("valkey", version),
         _ => return Ok(String::new()),
     };
     let target = format!("{name}-{version}");
-    target.parse::<RdbTarget>().map_err(|why| format!("--{name} {version}: {why}"))?;
+    target
+        .parse::<RdbTarget>()
+        .map_err(|why| Error::Usage(format!("--{name} {version}: {why}")))?;
     Ok(target)
 }
 
 /// Writes a file for each shard into `dir`, and reads it back to check it.
-async fn backup(
-    args: &AdminArgs,
-    dir: &Path,
-    without_leader: bool,
-    target: &str,
-) -> Result<(), String> {
+async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str) -> Result<()> {
     let before = survey(args).await?;
     if before.topology.migration.is_some() && !without_leader {
-        return Err("slots are moving: wait until they have moved".into());
+        return Err(Error::Unavailable("slots are moving: wait until they have moved".into()));
     }
-    std::fs::create_dir_all(dir).map_err(|error| cannot("create", dir, &error))?;
+    std::fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     let path = |shard: u32| dir.join(format!("shard-{shard}.rdb"));
     // One shard's file alone is no backup, so the files get their final names only when all are complete.
     let temporary = |shard: u32| dir.join(format!("shard-{shard}.rdb.new"));
     let shards: Vec<u32> = before.topology.shards.iter().map(|shard| shard.id).collect();
     if let Some(there) = shards.iter().map(|shard| path(*shard)).find(|path| path.exists()) {
-        return Err(format!("{} already exists: choose another folder", there.display()));
+        return Err(Error::Usage(format!(
+            "{} already exists: choose another folder",
+            there.display()
+        )));
     }
     for &shard in &shards {
         let source = source(&before, shard, without_leader)?;
@@ -88,15 +93,15 @@ async fn backup(
     let after = survey(args).await?;
     if placement(&after.topology) != placement(&before.topology) {
         // A key may have moved from a shard that was not backed up yet to one that already was.
-        return Err(
-            "slots moved during the backup, so that keys may be missing: start it again".into()
-        );
+        return Err(Error::Unavailable(
+            "slots moved during the backup, so that keys may be missing: start it again".into(),
+        ));
     }
     crate::configuration::save(&after, dir).await?;
     for shard in shards {
         let path = path(shard);
         atomic_file::put(&temporary(shard), &path)
-            .map_err(|error| cannot("write", &path, &error))?;
+            .map_err(|error| Error::file("write", &path, error))?;
     }
     Ok(())
 }
@@ -108,7 +113,7 @@ fn placement(topology: &proto::Topology) -> (u64, u64, Option<&proto::Migration>
 
 /// The node that sends a shard's data, and the log entry that it must have applied before. Prefers a follower
 /// that is ready, since a backup takes memory that the leader needs.
-fn source(survey: &Survey, shard: u32, without_leader: bool) -> Result<(&Surveyed, u64), String> {
+fn source(survey: &Survey, shard: u32, without_leader: bool) -> Result<(&Surveyed, u64)> {
     let replicas = survey.shard(shard).unwrap_or_default();
     if let Some(leader) = survey.leader(shard) {
         let committed = leader.group().map_or(0, |group| group.committed);
@@ -116,14 +121,16 @@ fn source(survey: &Survey, shard: u32, without_leader: bool) -> Result<(&Surveye
         return Ok((follower.unwrap_or(leader), committed));
     }
     if !without_leader {
-        return Err(format!(
+        return Err(Error::Unavailable(format!(
             "shard {shard} has no leader: wait for one, or add --without-leader to back up the \
              most recent replica"
-        ));
+        )));
     }
     let applied = |node: &&Surveyed| node.group().map(|group| group.applied);
     let furthest = replicas.into_iter().filter(|node| applied(node).is_some()).max_by_key(applied);
-    furthest.map(|node| (node, 0)).ok_or_else(|| format!("no replica of shard {shard} answers"))
+    furthest
+        .map(|node| (node, 0))
+        .ok_or_else(|| Error::Unavailable(format!("no replica of shard {shard} answers")))
 }
 
 /// A shard's file.
@@ -132,8 +139,8 @@ struct Written {
     node: u64,
     keys: u64,
     bytes: u64,
-    /// What the program for which it was written cannot read.
-    left_out: Names,
+    /// Keys that the target program cannot load.
+    left_out: NameList,
 }
 
 /// Writes a shard's file.
@@ -142,20 +149,24 @@ async fn back_up(
     survey: &Survey,
     path: &Path,
     target: &str,
-) -> Result<Written, String> {
-    let describe = |error: cluster::admin::AdminError| error.to_string();
-    let mut admin = survey.connect(node).await.map_err(describe)?;
+) -> Result<Written> {
+    let mut admin = survey.connect(node).await?;
     let started = tokio::time::timeout(SILENCE_MAX, admin.backup(applied_min, target)).await;
-    let started = started.map_err(|_| format!("node {} does not answer", node.node_id))?;
-    let mut pieces = started.map_err(describe)?;
+    let started = started
+        .map_err(|_| Error::Unavailable(format!("node {} does not answer", node.node_id)))?;
+    let mut pieces = started?;
 
-    let write = |error: io::Error| cannot("write", path, &error);
+    let write = |error: io::Error| Error::file("write", path, error);
     let mut file = File::create(path).map_err(write)?;
-    let (mut keys, mut bytes, mut left_out) = (0, 0, Names::default());
+    let (mut keys, mut bytes, mut left_out) = (0, 0, NameList::default());
     loop {
         let piece = tokio::time::timeout(SILENCE_MAX, pieces.message()).await;
-        let piece = piece.map_err(|_| format!("node {} stopped sending data", node.node_id))?;
-        match piece.map_err(|status| format!("node {}: {}", node.node_id, status.message()))? {
+        let piece = piece.map_err(|_| {
+            Error::Unavailable(format!("node {} stopped sending data", node.node_id))
+        })?;
+        match piece.map_err(|status| {
+            Error::Unavailable(format!("node {}: {}", node.node_id, status.message()))
+        })? {
             Some(piece) => {
                 file.write_all(&piece.data).map_err(write)?;
                 keys = piece.keys;
@@ -168,14 +179,21 @@ async fn back_up(
     file.sync_all().map_err(write)?;
     let content = check(path)?;
     if let Some(damage) = content.damage {
-        return Err(format!("{}: {damage}", path.display()));
+        return Err(Error::Damaged(format!("{}: {damage}", path.display())));
     }
     if content.keys != keys {
-        return Err(format!("{} has {} keys instead of {keys}", path.display(), content.keys));
+        return Err(Error::Damaged(format!(
+            "{} has {} keys instead of {keys}",
+            path.display(),
+            content.keys
+        )));
     }
     // A node of an older version does not know of targets, and writes its own format.
     if !target.is_empty() && !content.is_for(target) {
-        return Err(format!("node {} cannot write files for {target}: upgrade it", node.node_id));
+        return Err(Error::Refused(format!(
+            "node {} cannot write files for {target}: upgrade it",
+            node.node_id
+        )));
     }
     Ok(Written { node: node.node_id, keys, bytes, left_out })
 }
@@ -186,10 +204,10 @@ mod tests {
 
     #[test]
     fn a_target_is_one_program() {
-        assert_eq!(target(None, None), Ok(String::new()));
-        assert_eq!(target(Some("7.0"), None), Ok("redis-7.0".into()));
-        assert_eq!(target(None, Some("9")), Ok("valkey-9".into()));
-        let refused = target(Some("3.2"), None).unwrap_err();
+        assert_eq!(target(None, None).unwrap(), "");
+        assert_eq!(target(Some("7.0"), None).unwrap(), "redis-7.0");
+        assert_eq!(target(None, Some("9")).unwrap(), "valkey-9");
+        let refused = target(Some("3.2"), None).unwrap_err().to_string();
         assert_eq!(refused, "--redis 3.2: Redis 5.0 is the oldest that is supported");
     }
 

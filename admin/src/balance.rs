@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use cluster::admin::proto;
 use cluster::balance::{ShardLeadership, Transfer, plan};
+use cluster::survey::{Survey, Surveyed};
 
 use super::survey;
 use crate::args::AdminArgs;
-use cluster::survey::{Survey, Surveyed};
+
+use crate::error::Result;
 
 /// Delay between two transfers, each of which delays one shard's writes for a moment.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -15,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Most log entries that a new leader may lag behind. More would delay the writes for longer.
 const LAG_MAX: u64 = 1_000;
 
-pub(super) async fn run(args: &AdminArgs) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
     let transfers = plan(&led(&survey));
     if transfers.is_empty() {
@@ -27,8 +29,8 @@ pub(super) async fn run(args: &AdminArgs) -> Result<(), String> {
         }
         let leader = survey.nodes.iter().find(|node| node.node_id == from);
         let leader = leader.expect("the plan was made of these nodes");
-        let mut admin = survey.connect(leader).await.map_err(|error| error.to_string())?;
-        admin.transfer_leader(shard, Some(to)).await.map_err(|error| error.to_string())?;
+        let mut admin = survey.connect(leader).await?;
+        admin.transfer_leader(shard, Some(to)).await?;
         println!("node {to} leads shard {shard} in place of node {from}");
     }
     Ok(())

@@ -14,6 +14,10 @@ use std::path::Path;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc;
 
+#[cfg(unix)]
+use crate::error::Error;
+use crate::error::Result;
+
 /// Limit of a request. Valid ones are far shorter.
 #[cfg(unix)]
 const LINE_BYTES_MAX: u64 = 64 * 1024;
@@ -58,7 +62,7 @@ impl ClusterChange {
 pub struct ChangeRequest {
     /// The change.
     pub wanted: ClusterChange,
-    /// Leads to the requester.
+    /// Sends progress to the requester.
     pub progress: mpsc::Sender<Progress>,
 }
 
@@ -66,8 +70,10 @@ pub struct ChangeRequest {
 pub enum Progress {
     /// A step was finished.
     Step(String),
-    /// The change was carried out, or has failed.
-    Finished(Result<(), String>),
+    /// The change is complete.
+    Done,
+    /// The change failed, with this message for the requester.
+    Failed(String),
 }
 
 #[cfg(unix)]
@@ -76,8 +82,8 @@ impl Progress {
         let one_line = |text: &str| text.replace(['\n', '\r'], " ");
         match self {
             Progress::Step(text) => format!("say {}\n", one_line(text)),
-            Progress::Finished(Ok(())) => "done\n".into(),
-            Progress::Finished(Err(why)) => format!("failed {}\n", one_line(why)),
+            Progress::Done => "done\n".into(),
+            Progress::Failed(why) => format!("failed {}\n", one_line(why)),
         }
     }
 }
@@ -85,9 +91,9 @@ impl Progress {
 /// Requests a change from the supervisor at this socket, and prints its progress. `None`: no supervisor listens
 /// there.
 #[cfg(unix)]
-pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Result<(), String>> {
+pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Result<()>> {
     let mut stream = tokio::net::UnixStream::connect(socket).await.ok()?;
-    let broke = |error: std::io::Error| format!("`ringfort up` does not answer: {error}");
+    let broke = |error: std::io::Error| Error::context("`ringfort up` does not answer", error);
     if let Err(error) = stream.write_all(wanted.line().as_bytes()).await {
         return Some(Err(broke(error)));
     }
@@ -96,12 +102,18 @@ pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Resu
         match lines.next_line().await {
             Ok(Some(line)) => match line.split_once(' ') {
                 Some(("say", text)) => print_progress(text),
-                Some(("failed", why)) => return Some(Err(why.to_owned())),
+                Some(("failed", why)) => return Some(Err(Error::Refused(why.to_owned()))),
                 _ if line == "done" => return Some(Ok(())),
-                _ => return Some(Err(format!("unexpected answer from `ringfort up`: {line:?}"))),
+                _ => {
+                    return Some(Err(Error::Protocol(format!(
+                        "unexpected answer from `ringfort up`: {line:?}"
+                    ))));
+                }
             },
             Ok(None) => {
-                return Some(Err("`ringfort up` ended before the change was complete".into()));
+                return Some(Err(Error::Incomplete(
+                    "`ringfort up` ended before the change was complete".into(),
+                )));
             }
             Err(error) => return Some(Err(broke(error))),
         }
@@ -110,7 +122,7 @@ pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Resu
 
 /// Without Unix sockets no supervisor listens.
 #[cfg(not(unix))]
-pub async fn request_change(_socket: &Path, _wanted: ClusterChange) -> Option<Result<(), String>> {
+pub async fn request_change(_socket: &Path, _wanted: ClusterChange) -> Option<Result<()>> {
     None
 }
 
@@ -166,8 +178,8 @@ async fn serve_request(stream: tokio::net::UnixStream, requests: mpsc::Sender<Ch
             }
         }
         None => {
-            let why = Err(format!("unknown request {:?}", line.trim()));
-            let _ = progress.send(Progress::Finished(why)).await;
+            let why = format!("unknown request {:?}", line.trim());
+            let _ = progress.send(Progress::Failed(why)).await;
         }
     }
     while let Some(update) = updates.recv().await {

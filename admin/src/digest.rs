@@ -5,13 +5,15 @@
 
 use cluster::admin::AdminError;
 use cluster::admin::proto::DigestResponse;
+use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
 
 use super::print_json;
 use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
-use cluster::survey::{Survey, Surveyed};
+
+use crate::error::{Error, Result};
 
 /// Attempts before a shard counts as not comparable because of writes.
 const ATTEMPTS_MAX: usize = 10;
@@ -50,7 +52,7 @@ struct ReplicaDigest {
 }
 
 /// Compares all shards and prints the result.
-pub(super) async fn run(args: &AdminArgs) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
     let mut shards = Vec::new();
     for shard in &survey.topology.shards {
@@ -63,10 +65,13 @@ pub(super) async fn run(args: &AdminArgs) -> Result<(), String> {
     }
     let bad = |verdict| shards.iter().find(|shard| shard.verdict == verdict);
     if let Some(shard) = bad(Verdict::Different) {
-        return Err(format!("the replicas of shard {} differ", shard.shard));
+        return Err(Error::Damaged(format!("the replicas of shard {} differ", shard.shard)));
     }
     match bad(Verdict::Unknown) {
-        Some(shard) => Err(format!("the replicas of shard {} could not be compared", shard.shard)),
+        Some(shard) => Err(Error::Unavailable(format!(
+            "the replicas of shard {} could not be compared",
+            shard.shard
+        ))),
         None => Ok(()),
     }
 }

@@ -2,8 +2,10 @@
 
 use cluster::survey::Survey;
 
+use crate::error::{Error, Result};
+
 /// Fails if a node has evicted keys since a survey.
-pub(crate) async fn expect_none_since(before: &Survey) -> Result<(), String> {
+pub(crate) async fn expect_none_since(before: &Survey) -> Result<()> {
     let Some(now) = Survey::of(before.topology.clone(), &before.wire).await else { return Ok(()) };
     let has_evicted = before.nodes.iter().zip(&now.nodes).any(|(before, now)| {
         let before = before.answer.as_ref().map(|status| status.evicted_keys);
@@ -13,7 +15,11 @@ pub(crate) async fn expect_none_since(before: &Survey) -> Result<(), String> {
         })
     });
     match has_evicted {
-        true => Err("the cluster has evicted keys, so some are missing: raise maxmemory or add shards, and run this again".into()),
+        true => Err(Error::Refused(
+            "the cluster has evicted keys, so some are missing: raise maxmemory or add \
+            shards, and run this again"
+                .into(),
+        )),
         false => Ok(()),
     }
 }

@@ -11,8 +11,10 @@ mod certs;
 mod configuration;
 pub mod control;
 mod digest;
+mod error;
 mod evictions;
 mod import;
+mod legacy;
 mod moment;
 mod names;
 mod rdb_file;
@@ -27,30 +29,30 @@ mod upgrade;
 
 use cluster::Address;
 use cluster::admin::{Admin, AdminError};
+use cluster::survey::Survey;
 use tls::{Credentials, Wire};
 
 pub use crate::args::AdminArgs;
 use crate::args::AdminCommand;
 use crate::control::ClusterChange;
+pub use crate::error::Error;
+use crate::error::Result;
 pub use crate::scale::{check_second_shard, is_spread};
-use cluster::survey::Survey;
 
 /// The peer addresses that are tried without --node: the first node of `ringfort up`, then a standalone node.
 const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];
 
-/// Runs one admin command. An error is one sentence for the user.
-pub fn run(args: &AdminArgs) -> Result<(), String> {
+/// Runs one admin command.
+pub fn run(args: &AdminArgs) -> Result<()> {
     exit_on_closed_pipe();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
+        .map_err(|error| Error::context("cannot start", error))?;
     runtime.block_on(async {
         match effect(&args.command) {
-            Some(effect) if args.node.is_empty() => {
-                carry_out(&find_node(args, effect).await?).await
-            }
-            _ => carry_out(args).await,
+            Some(effect) if args.node.is_empty() => execute(&find_node(args, effect).await?).await,
+            _ => execute(args).await,
         }
     })
 }
@@ -68,7 +70,7 @@ fn exit_on_closed_pipe() {
     }));
 }
 
-async fn carry_out(args: &AdminArgs) -> Result<(), String> {
+async fn execute(args: &AdminArgs) -> Result<()> {
     match args.command {
         AdminCommand::Ring { shards, to } => ring::print(shards, to, args.json),
         AdminCommand::Status => status(args).await,
@@ -98,9 +100,9 @@ async fn carry_out(args: &AdminArgs) -> Result<(), String> {
         AdminCommand::Certs { ref folder, ref cluster, ref nodes, ref hosts, days } => {
             certs::make(folder, cluster, nodes, hosts, days)
         }
-        AdminCommand::Backup(ref how) => backup::run(args, how).await,
-        AdminCommand::Backups(ref how) => archive::list(args, how).await,
-        AdminCommand::Restore(ref how) => restore::run(args, how).await,
+        AdminCommand::Backup(ref options) => backup::run(args, options).await,
+        AdminCommand::Backups(ref options) => archive::list(args, options).await,
+        AdminCommand::Restore(ref options) => restore::run(args, options).await,
         AdminCommand::Import(ref import) => import::run(args, import).await,
         AdminCommand::Digest => digest::run(args).await,
         AdminCommand::Checkpoint => checkpoint(args).await,
@@ -145,7 +147,7 @@ fn effect(command: &AdminCommand) -> Option<Effect> {
 }
 
 /// Adds the node to ask, if the user named none: the first default address that answers.
-async fn find_node(args: &AdminArgs, effect: Effect) -> Result<AdminArgs, String> {
+async fn find_node(args: &AdminArgs, effect: Effect) -> Result<AdminArgs> {
     let wire = wire(args)?;
     let mut errors = Vec::new();
     for node in DEFAULT_NODES {
@@ -162,23 +164,23 @@ async fn find_node(args: &AdminArgs, effect: Effect) -> Result<AdminArgs, String
         }
     }
     let hint = "name a node's peer address with --node";
-    Err(format!("{}; {hint}{}", errors.join(", "), tls_hint(args)))
+    Err(Error::Unavailable(format!("{}; {hint}{}", errors.join(", "), tls_hint(args))))
 }
 
 /// The notice about a node that was found without --node. If only the `second` address answers, the first node
 /// may be down, and the second may belong to another cluster. That one must not be changed by mistake.
-fn fallback_notice(node: &Address, second: bool, effect: Effect) -> Result<Option<String>, String> {
+fn fallback_notice(node: &Address, second: bool, effect: Effect) -> Result<Option<String>> {
     let first = DEFAULT_NODES[0];
     match effect {
         _ if !second => Ok(None),
         Effect::Reads => Ok(Some(format!("no node answers at {first}: asking {node}"))),
-        Effect::Changes => {
-            Err(format!("no node answers at {first}: to use the one at {node}, add --node {node}"))
-        }
+        Effect::Changes => Err(Error::Usage(format!(
+            "no node answers at {first}: to use the one at {node}, add --node {node}"
+        ))),
     }
 }
 
-async fn status(args: &AdminArgs) -> Result<(), String> {
+async fn status(args: &AdminArgs) -> Result<()> {
     let report = status::report(&survey(args).await?);
     if args.json {
         print_json(&report);
@@ -186,27 +188,29 @@ async fn status(args: &AdminArgs) -> Result<(), String> {
         print!("{}", status::render(&report));
     }
     match report.shards.iter().find(|shard| shard.leader.is_none()) {
-        Some(shard) => Err(format!("shard {} has no leader", shard.id)),
+        Some(shard) => Err(Error::Unavailable(format!("shard {} has no leader", shard.id))),
         None => Ok(()),
     }
 }
 
-async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Result<(), String> {
+async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Result<()> {
     let survey = survey(args).await?;
-    let replicas = survey.shard(shard).ok_or_else(|| format!("there is no shard {shard}"))?;
+    let replicas =
+        survey.shard(shard).ok_or_else(|| Error::Usage(format!("there is no shard {shard}")))?;
     if let Some(to) = to
         && !replicas.iter().any(|replica| replica.node_id == to)
     {
         let ids: Vec<String> = replicas.iter().map(|r| r.node_id.to_string()).collect();
         let ids = ids.join(", ");
-        return Err(format!(
+        return Err(Error::Usage(format!(
             "node {to} is not a replica of shard {shard}, but these nodes are: {ids}"
-        ));
+        )));
     }
-    let leader =
-        survey.leader(shard).ok_or_else(|| format!("shard {shard} has no leader to ask"))?;
-    let mut admin = survey.connect(leader).await.map_err(|error| error.to_string())?;
-    let new = admin.transfer_leader(shard, to).await.map_err(|error| error.to_string())?;
+    let leader = survey
+        .leader(shard)
+        .ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader to ask")))?;
+    let mut admin = survey.connect(leader).await?;
+    let new = admin.transfer_leader(shard, to).await?;
     if args.json {
         print_json(&serde_json::json!({ "shard": shard, "before": leader.node_id, "leader": new }));
     } else if new == leader.node_id {
@@ -217,19 +221,19 @@ async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Resul
     Ok(())
 }
 
-async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<(), String> {
+async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<()> {
     if !lose_writes {
-        return Err(format!(
+        return Err(Error::Usage(format!(
             "this can lose acknowledged writes that only the original data folder of node {id} \
              has: restore that folder, or wait until a leader has filled this one; if neither is \
              possible, add --lose-writes"
-        ));
+        )));
     }
     let survey = survey(args).await?;
     let replica = survey.replicas().iter().find(|replica| replica.node_id == id);
-    let replica = replica.ok_or_else(|| format!("there is no node {id}"))?;
+    let replica = replica.ok_or_else(|| Error::Usage(format!("there is no node {id}")))?;
     let accepted = async { survey.connect(replica).await?.accept_data().await }.await;
-    let accepted = accepted.map_err(|error| format!("node {id}: {error}"))?;
+    let accepted = accepted.map_err(|error| Error::context(format!("node {id}"), error))?;
     if args.json {
         print_json(&serde_json::json!({ "node": id, "accepted": accepted }));
     } else if accepted {
@@ -242,7 +246,7 @@ async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<(),
     Ok(())
 }
 
-async fn checkpoint(args: &AdminArgs) -> Result<(), String> {
+async fn checkpoint(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
     let mut rows = Vec::new();
     let mut failed = None;
@@ -252,7 +256,7 @@ async fn checkpoint(args: &AdminArgs) -> Result<(), String> {
             Ok(index) => rows.push((replica.node_id, Some(*index))),
             Err(error) => {
                 rows.push((replica.node_id, None));
-                failed = Some(format!("node {}: {error}", replica.node_id));
+                failed = Some(Error::context(format!("node {}", replica.node_id), error.clone()));
             }
         }
     }
@@ -270,16 +274,16 @@ async fn checkpoint(args: &AdminArgs) -> Result<(), String> {
 }
 
 /// Asks the given node, and then every node in its topology.
-async fn survey(args: &AdminArgs) -> Result<Survey, String> {
+async fn survey(args: &AdminArgs) -> Result<Survey> {
     let wire = wire(args)?;
-    ask_first(args, async |node| Survey::from(node, &wire).await).await
+    first_answer(args, async |node| Survey::from(node, &wire).await).await
 }
 
 /// Asks the given nodes in turn, until one answers.
-async fn ask_first<T>(
+async fn first_answer<T>(
     args: &AdminArgs,
     ask: impl AsyncFn(&Address) -> Result<T, AdminError>,
-) -> Result<T, String> {
+) -> Result<T> {
     let mut errors = Vec::new();
     for node in &args.node {
         match ask(node).await {
@@ -287,13 +291,13 @@ async fn ask_first<T>(
             Err(error) => errors.push(error.to_string()),
         }
     }
-    Err(format!("{}{}", errors.join(", "), tls_hint(args)))
+    Err(Error::Unavailable(format!("{}{}", errors.join(", "), tls_hint(args))))
 }
 
 /// How to connect to the nodes: with TLS or without.
-fn wire(args: &AdminArgs) -> Result<Wire, String> {
+fn wire(args: &AdminArgs) -> Result<Wire> {
     match &args.tls_dir {
-        Some(dir) => Credentials::load(dir).map(Wire::Tls).map_err(|trouble| trouble.to_string()),
+        Some(dir) => Ok(Wire::Tls(Credentials::load(dir)?)),
         None => Ok(Wire::Plain),
     }
 }
@@ -323,19 +327,19 @@ mod tests {
             "b" => Ok(node.port),
             _ => Err(AdminError::Unreachable { address: node.clone(), why: why.clone() }),
         };
-        assert_eq!(ask_first(&args, ask).await, Ok(2));
+        assert_eq!(first_answer(&args, ask).await.unwrap(), 2);
         let args = AdminArgs { node: args.node[..1].to_vec(), ..args };
-        let error = ask_first(&args, ask).await.unwrap_err();
+        let error = first_answer(&args, ask).await.unwrap_err().to_string();
         assert!(error.starts_with("a:1 is unreachable: down; "), "{error}");
     }
 
     #[test]
     fn another_cluster_is_changed_only_with_an_explicit_node() {
         let node = DEFAULT_NODES[1].parse().unwrap();
-        assert_eq!(fallback_notice(&node, false, Effect::Changes), Ok(None));
+        assert_eq!(fallback_notice(&node, false, Effect::Changes).unwrap(), None);
         let notice = fallback_notice(&node, true, Effect::Reads).unwrap().unwrap();
         assert_eq!(notice, "no node answers at 127.0.0.1:17000: asking 127.0.0.1:16379");
-        let refused = fallback_notice(&node, true, Effect::Changes).unwrap_err();
+        let refused = fallback_notice(&node, true, Effect::Changes).unwrap_err().to_string();
         assert!(refused.ends_with("add --node 127.0.0.1:16379"), "{refused}");
         assert_eq!(effect(&AdminCommand::BalanceLeaders), Some(Effect::Changes));
     }

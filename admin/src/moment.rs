@@ -55,6 +55,17 @@ const ZONES: [(&str, i8); 19] = [
     ("PST", -8),
 ];
 
+/// Why a text is not accepted as a moment. Each message says how to write it instead.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MomentError {
+    #[error("{FORMS}")]
+    Invalid,
+    #[error("this number could be a date or a Unix time: {FORMS}")]
+    AmbiguousNumber,
+    #[error("{0} may mean several time zones: write its offset instead, such as +05:30")]
+    AmbiguousZone(String),
+}
+
 /// A moment, and how its text was understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
@@ -78,38 +89,39 @@ pub(crate) fn shown(ms: u64) -> String {
 }
 
 /// Reads a moment. The error says why it is not clear.
-pub(crate) fn parse(text: &str) -> Result<Moment, String> {
+pub(crate) fn parse(text: &str) -> Result<Moment, MomentError> {
     let text = text.trim().trim_matches(['[', ']']);
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (at, assumed) = if let Some(seconds) = text.strip_prefix('@').filter(|rest| is_number(rest))
     {
-        (after_1970(seconds, 1.0)?, "")
+        (from_unix(seconds, 1.0)?, "")
     } else if is_number(text) {
         match text.split('.').next().map_or(0, str::len) {
-            10 => (after_1970(text, 1.0)?, ", taken as Unix seconds"),
-            13 => (after_1970(text, 1e-3)?, ", taken as Unix milliseconds"),
-            _ => return Err(format!("this number could be a date or a Unix time: {FORMS}")),
+            10 => (from_unix(text, 1.0)?, ", taken as Unix seconds"),
+            13 => (from_unix(text, 1e-3)?, ", taken as Unix milliseconds"),
+            _ => return Err(MomentError::AmbiguousNumber),
         }
     } else if text.eq_ignore_ascii_case("now") {
         (Timestamp::now(), "")
     } else if let Some(ago) = text.strip_suffix("ago") {
-        let ago = humantime::parse_duration(ago.trim()).map_err(|_| FORMS)?;
-        (Timestamp::now().checked_sub(ago).map_err(|_| FORMS)?, "")
+        let ago = humantime::parse_duration(ago.trim()).map_err(|_| MomentError::Invalid)?;
+        (Timestamp::now().checked_sub(ago).map_err(|_| MomentError::Invalid)?, "")
     } else {
         date(text)?
     };
-    let ms = u64::try_from(at.as_millisecond()).map_err(|_| FORMS)?;
+    let ms = u64::try_from(at.as_millisecond()).map_err(|_| MomentError::Invalid)?;
     Ok(Moment { ms, text: text.into(), assumed })
 }
 
-fn after_1970(number: &str, unit_seconds: f64) -> Result<Timestamp, &'static str> {
-    let seconds = number.parse::<f64>().map_err(|_| FORMS)? * unit_seconds;
+fn from_unix(number: &str, unit_seconds: f64) -> Result<Timestamp, MomentError> {
+    let seconds = number.parse::<f64>().map_err(|_| MomentError::Invalid)? * unit_seconds;
     // Rounded, since a fraction is not exact.
-    let since = SignedDuration::try_from_secs_f64(seconds + 0.000_01).map_err(|_| FORMS)?;
-    Timestamp::from_duration(since).map_err(|_| FORMS)
+    let since =
+        SignedDuration::try_from_secs_f64(seconds + 0.000_01).map_err(|_| MomentError::Invalid)?;
+    Timestamp::from_duration(since).map_err(|_| MomentError::Invalid)
 }
 
-fn date(text: &str) -> Result<(Timestamp, &'static str), String> {
+fn date(text: &str) -> Result<(Timestamp, &'static str), MomentError> {
     // JavaScript adds the zone's long name.
     let mut words: Vec<&str> = text.split(" (").next().unwrap_or(text).split_whitespace().collect();
     if let [_, _, _, .., zone, year] = &mut words[..]
@@ -137,13 +149,13 @@ fn date(text: &str) -> Result<(Timestamp, &'static str), String> {
             rest if let Some(offset) = zone(rest)? => (offset, ""),
             _ => continue,
         };
-        return Ok((offset.to_timestamp(civil).map_err(|_| FORMS)?, assumed));
+        return Ok((offset.to_timestamp(civil).map_err(|_| MomentError::Invalid)?, assumed));
     }
-    Err(FORMS.into())
+    Err(MomentError::Invalid)
 }
 
 /// `None`: it is no zone.
-fn zone(text: &str) -> Result<Option<Offset>, String> {
+fn zone(text: &str) -> Result<Option<Offset>, MomentError> {
     // Go writes both the offset and the name.
     let text = text
         .split_once(' ')
@@ -158,9 +170,7 @@ fn zone(text: &str) -> Result<Option<Offset>, String> {
     let named = ZONES.iter().chain(&[("Z", 0)]).find(|(name, _)| name.eq_ignore_ascii_case(text));
     match named {
         Some((_, hours)) => Ok(Offset::from_hours(*hours).ok()),
-        None if is_name(text) => Err(format!(
-            "{text} may mean several time zones: write its offset instead, such as +05:30"
-        )),
+        None if is_name(text) => Err(MomentError::AmbiguousZone(text.into())),
         None => Ok(None),
     }
 }
@@ -196,7 +206,8 @@ mod tests {
     #[test]
     fn what_is_not_clear_is_refused() {
         let texts = "yesterday|@x|@-5|-3h ago|2026-13-01T00:00:00Z|01/02/2026 03:00:00|20261222|03:00|26-12-22 03:00||\
-            2026-12-22 03:00:00 CST|2026-12-22 15:00:00 AM|Mon Dec 22 03:00:00 UTC 2026|2026-12-22 03:00:00 Europe/Berlin";
+            2026-12-22 03:00:00 CST|2026-12-22 15:00:00 AM|Mon Dec 22 03:00:00 UTC 2026|2026-12-22 03:00:00 \
+            Europe/Berlin";
         texts
             .split('|')
             .for_each(|text| assert!(parse(text).is_err(), "{text}: {:?}", parse(text)));

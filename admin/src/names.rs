@@ -5,12 +5,12 @@ const NAMES_MAX: usize = 50;
 
 /// The first names, and the number of all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Names {
+pub(super) struct NameList {
     first: Vec<String>,
     count: u64,
 }
 
-impl Names {
+impl NameList {
     pub(super) fn push(&mut self, name: String) {
         self.count += 1;
         if self.first.len() < NAMES_MAX {
@@ -27,7 +27,7 @@ impl Names {
     }
 
     /// Adds the names of another list.
-    pub(super) fn add(&mut self, other: Names) {
+    pub(super) fn add(&mut self, other: NameList) {
         let kept = other.first.len() as u64;
         other.first.into_iter().for_each(|name| self.push(name));
         self.count += other.count - kept;
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn all_names_are_counted_and_the_first_are_kept() {
-        let (mut one, mut all) = (Names::default(), Names::default());
+        let (mut one, mut all) = (NameList::default(), NameList::default());
         (0..NAMES_MAX + 3).for_each(|name| one.push(name.to_string()));
         all.push("first".into());
         all.add(one);

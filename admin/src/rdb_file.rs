@@ -1,19 +1,16 @@
 //! Reads RDB files record by record, and checks them.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use keyspace::{RdbChecksum, RdbReader, RdbTarget, Record};
 
-use super::names::Names;
+use super::names::NameList;
+use crate::error::{Error, Result};
 
 /// Read from a file at once.
 const READ_BYTES: usize = 1024 * 1024;
-
-pub(super) fn cannot(what: &str, path: &Path, error: &io::Error) -> String {
-    format!("cannot {what} {}: {error}", path.display())
-}
 
 /// What a file contains.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -23,7 +20,7 @@ pub(super) struct Content {
     pub(super) database_max: u64,
     pub(super) has_library: bool,
     /// What cannot be loaded, and why.
-    pub(super) unreadable: Names,
+    pub(super) unreadable: NameList,
     /// What is wrong with the file, and where.
     pub(super) damage: Option<String>,
     /// The version of the format, if it is newer than this program.
@@ -39,7 +36,7 @@ impl Content {
 }
 
 /// Reads a whole file.
-pub(super) fn check(path: &Path) -> Result<Content, String> {
+pub(super) fn check(path: &Path) -> Result<Content> {
     let mut records = Records::open(path)?;
     let (mut content, mut last) = (Content::default(), None);
     while let Some(record) = records.next()? {
@@ -69,12 +66,12 @@ pub(super) fn check(path: &Path) -> Result<Content, String> {
 
 /// Checks a file whose records end at `end`. A file that was sent from one server to another can have a mark after its
 /// checksum.
-fn has_right_checksum(path: &Path, end: u64) -> Result<bool, String> {
-    let file = File::open(path).map_err(|error| cannot("read", path, &error))?;
+fn has_right_checksum(path: &Path, end: u64) -> Result<bool> {
+    let file = File::open(path).map_err(|error| Error::file("read", path, error))?;
     let mut file = file.take(end + RdbChecksum::BYTES);
     let (mut checksum, mut piece) = (RdbChecksum::default(), vec![0; READ_BYTES]);
     loop {
-        match file.read(&mut piece).map_err(|error| cannot("read", path, &error))? {
+        match file.read(&mut piece).map_err(|error| Error::file("read", path, error))? {
             0 => return Ok(checksum.is_whole()),
             bytes => checksum.add(&piece[..bytes]),
         }
@@ -99,21 +96,22 @@ pub(super) struct Records {
 
 impl Records {
     /// Refuses a file that is none of Redis or Valkey.
-    pub(super) fn open(path: &Path) -> Result<Records, String> {
-        let file = File::open(path).map_err(|error| cannot("read", path, &error))?;
+    pub(super) fn open(path: &Path) -> Result<Records> {
+        let file = File::open(path).map_err(|error| Error::file("read", path, error))?;
         let (reader, bytes) = (RdbReader::default(), Vec::new());
         let (path, header) = (path.to_path_buf(), Vec::new());
         let (at, end, is_all, damage) = (0, 0, false, None);
         let mut records = Records { path, file, reader, bytes, at, end, header, is_all, damage };
         records.read_more()?;
         let header = RdbChecksum::header_of(&records.bytes).map(<[u8]>::to_vec);
-        records.header =
-            header.ok_or_else(|| format!("{} is not an RDB file", records.path.display()))?;
+        records.header = header.ok_or_else(|| {
+            Error::Usage(format!("{} is not an RDB file", records.path.display()))
+        })?;
         Ok(records)
     }
 
     /// The next record. `None`: there are no more, or the rest is damaged.
-    pub(super) fn next(&mut self) -> Result<Option<Record<'static>>, String> {
+    pub(super) fn next(&mut self) -> Result<Option<Record<'static>>> {
         loop {
             match self.reader.next(&self.bytes[self.at..]) {
                 Ok(Some((bytes, record))) => {
@@ -144,12 +142,12 @@ impl Records {
     }
 
     /// At least doubles what was read of a record, so that a long one is not parsed too often.
-    fn read_more(&mut self) -> Result<(), String> {
+    fn read_more(&mut self) -> Result<()> {
         self.bytes.drain(..self.at);
         self.at = 0;
         let more = self.bytes.len().max(READ_BYTES) as u64;
         let read = (&mut self.file).take(more).read_to_end(&mut self.bytes);
-        let read = read.map_err(|error| cannot("read", &self.path, &error))?;
+        let read = read.map_err(|error| Error::file("read", &self.path, error))?;
         self.is_all = (read as u64) < more;
         Ok(())
     }
@@ -159,7 +157,7 @@ impl Records {
 mod tests {
     use super::*;
 
-    fn check_bytes(bytes: &[u8]) -> Result<Content, String> {
+    fn check_bytes(bytes: &[u8]) -> Result<Content> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("dump.rdb");
         std::fs::write(&path, bytes).unwrap();
@@ -177,7 +175,12 @@ mod tests {
         assert_eq!(check_bytes(&[&whole[..], &[b'm'; 40]].concat()).unwrap().damage, None);
         let wrong = [&whole[..whole.len() - 1], b"\x07"].concat();
         assert!(damage(&wrong).contains("checksum is wrong"));
-        assert!(check_bytes(b"*1\r\n$4\r\nPING\r\n").unwrap_err().ends_with("is not an RDB file"));
+        assert!(
+            check_bytes(b"*1\r\n$4\r\nPING\r\n")
+                .unwrap_err()
+                .to_string()
+                .ends_with("is not an RDB file")
+        );
     }
 
     #[test]

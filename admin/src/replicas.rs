@@ -4,22 +4,24 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::Address;
-use cluster::admin::{Admin, AdminError, proto};
-
-use super::survey;
+use cluster::admin::{Admin, proto};
 use cluster::survey::{Survey, Surveyed};
+use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use shard::base::settings::shared::is_shared;
 use tls::Wire;
 
+use super::survey;
+
 use crate::args::AdminArgs;
 use crate::control::{self, ClusterChange};
-use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
+
+use crate::error::{Error, Result};
 
 /// Interval at which to check whether a node was started.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Passes a change to the `ringfort up` that runs the cluster. Without one, prints the commands to run instead.
-pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<(), String> {
+pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()> {
     let survey = survey(args).await?;
     let answers = survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok());
     let mut supervisors = answers.map(|answer| &answer.supervisor).filter(|path| !path.is_empty());
@@ -30,18 +32,18 @@ pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()
     }
     match wanted {
         ClusterChange::Replicas(count) => print_manual_steps(&survey, count as usize),
-        ClusterChange::Replaced(old) => Err(format!(
+        ClusterChange::Replaced(old) => Err(Error::Refused(format!(
             "these nodes do not run under `ringfort up`: run `ringfort admin add-replica`, then \
              `ringfort admin remove-replica {old}`"
-        )),
+        ))),
         ClusterChange::Shards(_) | ClusterChange::ShardsByForce(_) => {
-            Err("`ringfort admin scale` changes shards".into())
+            Err(Error::Usage("`ringfort admin scale` changes shards".into()))
         }
     }
 }
 
 /// Prints the commands that change the number of replicas without a supervisor.
-fn print_manual_steps(survey: &Survey, count: usize) -> Result<(), String> {
+fn print_manual_steps(survey: &Survey, count: usize) -> Result<()> {
     let mut steps = Vec::new();
     for shard in &survey.topology.shards {
         let have = shard.replicas.len();
@@ -59,9 +61,9 @@ fn print_manual_steps(survey: &Survey, count: usize) -> Result<(), String> {
         return Ok(());
     }
     let steps = steps.join("\n  ");
-    Err(format!(
+    Err(Error::Refused(format!(
         "these nodes do not run under `ringfort up`: run these commands in order:\n  {steps}"
-    ))
+    )))
 }
 
 /// Reserves a replica, prints how to start its node, waits for the node, and adds it to its shard.
@@ -71,28 +73,28 @@ pub(super) async fn add(
     client: &Address,
     peer: Option<&Address>,
     http: Option<&Address>,
-) -> Result<(), String> {
+) -> Result<()> {
     let survey = survey(args).await?;
     let peer = or_derived(peer, client, PEER_PORT_OFFSET)?;
     let http = or_derived(http, client, HTTP_PORT_OFFSET)?;
-    let mut admin = any(&survey).await?;
+    let mut admin = connect_any(&survey).await?;
     let mut replica = proto::Replica {
         node_id: 0,
         client: client.to_string(),
         peer: peer.to_string(),
         http: http.to_string(),
     };
-    let describe = |error: AdminError| error.to_string();
-    replica.node_id = admin.reserve_replica(shard, replica.clone()).await.map_err(describe)?;
+
+    replica.node_id = admin.reserve_replica(shard, replica.clone()).await?;
     let id = replica.node_id;
     let is_running = answers_as(&peer, &survey.wire, id).await;
     let groups = survey.nodes.iter().filter_map(Surveyed::group);
     if !is_running && groups.flat_map(|group| &group.voters).any(|voter| *voter == id) {
-        return Err(format!(
+        return Err(Error::Refused(format!(
             "node {id} is already a voter, but does not answer at {peer}: start it with its \
              old data; if they are lost, first run `ringfort admin remove-replica {id}`, since an \
              empty node must not vote in its place"
-        ));
+        )));
     }
     println!("{}", configuration(&survey, shard, &replica));
     if !is_running {
@@ -105,17 +107,18 @@ pub(super) async fn add(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    admin.add_replica(id).await.map_err(describe)?;
+    admin.add_replica(id).await?;
     println!("# node {id} has joined shard {shard} as a voter");
     Ok(())
 }
 
-pub(super) async fn remove(args: &AdminArgs, old: u64) -> Result<(), String> {
+pub(super) async fn remove(args: &AdminArgs, old: u64) -> Result<()> {
     let survey = survey(args).await?;
     let mut others = survey.nodes.iter().filter(|node| node.node_id != old && node.answer.is_ok());
-    let other = others.next_back().ok_or("no other node answers")?;
-    let mut admin = survey.connect(other).await.map_err(|error| error.to_string())?;
-    admin.remove_replica(old).await.map_err(|error| error.to_string())?;
+    let other =
+        others.next_back().ok_or_else(|| Error::Unavailable("no other node answers".into()))?;
+    let mut admin = survey.connect(other).await?;
+    admin.remove_replica(old).await?;
     println!("node {old} has left: stop its process, and never use its id and data again");
     Ok(())
 }
@@ -124,9 +127,9 @@ pub(super) async fn announce(
     args: &AdminArgs,
     node_id: u64,
     address: Option<&Address>,
-) -> Result<(), String> {
-    let mut admin = any(&survey(args).await?).await?;
-    admin.announce(node_id, address).await.map_err(|error| error.to_string())?;
+) -> Result<()> {
+    let mut admin = connect_any(&survey(args).await?).await?;
+    admin.announce(node_id, address).await?;
     match address {
         Some(address) => println!("clients outside reach node {node_id} at {address}"),
         None => println!("clients outside do not reach node {node_id}: the others serve for it"),
@@ -134,9 +137,14 @@ pub(super) async fn announce(
     Ok(())
 }
 
-async fn any(survey: &Survey) -> Result<Admin, String> {
-    let node = survey.nodes.iter().find(|node| node.answer.is_ok()).ok_or("no node answers")?;
-    survey.connect(node).await.map_err(|error| error.to_string())
+/// Connects to any node that answers.
+pub(super) async fn connect_any(survey: &Survey) -> Result<Admin> {
+    let node = survey
+        .nodes
+        .iter()
+        .find(|node| node.answer.is_ok())
+        .ok_or_else(|| Error::Unavailable("no node answers".into()))?;
+    Ok(survey.connect(node).await?)
 }
 
 async fn answers_as(peer: &Address, wire: &Wire, id: u64) -> bool {
@@ -144,15 +152,15 @@ async fn answers_as(peer: &Address, wire: &Wire, id: u64) -> bool {
     answer.is_ok_and(|answer| answer.node_id == id)
 }
 
-fn or_derived(given: Option<&Address>, client: &Address, offset: u16) -> Result<Address, String> {
+fn or_derived(given: Option<&Address>, client: &Address, offset: u16) -> Result<Address> {
     if let Some(given) = given {
         return Ok(given.clone());
     }
     let port = client.port.checked_add(offset);
     let port = port.ok_or_else(|| {
-        format!(
+        Error::Usage(format!(
             "there are no ports for peers and HTTP above that of {client}: add --peer and --http"
-        )
+        ))
     })?;
     Ok(Address { host: client.host.clone(), port })
 }
@@ -174,9 +182,6 @@ fn certificate_hint(cluster: &str, node_id: u64, host: &str) -> String {
     )
 }
 
-/// The feature level from which a node gets the password and the shared settings from its cluster.
-const SHARED_SETTINGS_LEVEL: u32 = 3;
-
 /// The file to start the node with.
 fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> String {
     let topology = &survey.topology;
@@ -191,7 +196,7 @@ fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> Strin
     }
     // Those of the shard's leader. The cluster's own settings and its password need no file.
     let leader = survey.leader(shard).and_then(|leader| leader.answer.as_ref().ok());
-    let has_shared = leader.is_some_and(|status| status.level >= SHARED_SETTINGS_LEVEL);
+    let has_shared = leader.is_some_and(crate::legacy::has_shared_settings);
     for setting in leader.iter().flat_map(|status| &status.settings) {
         let is_known = setting.name == "tls-cluster" || (has_shared && is_shared(&setting.name));
         if !setting.is_default && !is_known {

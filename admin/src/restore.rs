@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{Admin, proto};
 use futures::StreamExt;
 use keyspace::Record;
@@ -10,11 +11,12 @@ use raft::PAYLOAD_BYTES_MAX;
 use shard::base::clock::unix_ms;
 
 use super::archive;
-use super::names::Names;
+use super::names::NameList;
 use super::rdb_file::{Content, Records, check};
 use super::survey;
 use crate::args::{AdminArgs, RestoreArgs};
-use cluster::STANDALONE_CLUSTER_ID;
+
+use crate::error::{Error, Result};
 
 /// Bytes of keys that are restored by one call, unless a single one has more.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -25,29 +27,25 @@ const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 16 * BATCH_BYTES;
 const BATCHES_MAX: usize = 4;
 
 /// Fails if the target does not have the databases of some keys.
-fn expect_databases(
-    path: &Path,
-    content: &Content,
-    target: &proto::Topology,
-) -> Result<(), String> {
-    // Version 0.1.0 does not say: there a cluster has one, and a standalone node checks each key.
-    let is_cluster = target.cluster_id != STANDALONE_CLUSTER_ID;
-    let has = if is_cluster { target.databases.max(1) } else { target.databases };
+fn expect_databases(path: &Path, content: &Content, target: &proto::Topology) -> Result<()> {
     let (path, database) = (path.display(), content.database_max);
-    if has == 0 || database < has.into() {
+    // If the number is unknown, the node checks each key.
+    let Some(has) = crate::legacy::databases(target).filter(|has| database >= u64::from(*has))
+    else {
         return Ok(());
-    }
+    };
+    let is_cluster = target.cluster_id != STANDALONE_CLUSTER_ID;
     let setting = if is_cluster { "cluster-databases" } else { "databases" };
     let needed = database + 1;
-    Err(format!(
+    Err(Error::Refused(format!(
         "{path} has keys in database {database}, and the number of databases is {has}: nothing was restored. \
          Start the target with {setting}={needed}"
-    ))
+    )))
 }
 
 /// How files are restored.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct How {
+pub(super) struct RestoreOptions {
     /// Whether existing keys are replaced.
     pub(super) replace: bool,
     /// Whether to leave out what cannot be restored. Otherwise nothing is changed then.
@@ -62,21 +60,31 @@ pub(super) struct Part {
 }
 
 /// Runs the command: from files, or from an archive.
-pub(super) async fn run(args: &AdminArgs, how: &RestoreArgs) -> Result<(), String> {
-    if let Some(address) = how.from.iter().find_map(|from| archive::address(from)) {
-        if how.from.len() > 1 || how.partial {
-            return Err(format!("{address} is restored alone, and without --partial"));
+pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
+    if let Some(address) = options.from.iter().find_map(|from| archive::address(from)) {
+        if options.from.len() > 1 || options.partial {
+            return Err(Error::Usage(format!(
+                "{address} is restored alone, and without --partial"
+            )));
         }
-        return archive::restore(args, address, how).await;
+        return archive::restore(args, address, options).await;
     }
-    if how.at.is_some() || how.key_file.is_some() {
-        return Err("--at and --key-file need an address such as s3://bucket/folder".into());
+    if options.at.is_some() || options.key_file.is_some() {
+        return Err(Error::Usage(
+            "--at and --key-file need an address such as s3://bucket/folder".into(),
+        ));
     }
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
-    let files: Vec<Part> = how.from.iter().map(part).collect();
-    let stored = crate::configuration::load(how)?;
-    let configure = crate::configuration::restore(args, stored, how);
-    restore(args, &files, How { replace: how.replace, partial: how.partial }, configure).await
+    let files: Vec<Part> = options.from.iter().map(part).collect();
+    let stored = crate::configuration::load(options)?;
+    let configure = crate::configuration::restore(args, stored, options);
+    restore(
+        args,
+        &files,
+        RestoreOptions { replace: options.replace, partial: options.partial },
+        configure,
+    )
+    .await
 }
 
 /// Restores the keys of all files, on the shards that own them now. `configure` runs once the files are found to be
@@ -84,26 +92,30 @@ pub(super) async fn run(args: &AdminArgs, how: &RestoreArgs) -> Result<(), Strin
 pub(super) async fn restore(
     args: &AdminArgs,
     files: &[Part],
-    how: How,
-    configure: impl Future<Output = Result<(), String>>,
-) -> Result<(), String> {
+    options: RestoreOptions,
+    configure: impl Future<Output = Result<()>>,
+) -> Result<()> {
     // All files are checked before anything is changed.
     let contents = files.iter().map(|file| check(&file.path));
     let contents: Vec<Content> = contents.collect::<Result<_, _>>()?;
     for (Part { path, .. }, content) in files.iter().zip(&contents) {
-        expect_readable(path, content, how)?;
+        expect_readable(path, content, options)?;
     }
     let survey = survey(args).await?;
     for (Part { path, .. }, content) in files.iter().zip(&contents) {
         expect_databases(path, content, &survey.topology)?;
     }
-    let node = survey.nodes.iter().find(|node| node.is_ready()).ok_or("no node is ready")?;
-    let admin = survey.connect(node).await.map_err(|error| error.to_string())?;
+    let node = survey
+        .nodes
+        .iter()
+        .find(|node| node.is_ready())
+        .ok_or_else(|| Error::Unavailable("no node is ready".into()))?;
+    let admin = survey.connect(node).await?;
     configure.await?;
     let mut too_large = 0;
     for (file, content) in files.iter().zip(&contents) {
         let path = &file.path;
-        let tally = restore_file(&admin, file, how.replace).await?;
+        let tally = restore_file(&admin, file, options.replace).await?;
         too_large += tally.too_large.count();
         if args.json {
             super::print_json(&serde_json::json!({
@@ -120,18 +132,20 @@ pub(super) async fn restore(
             }
         }
     }
-    if !how.replace && !args.json && contents.iter().any(|content| content.has_library) {
+    if !options.replace && !args.json && contents.iter().any(|content| content.has_library) {
         println!("existing function libraries were kept: --replace overwrites them");
     }
     crate::evictions::expect_none_since(&survey).await?;
     match too_large {
         0 => Ok(()),
-        _ => Err(format!("{too_large} keys are too large for the log; the others were restored")),
+        _ => Err(Error::Incomplete(format!(
+            "{too_large} keys are too large for the log; the others were restored"
+        ))),
     }
 }
 
 /// Fails if something in a file cannot be restored, unless that is to be left out.
-fn expect_readable(path: &Path, content: &Content, how: How) -> Result<(), String> {
+fn expect_readable(path: &Path, content: &Content, options: RestoreOptions) -> Result<()> {
     let (path, keys) = (path.display(), content.keys);
     if let Some(version) = content.newer_version {
         eprintln!(
@@ -139,21 +153,23 @@ fn expect_readable(path: &Path, content: &Content, how: How) -> Result<(), Strin
              What could be read of it is known."
         );
     }
-    if how.partial {
+    if options.partial {
         return Ok(());
     }
     if let Some(damage) = &content.damage {
-        return Err(format!(
+        return Err(Error::Damaged(format!(
             "{path} is {damage}. Nothing was restored: copy or save the file again, or add --partial \
              to restore the {keys} keys that can be read"
-        ));
+        )));
     }
     if content.unreadable.count() == 0 {
         return Ok(());
     }
     println!("{path} has what cannot be restored:");
     content.unreadable.print("");
-    Err(format!("nothing was restored: add --partial to leave this out, and restore {keys} keys"))
+    Err(Error::Damaged(format!(
+        "nothing was restored: add --partial to leave this out, and restore {keys} keys"
+    )))
 }
 
 /// What happened to a file's keys.
@@ -164,7 +180,7 @@ struct Tally {
     existing: u64,
     /// They had expired.
     expired: u64,
-    too_large: Names,
+    too_large: NameList,
 }
 
 impl Tally {
@@ -204,19 +220,20 @@ impl Tally {
     }
 }
 
-async fn restore_file(admin: &Admin, file: &Part, replace: bool) -> Result<Tally, String> {
+async fn restore_file(admin: &Admin, file: &Part, replace: bool) -> Result<Tally> {
     let records = Records::open(&file.path)?;
     let batches = futures::stream::try_unfold(records, async |mut records| {
         let batch = batch(&mut records, &file.slots, replace)?;
-        Ok::<_, String>(batch.map(|batch| (batch, records)))
+        Ok::<_, Error>(batch.map(|batch| (batch, records)))
     });
     let sent = batches.map(async |batch| {
         let (request, mut tally) = batch?;
         let answer = admin.clone().restore(request).await;
-        tally.existing =
-            answer.map_err(|error| format!("{error}; the keys that were already restored stay"))?;
+        tally.existing = answer.map_err(|error| {
+            Error::Incomplete(format!("{error}; the keys that were already restored stay"))
+        })?;
         tally.restored = tally.restored.saturating_sub(tally.existing);
-        Ok::<_, String>(tally)
+        Ok::<_, Error>(tally)
     });
     let mut answers = std::pin::pin!(sent.buffer_unordered(BATCHES_MAX));
     let mut all = Tally::default();
@@ -231,7 +248,7 @@ fn batch(
     records: &mut Records,
     slots: &[bool],
     replace: bool,
-) -> Result<Option<(proto::RestoreRequest, Tally)>, String> {
+) -> Result<Option<(proto::RestoreRequest, Tally)>> {
     let mut batch = proto::RestoreRequest { replace, ..proto::RestoreRequest::default() };
     let (mut tally, mut bytes) = (Tally::default(), 0);
     while bytes < BATCH_BYTES {
@@ -283,11 +300,12 @@ mod tests {
         for (cluster, databases) in
             [(STANDALONE_CLUSTER_ID, 0), (STANDALONE_CLUSTER_ID, 16), ("shop", 4)]
         {
-            assert_eq!(expect_databases(&path, &content, &target(cluster, databases)), Ok(()));
+            expect_databases(&path, &content, &target(cluster, databases)).unwrap();
         }
         for databases in [0, 3] {
-            let refused =
-                expect_databases(&path, &content, &target("shop", databases)).unwrap_err();
+            let refused = expect_databases(&path, &content, &target("shop", databases))
+                .unwrap_err()
+                .to_string();
             assert!(refused.ends_with("Start the target with cluster-databases=4"), "{refused}");
         }
     }
@@ -300,10 +318,12 @@ mod tests {
         std::fs::write(&path, b"REDIS0003\xfe\x00\x0d\x01h\x03abc\x00\x01a\x011\xff").unwrap();
         let content = check(&path).unwrap();
         assert_eq!(content.unreadable.first(), ["key \"h\" of database 0: cut short"]);
-        let refused = expect_readable(&path, &content, How { replace: true, partial: false });
-        assert!(refused.unwrap_err().contains("add --partial"));
-        let allowed = expect_readable(&path, &content, How { replace: false, partial: true });
-        assert_eq!(allowed, Ok(()));
+        let refused =
+            expect_readable(&path, &content, RestoreOptions { replace: true, partial: false });
+        assert!(refused.unwrap_err().to_string().contains("add --partial"));
+        let allowed =
+            expect_readable(&path, &content, RestoreOptions { replace: false, partial: true });
+        allowed.unwrap();
         let (request, _) =
             batch(&mut Records::open(&path).unwrap(), &[true; SLOTS as usize], false)
                 .unwrap()

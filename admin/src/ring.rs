@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::print_json;
 use super::table::aligned;
+use crate::error::Result;
 
 #[derive(Debug, Serialize)]
 struct RingReport {
@@ -42,7 +43,7 @@ struct MovedRange {
 }
 
 /// Prints the map.
-pub(super) fn print(shards: u32, to: Option<u32>, json: bool) -> Result<(), String> {
+pub(super) fn print(shards: u32, to: Option<u32>, json: bool) -> Result<()> {
     let report = report(shards, to);
     if json {
         print_json(&report);

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use cluster::admin::{Admin, proto};
 use cluster::load;
+use cluster::overview::progress::Progress;
 use cluster::ring::{SlotMap, SlotMove, Weighted};
+use cluster::survey::Survey;
 use cluster::topology::Refused;
 use shard::base::clock::unix_ms;
 
 use super::print_json;
 use super::survey;
 use crate::args::AdminArgs;
-use cluster::overview::progress::Progress;
-use cluster::survey::Survey;
+
+use crate::error::{Error, Result};
 
 /// Interval at which --wait checks the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -43,11 +45,11 @@ pub(super) struct Options {
 }
 
 /// Carries out an action, or only shows what would move.
-pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> Result<()> {
     let Options { dry_run, wait, force } = options;
     let survey = survey(args).await?;
-    let mut admin = connect(&survey).await?;
-    let describe = |error: cluster::admin::AdminError| error.to_string();
+    let mut admin = crate::replicas::connect_any(&survey).await?;
+
     let target = match action {
         Action::Shards(shards) => Some(Target { shards, weights: Vec::new() }),
         Action::ByLoad => Some(by_load(&survey, args.json).await?),
@@ -61,9 +63,9 @@ pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> R
         Some(Target { shards, weights }) => {
             let (shards, epoch, weights) = (*shards, survey.topology.epoch, weights.clone());
             let request = proto::ScaleRequest { shards, epoch, weights, force };
-            admin.scale(request).await.map_err(describe)?
+            admin.scale(request).await?
         }
-        None => admin.cancel_scale().await.map_err(describe)?,
+        None => admin.cancel_scale().await?,
     };
     if wait {
         let wanted = target.map(|target| target.shards);
@@ -82,12 +84,14 @@ pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> R
 
 /// Fails if this number of shards would break clients that use several slots in one command. The cluster refuses
 /// that too; this check comes before nodes are started for it, and names the flag.
-pub fn check_second_shard(topology: &proto::Topology, shards: u32) -> Result<(), String> {
+pub fn check_second_shard(topology: &proto::Topology, shards: u32) -> Result<()> {
     if shards < 2 || topology.cross_slot_command.is_empty() {
         return Ok(());
     }
     let refused = Refused::CrossSlot(topology.cross_slot_command.clone());
-    Err(format!("{refused}: keep one shard, or add --force and such commands fail with CROSSSLOT"))
+    Err(Error::Refused(format!(
+        "{refused}: keep one shard, or add --force and such commands fail with CROSSSLOT"
+    )))
 }
 
 /// The shards that keep slots, and their new weights, if they change.
@@ -97,10 +101,11 @@ struct Target {
 }
 
 /// The weights with which all shards get about the same load.
-async fn by_load(survey: &Survey, json: bool) -> Result<Target, String> {
+async fn by_load(survey: &Survey, json: bool) -> Result<Target> {
     let load = load_of_slots(survey).await?;
     let shards = weighted(&survey.topology, u32::MAX, &[]);
-    let now = slots(&survey.topology).ok_or("the answer has no slots")?;
+    let now =
+        slots(&survey.topology).ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
     let balance = load::balance(&shards, &now, &load);
     let [before, after] = balance.busiest;
     if !json {
@@ -112,32 +117,25 @@ async fn by_load(survey: &Survey, json: bool) -> Result<Target, String> {
 }
 
 /// The commands a second of each slot, over the last minutes. Nodes that do not answer have no load now.
-async fn load_of_slots(survey: &Survey) -> Result<Vec<f32>, String> {
+async fn load_of_slots(survey: &Survey) -> Result<Vec<f32>> {
     let mut load = vec![0.0; usize::from(cluster::ring::SLOTS)];
     for node in survey.nodes.iter().filter(|node| node.answer.is_ok()) {
         let measured = async { survey.connect(node).await?.measurements(true).await };
-        let measured = measured.await.map_err(|error| error.to_string())?;
+        let measured = measured.await?;
         load.iter_mut().zip(&measured.slots).for_each(|(sum, slot)| *sum += slot);
     }
     match load.iter().sum::<f32>() {
-        0.0 => Err("no commands were measured in the last minutes".into()),
+        0.0 => Err(Error::Unavailable("no commands were measured in the last minutes".into())),
         _ => Ok(load),
     }
 }
 
-/// Connects to any node that answers.
-async fn connect(survey: &Survey) -> Result<Admin, String> {
-    let node = survey.nodes.iter().find(|node| node.answer.is_ok());
-    let node = node.ok_or("no node answers")?;
-    survey.connect(node).await.map_err(|error| error.to_string())
+async fn topology(admin: &mut Admin) -> Result<proto::Topology> {
+    let status = admin.status().await?;
+    status.topology.ok_or_else(|| Error::Protocol("the answer has no topology".into()))
 }
 
-async fn topology(admin: &mut Admin) -> Result<proto::Topology, String> {
-    let status = admin.status().await.map_err(|error| error.to_string())?;
-    status.topology.ok_or_else(|| "the answer has no topology".into())
-}
-
-async fn moving(admin: &mut Admin) -> Result<Option<Progress>, String> {
+async fn moving(admin: &mut Admin) -> Result<Option<Progress>> {
     let topology = topology(admin).await?;
     Ok(topology.migration.map(|moving| Progress::of(&moving, unix_ms())))
 }
@@ -151,18 +149,20 @@ async fn follow(
     survey: Survey,
     epoch: u64,
     wanted: Option<u32>,
-) -> Result<(), String> {
+) -> Result<()> {
     let mut last_line = String::new();
     let mut last_answer = std::time::Instant::now();
     loop {
         let known = topology(admin).await.and_then(|known| match known.epoch < epoch {
-            true => Err("a node has not received the change yet".to_owned()),
+            true => Err(Error::Unavailable("a node has not received the change yet".into())),
             false => Ok(known),
         });
         match known {
             Ok(known) if known.migration.is_none() => {
                 if wanted.is_some_and(|shards| !is_spread(&known, shards)) {
-                    return Err("the slots did not all move: the change was cancelled".into());
+                    return Err(Error::Incomplete(
+                        "the slots did not all move: the change was cancelled".into(),
+                    ));
                 }
                 if !args.json {
                     println!("done");
@@ -179,7 +179,9 @@ async fn follow(
                 }
             }
             Err(why) if last_answer.elapsed() > SILENCE_MAX => {
-                return Err(format!("{why}; the migration continues without this command"));
+                return Err(Error::Unavailable(format!(
+                    "{why}; the migration continues without this command"
+                )));
             }
             Err(_) => {
                 for node in &survey.nodes {
@@ -220,24 +222,26 @@ pub fn is_spread(topology: &proto::Topology, shards: u32) -> bool {
 }
 
 /// Prints what would move, as the meta group would plan it.
-fn plan(survey: &Survey, target: &Target, json: bool) -> Result<(), String> {
+fn plan(survey: &Survey, target: &Target, json: bool) -> Result<()> {
     let Target { shards, ref weights } = *target;
     let known = &survey.topology.shards;
     if shards == 0 || shards as usize > known.len() {
         let count = known.len();
-        return Err(format!(
+        return Err(Error::Usage(format!(
             "there are {count} shards, not {shards}: start the nodes of the others"
-        ));
+        )));
     }
-    let now = slots(&survey.topology).ok_or("the answer has no slots")?;
+    let now =
+        slots(&survey.topology).ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
     let moves = now.moves(&SlotMap::new(&weighted(&survey.topology, shards, weights)));
     let mut pairs = std::collections::BTreeMap::new();
     for step in &moves {
         *pairs.entry((step.from, step.to)).or_insert(0) += step.slots();
     }
     if json {
-        let pair = |((from, to), slots): (&(u32, u32), &u32)| serde_json::json!({ "from": from, "to": to, "slots": slots });
-        print_json(&pairs.iter().map(pair).collect::<Vec<_>>());
+        let pair =
+            |((from, to), slots)| serde_json::json!({ "from": from, "to": to, "slots": slots });
+        print_json(&pairs.into_iter().map(pair).collect::<Vec<_>>());
         return Ok(());
     }
     let slots: u32 = moves.iter().map(SlotMove::slots).sum();

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{AdminError, proto};
+use cluster::overview::progress::Progress;
+use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
 use shard::base::clock::unix_ms;
 
 use super::table::aligned;
-use cluster::STANDALONE_CLUSTER_ID;
-use cluster::overview::progress::Progress;
-use cluster::survey::{Survey, Surveyed};
 
 /// The cluster, as printed and as JSON.
 #[derive(Debug, Serialize)]

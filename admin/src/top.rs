@@ -6,14 +6,17 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use cluster::admin::Admin;
+use cluster::overview::keys::{biggest, hottest, slowest};
+use cluster::overview::{ClusterView, Connections};
 use shard::base::clock::unix_ms;
 
 use super::table::aligned;
-use super::{ask_first, print_json, wire};
+use super::{first_answer, print_json, wire};
 use crate::args::AdminArgs;
-use cluster::overview::keys::{biggest, hottest, slowest};
-use cluster::overview::{ClusterView, Connections};
+
+use crate::error::{Error, Result};
 
 /// Keys and commands in each list.
 const SHOWN_MAX: usize = 8;
@@ -26,7 +29,7 @@ const HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<()> {
     let connections = Connections::default();
     if args.json || !io::stdout().is_terminal() {
         let view = view(args, &connections).await?;
@@ -59,15 +62,16 @@ pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<(), String> {
         failed = refreshing => failed,
     };
     print!("{CLOSE}");
-    ended.and(io::stdout().flush()).map_err(|error| error.to_string())
+    Ok(ended.and(io::stdout().flush())?)
 }
 
 /// Asks the given node for the topology, then every node for what it measures.
-async fn view(args: &AdminArgs, connections: &Connections) -> Result<ClusterView, String> {
+async fn view(args: &AdminArgs, connections: &Connections) -> Result<ClusterView> {
     let wire = wire(args)?;
     let status =
-        ask_first(args, async |node| Admin::connect(node, &wire).await?.status().await).await?;
-    let topology = status.topology.ok_or("the answer has no topology")?;
+        first_answer(args, async |node| Admin::connect(node, &wire).await?.status().await).await?;
+    let topology =
+        status.topology.ok_or_else(|| Error::Protocol("the answer has no topology".into()))?;
     Ok(ClusterView::of(topology, connections, &wire, None, unix_ms).await)
 }
 
@@ -138,7 +142,7 @@ fn render(view: &ClusterView) -> String {
     list(["share", "commands/s", "shard", "hot key"], hot.collect());
     let big = biggest(view)
         .into_iter()
-        .map(|big| [size(big.bytes), big.kind, big.shard.to_string(), big.key]);
+        .map(|big| [ByteSize(big.bytes).to_string(), big.kind, big.shard.to_string(), big.key]);
     list(["memory", "type", "shard", "big key"], big.collect());
     let slow = slowest(view).into_iter().map(|slow| {
         let ms = slow.us as f64 / 1_000.0;
@@ -183,7 +187,7 @@ fn nodes(view: &ClusterView) -> Vec<Vec<String>> {
                 format!("{:.0}", node.measured.commands_per_second),
                 format!("{:.0}", node.measured.p99_us),
                 status.keys.to_string(),
-                size(status.memory_bytes),
+                ByteSize(status.memory_bytes).to_string(),
                 node.lag(view.committed(node.shard)).to_string(),
                 status.clients.to_string(),
             ]),
@@ -193,17 +197,6 @@ fn nodes(view: &ClusterView) -> Vec<Vec<String>> {
         rows.push(row);
     }
     rows
-}
-
-/// Bytes with a unit, in three digits.
-fn size(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut number, mut unit) = (bytes as f64, 0);
-    while number >= 1_000.0 && unit + 1 < UNITS.len() {
-        (number, unit) = (number / 1_024.0, unit + 1);
-    }
-    let decimals = if unit == 0 || number >= 100.0 { 0 } else { 1 };
-    format!("{number:.decimals$} {}", UNITS[unit])
 }
 
 #[cfg(test)]
@@ -267,11 +260,5 @@ mod tests {
             nodes: vec![node(1, 0, 1), node(2, 0, 1), dead],
         };
         insta::assert_snapshot!("top", render(&view));
-    }
-
-    #[test]
-    fn sizes_have_a_unit() {
-        let sizes = [0, 999, 1_000, 150_000, 5 << 40].map(size);
-        assert_eq!(sizes, ["0 B", "999 B", "1.0 KiB", "146 KiB", "5.0 TiB"]);
     }
 }

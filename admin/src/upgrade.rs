@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cluster::admin::proto::StatusResponse;
+use cluster::survey::Survey;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -10,7 +11,9 @@ use super::print_json;
 use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
-use cluster::survey::Survey;
+use crate::legacy::has_levels;
+
+use crate::error::{Error, Result};
 
 /// Time for every shard's leader to raise the level, elections included.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +48,7 @@ struct NodeReport {
 }
 
 /// Shows versions and levels; with `finish` raises the level first.
-pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<(), String> {
+pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<()> {
     let mut survey_result = survey(args).await?;
     if finish {
         let deadline = Instant::now() + FINISH_TIMEOUT;
@@ -58,7 +61,9 @@ pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<(), String> {
             if Instant::now() >= deadline
                 || !survey_result.nodes.iter().all(|node| has_levels(&node.answer))
             {
-                return Err(refused.err().unwrap_or_else(|| "not every shard has a leader".into()));
+                return Err(refused
+                    .err()
+                    .unwrap_or_else(|| Error::Unavailable("not every shard has a leader".into())));
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -72,22 +77,24 @@ pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<(), String> {
     Ok(())
 }
 
-fn has_levels<E>(answer: &Result<StatusResponse, E>) -> bool {
-    answer.as_ref().is_ok_and(|status| status.level_max > 0)
-}
-
 /// Asks every node to raise the groups that it leads. The error is that of the first node that cannot.
-async fn finish_once(survey: &Survey) -> Result<(), String> {
+async fn finish_once(survey: &Survey) -> Result<()> {
     for node in &survey.nodes {
         let id = node.node_id;
-        let status = node.answer.as_ref().map_err(|error| format!("node {id}: {error}"))?;
+        let status = node
+            .answer
+            .as_ref()
+            .map_err(|error| Error::context(format!("node {id}"), error.clone()))?;
         if !has_levels(&node.answer) {
-            return Err(format!("node {id} runs Ringfort {}: upgrade it first", status.version));
+            return Err(Error::Refused(format!(
+                "node {id} runs Ringfort {}: upgrade it first",
+                status.version
+            )));
         }
     }
     for node in &survey.nodes {
         let finished = async { survey.connect(node).await?.finish_upgrade().await }.await;
-        finished.map_err(|error| error.to_string())?;
+        finished?;
     }
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! Which moments an archive can restore, by the names of its objects and its ledger.
 //!
-//! [`Catalog::moments`] is the only definition of "stored". The progress of a backup, its metric, `backups`, `--verify`,
-//! `--keep` and `restore` all ask it.
+//! [`Catalog::moments`] is the only definition of "stored". The progress of a backup, its metric, `backups`,
+//! `--verify`, `--keep` and `restore` all ask it.
 //!
-//! A moment can be restored if the ledger knows which shards there were, and each of them has a timeline with an earlier
-//! checkpoint, that checkpoint's bases, and the log from there to beyond the moment.
+//! A moment can be restored if the ledger knows which shards there were, and each of them has a timeline with an
+//! earlier checkpoint, that checkpoint's bases, and the log from there to beyond the moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::names::{
     CheckpointObject, ConfigurationObject, Era, LogObject, Object, TimelineId, parse,
 };
 use crate::timeline::{Coverage, Plan, Timeline};
-use crate::{Ledger, Span, Times};
+use crate::{Ledger, Span, SpanSet};
 
 /// What an archive contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Catalog {
     pub(crate) timelines: Vec<Timeline>,
     /// The oldest first.
     pub(crate) configurations: BTreeSet<ConfigurationObject>,
-    /// What is not in the names.
+    /// The facts that the object names do not contain.
     pub ledger: Ledger,
 }
 
@@ -35,7 +35,8 @@ pub struct RestorePlan {
 }
 
 impl Catalog {
-    /// Adds an object by its name below the archive's folder. Others are ignored. Call [`Catalog::sort`] after the last.
+    /// Adds an object by its name below the archive's folder. Others are ignored. Call [`Catalog::sort`] after the
+    /// last.
     pub fn add(&mut self, name: &str, bytes: u64) {
         match parse(name, bytes) {
             Some(Object::Checkpoint(id, checkpoint)) => {
@@ -99,14 +100,14 @@ impl Catalog {
     }
 
     /// The moments that can be restored, for each history that has any.
-    pub fn moments(&self) -> BTreeMap<Era, Times> {
+    pub fn moments(&self) -> BTreeMap<Era, SpanSet> {
         let of_shards = self.moments_of_shards();
-        let mut moments: BTreeMap<Era, Times> = BTreeMap::new();
+        let mut moments: BTreeMap<Era, SpanSet> = BTreeMap::new();
         for period in &self.ledger.periods {
             let times = period.shards.iter().fold(period.times.clone(), |times, shard| {
                 of_shards
                     .get(&(period.era, *shard))
-                    .map_or_else(Times::default, |own| own.and(&times))
+                    .map_or_else(SpanSet::default, |own| own.and(&times))
             });
             let known = moments.entry(period.era).or_default();
             *known = known.or(&times);
@@ -121,7 +122,7 @@ impl Catalog {
     }
 
     /// The moments to which each shard alone can be brought.
-    pub fn moments_of_shards(&self) -> BTreeMap<(Era, u32), Times> {
+    pub fn moments_of_shards(&self) -> BTreeMap<(Era, u32), SpanSet> {
         let mut spans: BTreeMap<_, Vec<Span>> = BTreeMap::new();
         for timeline in &self.timelines {
             let starts = self.coverage(timeline).starts.into_iter().map(|start| start.span);
@@ -130,52 +131,25 @@ impl Catalog {
         spans.into_iter().map(|(shard, spans)| (shard, spans.into_iter().collect())).collect()
     }
 
-    /// Records that the moments are called stored, so that their loss is noticed.
+    /// Records the restorable moments as promised, so that a later loss is detected.
     pub fn promise(&mut self) {
         self.moments().iter().for_each(|(era, times)| self.ledger.promise(*era, times));
     }
 
-    /// The moments that were called stored, are not given up, and cannot be restored.
+    /// The moments that were promised and not pruned, but cannot be restored.
     pub fn lost(&self) -> Vec<Span> {
-        let (moments, none) = (self.moments(), Times::default());
-        let lost = |(era, promised): (&Era, &Times)| {
+        let (moments, none) = (self.moments(), SpanSet::default());
+        let lost = |(era, promised): (&Era, &SpanSet)| {
             promised.without(moments.get(era).unwrap_or(&none)).spans().to_vec()
         };
         self.ledger.promised.iter().flat_map(lost).collect()
     }
 
-    /// Sentences about objects that must have been there. They are the only sign of most losses in the archives of
-    /// 0.2.0, which have no ledger.
+    /// Messages about objects that must have existed, but are missing.
     pub fn holes(&self) -> Vec<String> {
         let gone = self.ledger.configurations.difference(&self.configurations);
-        let mut holes: Vec<String> =
-            gone.map(|one| format!("{} is missing or damaged", one.name())).collect();
-        for timeline in self.timelines.iter().filter(|_| self.ledger.owner.is_none()) {
-            let (Coverage { chains, starts, .. }, folder) =
-                (self.coverage(timeline), timeline.id.folder());
-            if starts.len() < timeline.checkpoints.len() {
-                holes.push(format!("{folder} lacks a checkpoint on which a later one is based"));
-            }
-            // A run of 0.2.0 continued after the last checkpoint, also if the log had not come as far.
-            let is_checkpoint =
-                |index: u64| timeline.checkpoints.iter().any(|one| one.at.index == index);
-            let reach = starts.last().map_or(0, |start| start.reach);
-            let reach = chains.last().map_or(reach, |chain| chain.reach().max(reach));
-            let marked = self
-                .ledger
-                .mark(&timeline.id)
-                .map(|mark| mark.index)
-                .filter(|index| *index > reach);
-            let begins = chains.iter().map(|chain| chain.logs[0].after.index);
-            let first = timeline.checkpoints.last().map_or(u64::MAX, |one| one.at.index);
-            let begins = begins.enumerate().filter(|(at, index)| *at > 0 || *index > first);
-            for index in
-                begins.map(|(_, index)| index).chain(marked).filter(|index| !is_checkpoint(*index))
-            {
-                holes.push(format!("{folder} lacks the log with entry {index}"));
-            }
-        }
-        holes
+        let gone = gone.map(|one| format!("{} is missing or damaged", one.name()));
+        gone.chain(self.holes_without_ledger()).collect()
     }
 
     /// What to read to restore a moment; `None`: it is not among the [`Catalog::moments`].
@@ -213,7 +187,7 @@ impl Catalog {
         plans
     }
 
-    /// The timeline of a shard that has come furthest, where a backup continues.
+    /// The shard's most recent timeline, where a backup resumes.
     pub fn furthest(&self, era: Era, shard: u32) -> Option<&Timeline> {
         let timelines = self.timelines.iter().filter(|one| one.era == era && one.id.shard == shard);
         timelines.max_by_key(|timeline| self.end_ms(timeline))

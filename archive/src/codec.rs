@@ -4,8 +4,8 @@
 //! magic, version, whether it is encrypted, 16 random bytes
 //! frames: length (4 bytes, the highest bit marks the last one), compressed bytes, checksum or tag
 //! ```
-//! A frame's checksum or tag also covers its number, and an encrypted object's key its name: a frame that is
-//! missing, and one from another place, are found.
+//! A frame's checksum or tag also covers its number, and an encrypted object's key is derived from its name. So missing
+//! and misplaced frames are detected.
 
 use bytes::{Buf, BytesMut};
 use ring::aead::{Aad, LessSafeKey, Nonce};
@@ -21,9 +21,9 @@ const LAST: u32 = 1 << 31;
 
 /// Content of a frame before it is compressed.
 const FRAME_BYTES: usize = 1 << 20;
-/// A frame that does not become shorter becomes a little longer.
+/// Incompressible data grow slightly.
 const FRAME_STORED_BYTES_MAX: usize = FRAME_BYTES + (64 << 10);
-/// Fast, and still half the size: a backup must not take the processor from the store beside it.
+/// Fast, and still halves the size: a backup must not starve a store on the same machine of CPU.
 const COMPRESSION_LEVEL: i32 = 1;
 const CHECKSUM_BYTES: usize = 4;
 const TAG_BYTES: usize = 16;

@@ -1,4 +1,4 @@
-//! Says what the storage refused, and what a person can do about it.
+//! Turns errors of the storage into messages with a cause and a next action.
 //!
 //! S3 and what speaks its protocol, Google Cloud Storage, and Azure answer errors in XML, with a code and a message.
 

@@ -8,7 +8,7 @@ use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 
 use crate::ArchiveError;
 
-/// Fewer characters than a random key of 128 bits in hexadecimal can be guessed.
+/// The length of a random 128-bit key in hexadecimal. Shorter secrets could be guessed.
 const CHARACTERS_MIN: usize = 32;
 /// Makes the keys of archives differ from others that are derived from the same secret.
 const PURPOSE: &[u8] = b"ringfort archive 1";
@@ -64,7 +64,7 @@ impl Key {
         }
     }
 
-    /// Proves that somebody has the key, and says nothing about it.
+    /// Identifies the key without revealing it.
     pub(crate) fn check_value(&self) -> String {
         let mut value = [0; 16];
         let derived = self.secret.expand(&[b"check"], Bytes16).and_then(|okm| okm.fill(&mut value));

@@ -1,23 +1,25 @@
-//! What backups know beyond the names of objects: until when a shard wrote nothing more, and which shards there were.
+//! The ledger: facts that object names do not contain, such as until when a shard had no further writes, and which
+//! shards existed.
 //!
-//! Everything in a ledger is a fact that stays true, so two ledgers are merged by keeping both. Each run stores its own
-//! under names of its own, and any number of them can run at once.
+//! Every fact in a ledger stays true, so ledgers merge by union. Each run writes its own ledger objects, so any number
+//! of runs may be concurrent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::names::{ConfigurationObject, Era, TimelineId};
-use crate::{Owner, Span, Times};
+use crate::{Owner, Span, SpanSet};
 
-/// How far a timeline is.
+/// A timeline's watermark.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct Watermark {
     /// Its last entry.
     pub index: u64,
     /// The shard has no other entries until this time.
     pub until_ms: u64,
-    /// Tells the shard from one that has lost its disks; `None`: its nodes do not say.
+    /// Distinguishes the shard from one that was formed anew after losing its disks; `None`: its nodes do not report
+    /// it.
     pub founding: Option<u64>,
     /// The shard's nodes. A later shard with the same number has others.
     pub nodes: BTreeSet<u64>,
@@ -26,7 +28,7 @@ pub struct Mark {
 /// A store's shards at a moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
-    /// The history.
+    /// The era.
     pub era: Era,
     /// The moment.
     pub at_ms: u64,
@@ -47,40 +49,40 @@ pub struct Presence {
     pub absent_until_ms: Option<u64>,
 }
 
-/// A time in which no other shard had slots.
+/// The times in which only these shards owned slots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Period {
     pub(crate) era: Era,
     pub(crate) shards: BTreeSet<u32>,
-    pub(crate) times: Times,
+    pub(crate) times: SpanSet,
 }
 
-/// Older moments are given up, as `--keep` says.
+/// The retention horizon: older moments were pruned, as `--keep` asks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Horizon {
     pub(crate) era: Era,
     pub(crate) from_ms: u64,
 }
 
-/// See the module's documentation.
+/// What the object names do not say about an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
-    /// A copy: in a bucket that deletes old objects, the original goes first.
+    /// A copy of the owner object, which a lifecycle rule would delete first, as the oldest.
     pub(crate) owner: Option<Owner>,
     /// By the timelines' folders.
-    pub(crate) marks: BTreeMap<String, Mark>,
+    pub(crate) marks: BTreeMap<String, Watermark>,
     pub(crate) periods: Vec<Period>,
     /// The latest one.
     pub(crate) seen: Option<Observation>,
-    /// The moments that a backup has called stored.
-    pub(crate) promised: BTreeMap<Era, Times>,
+    /// The moments that a backup has reported as restorable.
+    pub(crate) promised: BTreeMap<Era, SpanSet>,
     /// The users and settings that were stored.
     pub configurations: BTreeSet<ConfigurationObject>,
     pub(crate) horizon: Horizon,
 }
 
 impl Ledger {
-    /// The latest history.
+    /// The latest era.
     pub fn era(&self) -> Era {
         self.seen.as_ref().map_or(0, |seen| seen.era)
     }
@@ -90,22 +92,22 @@ impl Ledger {
         self.seen.as_ref()
     }
 
-    /// How far a timeline is.
-    pub fn mark(&self, timeline: &TimelineId) -> Option<&Mark> {
+    /// A timeline's watermark.
+    pub fn mark(&self, timeline: &TimelineId) -> Option<&Watermark> {
         self.marks.get(&timeline.folder())
     }
 
     /// Records that a timeline has come further. Its objects must be stored before.
-    pub fn advance(&mut self, timeline: &TimelineId, mark: Mark) {
+    pub fn advance(&mut self, timeline: &TimelineId, mark: Watermark) {
         self.keep_later(timeline.folder(), mark);
     }
 
-    /// Records which shards a store has, and with that which it had since the last observation. Returns those that have
-    /// left meanwhile.
+    /// Records a store's current shards, and infers those since the last observation. Returns the shards that were
+    /// removed meanwhile.
     pub fn observe(&mut self, mut now: Observation) -> BTreeMap<u32, Presence> {
         let is_first = self.seen.is_none();
         let before = self.seen.take().filter(|before| before.era == now.era);
-        // Clocks that agree differ a little.
+        // Tolerates clock skew between runs.
         now.at_ms = now.at_ms.max(before.as_ref().map_or(0, |before| before.at_ms));
         let mut left = BTreeMap::new();
         if let Some(before) = &before {
@@ -148,16 +150,16 @@ impl Ledger {
         }
         other.promised.iter().for_each(|(era, times)| self.promise(*era, times));
         self.configurations.extend(other.configurations);
-        self.give_up_before(other.horizon);
+        self.prune_before(other.horizon);
     }
 
-    pub(crate) fn promise(&mut self, era: Era, times: &Times) {
+    pub(crate) fn promise(&mut self, era: Era, times: &SpanSet) {
         let promised = self.promised.entry(era).or_default();
         *promised = promised.or(&times.since(self.horizon.from_ms));
     }
 
     /// Forgets what only older moments need.
-    pub(crate) fn give_up_before(&mut self, horizon: Horizon) {
+    pub(crate) fn prune_before(&mut self, horizon: Horizon) {
         let era = horizon.era.max(self.horizon.era);
         let from_ms = horizon.from_ms.max(self.horizon.from_ms);
         self.horizon = Horizon { era, from_ms };
@@ -178,18 +180,19 @@ impl Ledger {
         }
     }
 
-    fn keep_later(&mut self, folder: String, mark: Mark) {
+    fn keep_later(&mut self, folder: String, mark: Watermark) {
         let known = self.marks.entry(folder).or_default();
         if (mark.until_ms, mark.index) >= (known.until_ms, known.index) {
             let nodes =
                 if mark.nodes.is_empty() { std::mem::take(&mut known.nodes) } else { mark.nodes };
-            *known = Mark { founding: mark.founding.or(known.founding), nodes, ..mark };
+            *known = Watermark { founding: mark.founding.or(known.founding), nodes, ..mark };
         }
     }
 }
 
 impl Observation {
-    /// Whether a shard may have come, had slots and gone since then. That takes two migrations, and nodes that are gone.
+    /// Whether a shard may have come, had slots and gone since then. That takes two migrations, and nodes that are
+    /// gone.
     fn may_have_missed_a_shard(&self, before: &Observation) -> bool {
         let nodes = self.shards.values().flat_map(|shard| shard.nodes.keys());
         let new_nodes = nodes.filter(|node| **node >= before.next_node).count() as u64;

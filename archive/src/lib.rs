@@ -18,33 +18,33 @@
 //!
 //! Leaves out: what entries and checkpoints mean, and how they are read from nodes.
 
-mod books;
 mod catalog;
 mod codec;
+mod compaction;
 mod failure;
 mod key;
 mod ledger;
+mod legacy;
+mod metadata;
 mod names;
 mod objects;
-mod progress;
 mod proxy;
 mod records;
+mod spans;
 mod store;
-mod tidying;
 mod timeline;
-mod times;
 mod transport;
 
-pub use books::{LedgerWriter, Listing, Owner};
 pub use catalog::{Catalog, RestorePlan};
+pub use compaction::Join;
 pub use key::Key;
-pub use ledger::{Ledger, Mark, Observation, Presence};
+pub use ledger::{Ledger, Observation, Presence, Watermark};
+pub use metadata::{LedgerWriter, Listing, Owner};
 pub use names::{CheckpointObject, ConfigurationObject, Era, LogObject, TimelineId};
 pub use objects::Archive;
 pub use records::{CheckpointWriter, RecordWriter, Records};
-pub use tidying::Join;
+pub use spans::{Span, SpanSet};
 pub use timeline::{Plan, Timeline};
-pub use times::{Span, Times};
 
 /// Clocks that are closer than this count as right.
 pub const CLOCKS_DIFFER_MS: u64 = 2_000;

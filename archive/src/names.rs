@@ -2,8 +2,8 @@
 
 use crate::Position;
 
-/// Counts the histories in an archive. Another one begins when a store takes the archive over, and when the clocks were set
-/// back. A restore never mixes two.
+/// Numbers the independent histories in an archive. A new era begins when a store takes the archive over, or when the
+/// clocks were set back. A restore never mixes eras.
 pub type Era = u32;
 
 /// A shard's data as of an entry.
@@ -41,7 +41,7 @@ pub struct LogObject {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 pub struct ConfigurationObject {
-    /// The history.
+    /// The era.
     pub era: Era,
     /// When they were read.
     pub at_ms: u64,

@@ -12,15 +12,15 @@ use serde::de::DeserializeOwned;
 use crate::failure::{explain, is_about_bucket};
 use crate::{ArchiveError, CheckpointWriter, Key, RecordWriter, Records, store};
 
-/// For a request without which the work goes on. Others are repeated for minutes.
-pub(crate) const ASIDE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for best-effort requests. Other requests are retried for minutes.
+pub(crate) const BEST_EFFORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An archive in object storage or in a folder.
 #[derive(Clone)]
 pub struct Archive {
     pub(crate) store: Arc<dyn ObjectStore>,
-    folder: Path,
-    address: String,
+    pub(crate) folder: Path,
+    pub(crate) address: String,
     pub(crate) key: Option<Key>,
 }
 
@@ -33,18 +33,7 @@ impl Archive {
     /// The archive at this address, which may not exist yet.
     pub async fn open(address: &str, key: Option<Key>) -> Result<Archive, ArchiveError> {
         let (store, folder) = store::open(address)?;
-        Archive { store, folder, address: address.to_owned(), key }.found().await
-    }
-
-    /// Version 0.2.0 wrote to `a%7Eb` when it was told `a~b`. Such an archive stays where it is.
-    async fn found(self) -> Result<Archive, ArchiveError> {
-        let escaped: Path = self.folder.parts().map(|part| part.as_ref().to_owned()).collect();
-        if escaped == self.folder {
-            return Ok(self);
-        }
-        let first = self.store.list(Some(&escaped)).try_next().await;
-        let is_there = first.map_err(|error| self.failed(&error))?.is_some();
-        Ok(if is_there { Archive { folder: escaped, ..self } } else { self })
+        Archive { store, folder, address: address.to_owned(), key }.resolve_escaped_folder().await
     }
 
     /// Where it is, as the user gave it.
@@ -79,7 +68,8 @@ impl Archive {
 
     /// Whether an object has no bytes, so that no range of it can be read.
     pub(crate) async fn is_empty(&self, name: &str) -> bool {
-        let found = tokio::time::timeout(ASIDE_TIMEOUT, self.store.get(&self.path(name))).await;
+        let found =
+            tokio::time::timeout(BEST_EFFORT_TIMEOUT, self.store.get(&self.path(name))).await;
         matches!(found, Ok(Ok(found)) if found.meta.size == 0)
     }
 
@@ -93,7 +83,7 @@ impl Archive {
         let stored = records.encode(self.key.as_ref(), name);
         let bytes = stored.len() as u64;
         let put = self.store.put(&self.path(name), PutPayload::from(stored)).await;
-        self.unless_there(name, put.map(drop)).await.map(|()| bytes)
+        self.ok_if_exists(name, put.map(drop)).await.map(|()| bytes)
     }
 
     /// Reads an object.
@@ -101,8 +91,8 @@ impl Archive {
         Records::open(self, name).await
     }
 
-    /// Some buckets refuse to replace an object. If another backup has stored it, its name says that it is the same.
-    pub(crate) async fn unless_there(
+    /// Ignores a refusal to overwrite an object. Another backup has stored it, and equal names imply equal content.
+    pub(crate) async fn ok_if_exists(
         &self,
         name: &str,
         put: object_store::Result<()>,
@@ -190,7 +180,7 @@ mod tests {
         let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
         let open = |folder: &str| {
             let (store, folder) = (Arc::clone(&store), Path::parse(folder).unwrap());
-            Archive { store, folder, address: String::new(), key: None }.found()
+            Archive { store, folder, address: String::new(), key: None }.resolve_escaped_folder()
         };
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
             store.put(&Path::parse("shop%7Eold/x/y").unwrap(), "1".into()).await.unwrap();

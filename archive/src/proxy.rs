@@ -9,13 +9,22 @@ use object_store::{ClientConfigKey, ClientOptions};
 /// Where a machine or pod asks for its own credentials. A proxy would get those of its own machine, or none.
 const NEVER_PROXIED: &str = "169.254.0.0/16,fd00:ec2::/32,metadata.google.internal";
 
+/// This variable has to be corrected. Its value is not shown, since it may contain a password.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{variable} is not the address of an HTTP proxy: write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT"
+)]
+pub(crate) struct InvalidProxy {
+    variable: &'static str,
+}
+
 /// The proxies of this process.
 #[derive(Debug)]
 pub(crate) struct Proxies(Matcher);
 
 impl Proxies {
     /// Reads the environment. The options have a provider's own variables, such as `AWS_PROXY_URL`, which come first.
-    pub(crate) fn from_env(options: &ClientOptions) -> Result<Proxies, String> {
+    pub(crate) fn from_env(options: &ClientOptions) -> Result<Proxies, InvalidProxy> {
         Proxies::read(|name| {
             let key = match name {
                 "NO_PROXY" => ClientConfigKey::ProxyExcludes,
@@ -27,18 +36,14 @@ impl Proxies {
         })
     }
 
-    fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Proxies, String> {
+    fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Proxies, InvalidProxy> {
         let excluded = variable("NO_PROXY").unwrap_or_default();
         // The matcher takes `*` for all names, but not for addresses.
         if excluded.split(',').any(|host| host.trim() == "*") {
             return Ok(Proxies(Matcher::builder().build()));
         }
-        let proxy = |name: &str| match variable(name) {
-            // The value is not shown, since it may have a password.
-            Some(address) if !is_usable(&address) => Err(format!(
-                "{name} is not the address of an HTTP proxy: write http://HOST:PORT, or \
-                 http://USER:PASSWORD@HOST:PORT"
-            )),
+        let proxy = |name| match variable(name) {
+            Some(address) if !is_usable(&address) => Err(InvalidProxy { variable: name }),
             address => Ok(address.unwrap_or_default()),
         };
         let matcher = Matcher::builder().https(proxy("HTTPS_PROXY")?).http(proxy("HTTP_PROXY")?);
@@ -46,7 +51,7 @@ impl Proxies {
     }
 
     /// The proxy for an address; `None`: it is reached directly.
-    pub(crate) fn leading_to(&self, address: &Uri) -> Option<Intercept> {
+    pub(crate) fn proxy_for(&self, address: &Uri) -> Option<Intercept> {
         self.0.intercept(address)
     }
 }
@@ -62,9 +67,9 @@ fn is_usable(proxy: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn proxy_to(address: &'static str, variables: &[(&str, &str)]) -> Result<String, String> {
+    fn proxy_to(address: &'static str, variables: &[(&str, &str)]) -> Result<String, InvalidProxy> {
         let value = |name: &str| Some(variables.iter().find(|one| one.0 == name)?.1.to_owned());
-        let proxy = Proxies::read(value)?.leading_to(&Uri::from_static(address));
+        let proxy = Proxies::read(value)?.proxy_for(&Uri::from_static(address));
         Ok(proxy.map_or("none".into(), |proxy| proxy.uri().to_string()))
     }
 
@@ -80,7 +85,8 @@ mod tests {
     #[test]
     fn a_proxy_that_cannot_be_used_is_refused_without_its_password() {
         for proxy in ["socks5://me:secret@a:1", "https://me:secret@a:1", "me:secret at a"] {
-            let why = proxy_to("https://storage", &[("HTTPS_PROXY", proxy)]).unwrap_err();
+            let why =
+                proxy_to("https://storage", &[("HTTPS_PROXY", proxy)]).unwrap_err().to_string();
             assert!(why.starts_with("HTTPS_PROXY is not") && !why.contains("secret"), "{why}");
         }
     }

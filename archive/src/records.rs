@@ -65,13 +65,13 @@ impl CheckpointWriter {
             self.upload.shutdown().await
         };
         let sent = sent.await.map_err(IntoStore::into_store);
-        self.archive.unless_there(&self.name, sent).await?;
+        self.archive.ok_if_exists(&self.name, sent).await?;
         Ok(self.bytes)
     }
 
     /// Removes what was stored of it.
     pub async fn abort(mut self) {
-        // An upload that stays costs money, but harms nothing; providers can be told to remove old ones.
+        // Best effort: an abandoned upload only costs storage, and a lifecycle rule can remove it.
         let _ = self.upload.abort().await;
     }
 }

@@ -13,8 +13,8 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use crate::ArchiveError;
 use crate::transport::Transport;
 
-/// How long a request is repeated while the storage is too busy, or cannot be reached: S3 may ask to slow down for
-/// minutes, and a checkpoint of which a part cannot be stored begins again.
+/// How long a request is retried while the storage is throttling or unreachable. S3 may throttle for minutes, and one
+/// failed part restarts a whole checkpoint.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Longest wait between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -33,7 +33,7 @@ pub(crate) fn open(address: &str) -> Result<Location, ArchiveError> {
     let (scheme, rest) = address.split_once("://").unwrap_or_default();
     let failed = |error: object_store::Error| ArchiveError::Refused(format!("{address}: {error}"));
     let retry = RetryConfig {
-        // Only the time counts.
+        // Retries are limited only by `retry_timeout`.
         max_retries: usize::MAX,
         retry_timeout: RETRY_TIMEOUT,
         backoff: BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() },

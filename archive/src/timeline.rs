@@ -1,16 +1,16 @@
-//! To which moments one timeline can bring its shard. Every function takes one pass over the objects.
+//! Computes the moments to which one timeline can restore its shard. Every function makes one pass over the objects.
 
 use std::collections::BTreeMap;
 
 use crate::names::{CheckpointObject, Era, LogObject, TimelineId};
-use crate::{CLOCKS_DIFFER_MS, Mark, Span};
+use crate::{Span, Watermark};
 
 /// A shard's log from some entry on, and the checkpoints in it. Objects may be missing, and may overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timeline {
     /// Which one it is.
     pub id: TimelineId,
-    /// Its history.
+    /// Its era.
     pub era: Era,
     /// By their last entries.
     pub checkpoints: Vec<CheckpointObject>,
@@ -64,14 +64,7 @@ pub(crate) struct Coverage<'t> {
 
 impl Chain<'_> {
     fn push_time(&mut self, last_ms: u64) {
-        let before_ms = self.times.last().copied().unwrap_or(0);
-        if last_ms > 0 && last_ms.saturating_add(CLOCKS_DIFFER_MS) < before_ms {
-            // Version 0.2.0 took the times of a wrong clock. If it had skipped most of this step back, it was ahead.
-            let ahead = self.times.partition_point(|time| *time <= last_ms);
-            if ahead > 0 && self.times[ahead] - last_ms >= (before_ms - last_ms) / 2 {
-                self.times[ahead..].fill(last_ms);
-            }
-        }
+        crate::legacy::correct_clock_jump(&mut self.times, last_ms);
         self.times.push(last_ms.max(self.times.last().copied().unwrap_or(0)));
     }
 
@@ -94,7 +87,7 @@ impl Timeline {
     }
 
     /// `mark` is what the ledger says of it.
-    pub(crate) fn coverage(&self, mark: Option<&Mark>) -> Coverage<'_> {
+    pub(crate) fn coverage(&self, mark: Option<&Watermark>) -> Coverage<'_> {
         let chains = self.chains();
         let mut whole: BTreeMap<u64, Vec<&CheckpointObject>> = BTreeMap::new();
         let mut starts = Vec::new();
@@ -135,7 +128,7 @@ impl Timeline {
 fn start<'t>(
     parts: Vec<&'t CheckpointObject>,
     chains: &[Chain<'t>],
-    mark: Option<&Mark>,
+    mark: Option<&Watermark>,
 ) -> Start<'t> {
     let (index, mut from_ms) = (parts[0].at.index, parts[0].at_ms);
     let which = chains.partition_point(|chain| chain.reach() < index);

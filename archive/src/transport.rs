@@ -1,6 +1,6 @@
-//! HTTP for the storage providers' clients, on what the other connections use anyway.
+//! The HTTP transport for `object_store`, on the same hyper and TLS as all other connections.
 //!
-//! Their clients repeat requests (`store`). This decides what is worth repeating, and says that it happens.
+//! `object_store` retries requests (`store`). This module classifies which errors are retried, and logs them.
 
 use std::error::Error;
 use std::future::Future;
@@ -42,7 +42,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// Attempts to reach a host that has never answered: its address is more likely wrong than the host restarting.
 const FIRST_ATTEMPTS_MAX: u32 = 3;
-/// Between lines about requests that are repeated.
+/// Minimum interval between warnings about retries.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Makes the clients.
@@ -75,7 +75,7 @@ impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let host = request.uri().host().unwrap_or_default().to_owned();
         // In a tunnel, the storage would get the proxy's password.
-        let proxy = self.routes.proxies.leading_to(request.uri());
+        let proxy = self.routes.proxies.proxy_for(request.uri());
         let proxy = proxy.filter(|_| !is_encrypted(request.uri()));
         if let Some(login) = proxy.as_ref().and_then(Intercept::basic_auth) {
             request.headers_mut().insert(PROXY_AUTHORIZATION, login.clone());
@@ -108,7 +108,7 @@ impl Service {
         HttpError::new(HttpErrorKind::Connect, error)
     }
 
-    /// Says why a request is repeated, but not each time.
+    /// Logs the reason for a retry, rate-limited.
     fn report(&self, why: &str) {
         let mut reported = self.reported.lock();
         if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
@@ -134,7 +134,7 @@ impl tower_service::Service<Uri> for Connector {
     fn call(&mut self, to: Uri) -> Self::Future {
         let routes = Arc::clone(&self.0);
         Box::pin(async move {
-            let proxy = routes.proxies.leading_to(&to);
+            let proxy = routes.proxies.proxy_for(&to);
             let connecting = routes.connect(&to, proxy.as_ref());
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
             let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));

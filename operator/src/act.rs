@@ -126,12 +126,12 @@ impl StepExecutor<'_> {
                         proto::ScaleRequest { shards, epoch, weights: weights.clone(), force };
                     async move { node.scale(scale).await }
                 });
-                request.await.map(|_| ()).map_err(OperatorError::Cluster)
+                request.await.map(|_| ())
             }
             Step::CancelScale => {
                 let request =
                     self.snapshot.ask(|mut node| async move { node.cancel_scale().await });
-                request.await.map(|_| ()).map_err(OperatorError::Cluster)
+                request.await.map(|_| ())
             }
             Step::RemoveFinalizer => self.remove_finalizer().await,
         }
@@ -302,7 +302,7 @@ impl StepExecutor<'_> {
                 pod_ids.map(|pod_id| self.replica(pod_id, initial_members.id(pod_id))).collect(),
             )
         });
-        let place = proto::PlaceRequest {
+        let assignment = proto::PlaceRequest {
             volume: initial_members.volumes.get(&pod_id).cloned().unwrap_or_default(),
             cluster_id: self.store.uid().unwrap_or_default(),
             node_id: initial_members.id(pod_id),
@@ -310,7 +310,7 @@ impl StepExecutor<'_> {
             shards: shards.collect(),
             join: Vec::new(),
         };
-        self.assign(pod_id, place).await
+        self.assign(pod_id, assignment).await
     }
 
     async fn reserve_replica(&self, pod_id: PodId, volume: &str) -> Result<(), OperatorError> {
@@ -319,7 +319,7 @@ impl StepExecutor<'_> {
             let replica = replica.clone();
             async move { node.reserve_replica(pod_id.shard, replica).await }
         });
-        let id = reserve.await.map_err(OperatorError::Cluster)?;
+        let id = reserve.await?;
         self.assign_to_running_cluster(pod_id, volume, id, false).await
     }
 
@@ -338,7 +338,7 @@ impl StepExecutor<'_> {
         // Those of the first shard come first: they form the meta group, which learns of every
         // change first.
         let others = topology.shards.iter().flat_map(|shard| &shard.replicas);
-        let place = proto::PlaceRequest {
+        let assignment = proto::PlaceRequest {
             volume: volume.to_owned(),
             cluster_id: topology.cluster_id.clone(),
             node_id: id,
@@ -350,7 +350,7 @@ impl StepExecutor<'_> {
                 .cloned()
                 .collect(),
         };
-        self.assign(pod_id, place).await
+        self.assign(pod_id, assignment).await
     }
 
     async fn announce(&self, id: u64) -> Result<(), OperatorError> {
@@ -361,15 +361,19 @@ impl StepExecutor<'_> {
         let address = pod_id.and_then(|pod_id| self.snapshot.external_address(self.store, pod_id));
         let address = address.as_ref();
         let request = self.snapshot.ask(|mut node| async move { node.announce(id, address).await });
-        request.await.map_err(OperatorError::Cluster)
+        request.await
     }
 
-    async fn assign(&self, pod_id: PodId, place: proto::PlaceRequest) -> Result<(), OperatorError> {
+    async fn assign(
+        &self,
+        pod_id: PodId,
+        assignment: proto::PlaceRequest,
+    ) -> Result<(), OperatorError> {
         let address = self.snapshot.pods.get(&pod_id).and_then(address);
         let address = address
             .ok_or_else(|| OperatorError::Cluster(format!("pod {pod_id} has no IP address yet")))?;
         let wire = &self.snapshot.wire;
-        let assigned = async { Admin::connect(&address, wire).await?.place(place).await };
+        let assigned = async { Admin::connect(&address, wire).await?.place(assignment).await };
         assigned.await.map_err(|error| OperatorError::Cluster(error.to_string()))
     }
 
@@ -403,10 +407,10 @@ impl StepExecutor<'_> {
 
 /// A timeout counts as success: a joining replica receives all keys, which may take long.
 async fn ignore_timeout(
-    request: impl Future<Output = Result<(), String>>,
+    request: impl Future<Output = Result<(), OperatorError>>,
 ) -> Result<(), OperatorError> {
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, request).await;
-    answer.unwrap_or(Ok(())).map_err(OperatorError::Cluster)
+    answer.unwrap_or(Ok(()))
 }
 
 fn with_uid(uid: Option<String>) -> DeleteParams {

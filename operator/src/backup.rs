@@ -88,7 +88,7 @@ pub async fn reconcile(
     };
     let (client, namespace) = (executor.client, store.namespace().unwrap_or_default());
     let obstacle = match secret_versions(client, &namespace, backup.into()).await? {
-        Err(why) => Some(Obstacle::secret(why)),
+        Err(obstacle) => Some(obstacle),
         // Pods that find no cluster would be restarted with growing delays.
         Ok(_) if store.spec.paused || executor.snapshot.topology().is_none() => None,
         Ok(secrets) => {
@@ -141,7 +141,7 @@ async fn sync(executor: &StepExecutor<'_>, wanted: Option<&Value>) -> Result<(),
                     tracing::info!(store = store.name_any(), "applied {} {name}", kind.kind);
                 }
             }
-            // Another one of that name is none of our business.
+            // An object of that name that belongs to someone else is left alone.
             (None, Some(existing)) if check_ownership(store, &kind.kind, &existing).is_ok() => {
                 api.delete_opt(&name, &DeleteParams::background()).await?;
                 tracing::info!(store = store.name_any(), "deleted {} {name}", kind.kind);
@@ -169,12 +169,12 @@ where
     Api::namespaced(client.clone(), namespace)
 }
 
-/// The versions of the Secrets and ConfigMaps that a location needs, or a sentence about one that is missing.
+/// The versions of the Secrets and ConfigMaps that a location needs, or which one is missing.
 async fn secret_versions(
     client: &Client,
     namespace: &str,
     location: Location<'_>,
-) -> Result<Result<String, String>, kube::Error> {
+) -> Result<Result<String, Obstacle>, kube::Error> {
     let secrets: Api<Secret> = namespaced(client, namespace);
     let mut versions = Vec::new();
     let mut needed: Vec<(&str, Option<&str>, &str)> = Vec::new();
@@ -188,22 +188,24 @@ async fn secret_versions(
     for (name, key, content) in needed {
         let Some(secret) = secrets.get_opt(name).await? else {
             let content = key.map_or(content.to_owned(), |key| format!("{content} under {key}"));
-            return Ok(Err(format!("Secret {name} does not exist: create it with {content}")));
+            return Ok(Err(Obstacle::secret(format!(
+                "Secret {name} does not exist: create it with {content}"
+            ))));
         };
         let has = |key: &str| secret.data.as_ref().is_some_and(|data| data.contains_key(key));
         if let Some(key) = key.filter(|key| !has(key)) {
-            return Ok(Err(format!("Secret {name} has no key {key}")));
+            return Ok(Err(Obstacle::secret(format!("Secret {name} has no key {key}"))));
         }
         versions.push(secret.resource_version().unwrap_or_default());
     }
     if let Some(CertificateAuthority { config_map: Some(name), key, .. }) = location.authority {
         let Some(map) = namespaced::<ConfigMap>(client, namespace).get_opt(name).await? else {
-            return Ok(Err(format!(
+            return Ok(Err(Obstacle::secret(format!(
                 "ConfigMap {name} does not exist: create it with {AUTHORITY} under {key}"
-            )));
+            ))));
         };
         if !map.data.as_ref().is_some_and(|data| data.contains_key(key)) {
-            return Ok(Err(format!("ConfigMap {name} has no key {key}")));
+            return Ok(Err(Obstacle::secret(format!("ConfigMap {name} has no key {key}"))));
         }
         versions.push(map.resource_version().unwrap_or_default());
     }

@@ -58,10 +58,13 @@ pub use self::user::{PasswordSecret, User};
         .message("a store's name must have at most 42 characters"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("a store's name must consist of lowercase letters, digits and '-', and begin with a letter"),
-    validation = Rule::new("!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < self.spec.replicas")
+    validation = Rule::new("!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < \
+        self.spec.replicas")
         .message("disruptionBudget.maxUnavailable must leave more than half of a shard's replicas running"),
     // A single Redis that exists may ask for more shards: its topology tells whether they would break clients.
-    validation = Rule::new("!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == 1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && oldSelf.value().spec.?singleRedis.orValue(false))")
+    validation = Rule::new("!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == \
+        1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && \
+        oldSelf.value().spec.?singleRedis.orValue(false))")
         .optional_old_self(true)
         .message("singleRedis needs one shard: set shards to 1")
 )]
@@ -98,7 +101,8 @@ pub struct KVStoreSpec {
     /// applies to new volumes.
     #[serde(default)]
     #[x_kube(
-        validation = Rule::new("has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == oldSelf.class)")
+        validation = Rule::new("has(self.class) == has(oldSelf.class) && (!has(self.class) || self.class == \
+            oldSelf.class)")
             .message("storage.class cannot change: create another store and copy the data"),
     )]
     pub storage: Storage,
@@ -123,7 +127,8 @@ pub struct KVStoreSpec {
     /// The Service for clients, and access from outside the Kubernetes cluster.
     #[serde(default)]
     #[x_kube(
-        validation = Rule::new("has(self.clusterDomain) == has(oldSelf.clusterDomain) && (!has(self.clusterDomain) || self.clusterDomain == oldSelf.clusterDomain)")
+        validation = Rule::new("has(self.clusterDomain) == has(oldSelf.clusterDomain) && (!has(self.clusterDomain) \
+            || self.clusterDomain == oldSelf.clusterDomain)")
             .message("service.clusterDomain cannot change: create another store and copy the data"),
     )]
     pub service: Service,

@@ -23,6 +23,17 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// The holder gives up this long after its last renewal, before the Lease expires for the others.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
+/// Why this operator is no longer the leader.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaseLost {
+    /// The Lease names another holder.
+    #[error("another operator has taken the lease")]
+    Taken,
+    /// The API server did not accept a renewal before the deadline.
+    #[error("the lease could not be renewed in time")]
+    Expired,
+}
+
 /// An operator that competes for the Lease.
 pub struct Candidate {
     leases: Api<Lease>,
@@ -74,20 +85,20 @@ impl Candidate {
         }
     }
 
-    /// Renews the Lease until that fails; returns the reason.
-    pub async fn renew_until_lost(&self) -> String {
+    /// Renews the Lease until that fails.
+    pub async fn renew_until_lost(&self) -> LeaseLost {
         let mut renewed = Instant::now();
         loop {
             tokio::time::sleep(RENEW_INTERVAL).await;
             let started = Instant::now();
             match tokio::time::timeout(RENEW_INTERVAL, self.try_acquire_or_renew()).await {
                 Ok(Ok(true)) => renewed = started,
-                Ok(Ok(false)) => return "another operator has taken the lease".into(),
+                Ok(Ok(false)) => return LeaseLost::Taken,
                 Ok(Err(error)) => tracing::warn!("cannot renew the lease: {error}"),
                 Err(_) => tracing::warn!("cannot renew the lease: no answer in time"),
             }
             if renewed.elapsed() > RENEW_DEADLINE {
-                return "the lease could not be renewed in time".into();
+                return LeaseLost::Expired;
             }
         }
     }

@@ -11,8 +11,8 @@
 //!
 //! `backup` runs pods that back up a store, or restore it.
 //!
-//! `cache` watches the objects of all stores, `turns` lets stores restart one after the other, `rollback`
-//! takes back a pod template that does not start, and `definition` keeps the CustomResourceDefinition up to date.
+//! `cache` watches the objects of all stores, `restart_permits` lets stores restart one after the other, `rollback`
+//! reverts a pod template that does not start, and `definition` keeps the CustomResourceDefinition up to date.
 //! `default_shards` fills in the one default that the definition cannot express.
 
 pub mod act;
@@ -31,8 +31,8 @@ pub mod outside;
 pub mod password;
 pub mod plan;
 pub mod reconcile;
+pub mod restart_permits;
 pub mod rollback;
 pub mod run;
 pub mod status;
-pub mod turns;
 pub mod users;

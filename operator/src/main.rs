@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use kube::Client;
 use operator::crd::definitions_yaml;
 use operator::objects::{Defaults, assigns_users};
-use operator::run::{Options, run};
+use operator::run::{Options, RunError, run};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -67,29 +67,23 @@ fn main() -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(sentence) => {
-            eprintln!("ringfort-operator: {sentence}");
+        Err(error) => {
+            eprintln!("ringfort-operator: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn operate(args: RunArgs) -> Result<(), String> {
+fn operate(args: RunArgs) -> Result<(), RunError> {
     let filter = std::env::var("RUST_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
     let filter = filter.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     let log = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE);
     let log = log.with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
     log.finish().with(filter).init();
-    let runtime = tokio::runtime::Runtime::new().map_err(|error| error.to_string())?;
+    let runtime = tokio::runtime::Runtime::new()?;
     runtime.block_on(async {
-        let client = Client::try_default().await;
-        let client = client.map_err(|error| {
-            format!(
-                "cannot connect to Kubernetes: {error}; check KUBECONFIG or the service account"
-            )
-        })?;
-        let assigns_users = assigns_users(&client).await;
-        let assigns_users = assigns_users.map_err(|error| format!("Kubernetes: {error}"))?;
+        let client = Client::try_default().await.map_err(RunError::Connect)?;
+        let assigns_users = assigns_users(&client).await?;
         let has_ipv6 = args.pod_ip.is_ipv6();
         let defaults = Defaults { image: args.image, has_ipv6, assigns_users };
         let options = Options {

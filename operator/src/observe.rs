@@ -42,7 +42,7 @@ pub struct ClusterSnapshot {
     pub services: BTreeMap<PodId, Service>,
     /// The members that form the cluster, if they have been recorded.
     pub initial_members: Option<InitialMembers>,
-    /// The cluster was formed to get the data of a backup, as the same record says.
+    /// The store was created with `restoreFrom`, according to the same record.
     pub begins_restored: bool,
     /// The state of the store's backup and restoration.
     pub backup: BackupState,
@@ -264,7 +264,7 @@ impl ClusterSnapshot {
 
     /// Sends a request to the nodes in turn, ready ones first, until one answers. A refusal counts
     /// as the cluster's answer.
-    pub async fn ask<T, R>(&self, ask: impl Fn(Admin) -> R) -> Result<T, String>
+    pub async fn ask<T, R>(&self, ask: impl Fn(Admin) -> R) -> Result<T, OperatorError>
     where
         R: Future<Output = Result<T, AdminError>>,
     {
@@ -272,7 +272,11 @@ impl ClusterSnapshot {
     }
 
     /// The same without this node.
-    pub async fn ask_others<T, R>(&self, not: u64, ask: impl Fn(Admin) -> R) -> Result<T, String>
+    pub async fn ask_others<T, R>(
+        &self,
+        not: u64,
+        ask: impl Fn(Admin) -> R,
+    ) -> Result<T, OperatorError>
     where
         R: Future<Output = Result<T, AdminError>>,
     {
@@ -288,10 +292,10 @@ impl ClusterSnapshot {
             };
             match answer {
                 Ok(answer) => return Ok(answer),
-                Err(AdminError::Refused { why, .. }) => return Err(why),
+                Err(AdminError::Refused { why, .. }) => return Err(OperatorError::Cluster(why)),
                 Err(error) => last = error.to_string(),
             }
         }
-        Err(last)
+        Err(OperatorError::Cluster(last))
     }
 }

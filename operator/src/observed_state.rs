@@ -189,7 +189,7 @@ fn observed_topology(
 /// Weights that balance the shards by this load, if one has far more than the others. Slots move from
 /// [`OVERLOAD_MIN`] on and then until the busiest shard is near the mean, so they do not move back and forth.
 fn better_weights(topology: &proto::Topology, load: Option<&[f32]>) -> Option<Vec<u32>> {
-    /// Below this, moving slots costs more than it brings.
+    /// Below this, moving slots costs more than it gains.
     const OVERLOAD_MIN: f64 = 1.25;
     /// A slot that is hotter than a whole shard cannot be balanced.
     const GAIN_MIN: f64 = 0.1;

@@ -1,9 +1,8 @@
-//! The password of the user `default`, on its way from the store's spec to the nodes.
+//! Reconciles the password of the user `default` from the store's spec to the nodes.
 //!
-//! Nodes read it when they start, from a file in the Secret `<store>-node-settings`. A running store is
-//! told of another password first, as clients do it, and the Secret is updated after that: until then
-//! it has the password with which the store can be told. So a change needs no restart, and it does not
-//! matter where this is interrupted.
+//! Nodes read the password at startup from the Secret `<store>-node-settings`. A change is first sent to the running
+//! store with CONFIG SET, and the Secret is updated afterwards, so that it keeps the old password for as long as the
+//! login needs it. A change therefore needs no restart, and may be interrupted at any point.
 //!
 //! Leaves out: other users (`users`).
 
@@ -11,11 +10,13 @@ use cluster::Address;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams};
 use kube::{Client, ResourceExt};
+use resp::Value;
+use resp_client::ClientError;
 use serde_json::json;
 use tls::Wire;
 
 use crate::act::{FIELD_MANAGER, OperatorError, check_ownership};
-use crate::client_port::{Connection, USER, is_ok, shown};
+use crate::client_port::{USER, connect, is_ok, shown};
 use crate::crd::KVStore;
 use crate::objects::{self, CLIENT_PORT, PASSWORD_SETTING, SETTINGS_FILE};
 use crate::observe::{ClusterSnapshot, address};
@@ -44,9 +45,7 @@ pub async fn reconcile(
     if let Some(before) = before {
         let nodes = snapshot.statuses().filter_map(|(pod_id, _)| snapshot.pods.get(&pod_id));
         let addresses = nodes.filter_map(address).map(|peer| Address { port: CLIENT_PORT, ..peer });
-        change(&snapshot.wire, addresses, &before, &wanted)
-            .await
-            .map_err(OperatorError::Cluster)?;
+        change(&snapshot.wire, addresses, &before, &wanted).await?;
         tracing::info!(store = store.name_any(), "changed the password");
     }
     let secret = json!({
@@ -69,16 +68,32 @@ async fn wanted(secrets: &Api<Secret>, store: &KVStore) -> Result<String, Operat
     };
     let (name, key) = (&auth.secret_name, &auth.key);
     let secret = secrets.get_opt(name).await?;
-    text_in(secret.as_ref(), name, key).map_err(OperatorError::PasswordUnavailable)
+    text_in(secret.as_ref(), name, key)
+        .map_err(|error| OperatorError::PasswordUnavailable(error.to_string()))
 }
 
-/// The text at a key of a Secret; the error says what is missing.
-pub(crate) fn text_in(secret: Option<&Secret>, name: &str, key: &str) -> Result<String, String> {
-    let secret = secret.ok_or_else(|| format!("Secret {name} does not exist"))?;
-    let bytes = secret.data.as_ref().and_then(|data| data.get(key));
-    let bytes = bytes.ok_or_else(|| format!("Secret {name} has no key {key}"))?;
-    let text = String::from_utf8(bytes.0.clone());
-    text.map_err(|_| format!("{key} in Secret {name} is not UTF-8 text"))
+/// What the user has to correct in a Secret that the spec refers to.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError<'a> {
+    #[error("Secret {name} does not exist")]
+    Missing { name: &'a str },
+    #[error("Secret {name} has no key {key}")]
+    MissingKey { name: &'a str, key: &'a str },
+    #[error("{key} in Secret {name} is not UTF-8 text")]
+    NotText { name: &'a str, key: &'a str },
+    #[error("{key} in Secret {name} is empty")]
+    Empty { name: &'a str, key: &'a str },
+}
+
+/// The text at a key of a Secret.
+pub(crate) fn text_in<'a>(
+    secret: Option<&Secret>,
+    name: &'a str,
+    key: &'a str,
+) -> Result<String, SecretError<'a>> {
+    let data = secret.ok_or(SecretError::Missing { name })?.data.as_ref();
+    let bytes = data.and_then(|data| data.get(key)).ok_or(SecretError::MissingKey { name, key })?;
+    String::from_utf8(bytes.0.clone()).map_err(|_| SecretError::NotText { name, key })
 }
 
 /// The password that the running nodes were given; `None`: they never had one.
@@ -109,38 +124,46 @@ async fn change(
     nodes: impl Iterator<Item = Address>,
     before: &str,
     wanted: &str,
-) -> Result<(), String> {
+) -> Result<(), OperatorError> {
     let mut last = Ok(());
     for node in nodes {
-        last = change_at(wire, &node, before, wanted).await;
-        if last.is_ok() {
-            break;
-        }
-        last = last.map_err(|why| format!("cannot change the password at {node}: {why}"));
+        let why = match change_at(wire, &node, before, wanted).await {
+            Ok(reply) if is_ok(&reply) => return Ok(()),
+            Ok(Value::Error(reply))
+                if reply.starts_with("WRONGPASS") || reply.starts_with("NOPERM") =>
+            {
+                // This user is managed with ACL commands. The next node that starts applies the new
+                // password, since the cluster has not seen it yet.
+                tracing::warn!(
+                    "{node} refuses to change the password until a pod restarts: {reply}"
+                );
+                return Ok(());
+            }
+            Ok(reply) => shown(reply),
+            Err(error) => error.to_string(),
+        };
+        last = Err(OperatorError::Cluster(format!("cannot change the password at {node}: {why}")));
     }
     last
 }
 
-async fn change_at(wire: &Wire, node: &Address, before: &str, wanted: &str) -> Result<(), String> {
-    let mut connection = Connection::open(wire, node).await?;
-    if is_ok(&connection.call(&["AUTH", USER, wanted]).await?) {
-        return Ok(());
-    }
-    let mut reply = connection.call(&["AUTH", USER, before]).await?;
+/// Returns the node's last reply, which is `OK` if the node now has the wanted password.
+async fn change_at(
+    wire: &Wire,
+    node: &Address,
+    before: &str,
+    wanted: &str,
+) -> Result<Value, ClientError> {
+    let mut client = connect(wire, node).await?;
+    let reply = client.call(&["AUTH", USER, wanted]).await?;
     if is_ok(&reply) {
-        reply = connection.call(&["CONFIG", "SET", PASSWORD_SETTING, wanted]).await?;
+        return Ok(reply);
     }
-    if is_ok(&reply) {
-        return Ok(());
+    let reply = client.call(&["AUTH", USER, before]).await?;
+    if !is_ok(&reply) {
+        return Ok(reply);
     }
-    let reply = shown(reply);
-    if reply.starts_with("WRONGPASS") || reply.starts_with("NOPERM") {
-        // Somebody manages this user with ACL commands. The next node that starts brings the new
-        // password, since the cluster has not seen it yet.
-        tracing::warn!("{node} refuses to change the password until a pod restarts: {reply}");
-        return Ok(());
-    }
-    Err(reply)
+    client.call(&["CONFIG", "SET", PASSWORD_SETTING, wanted]).await
 }
 
 #[cfg(test)]
@@ -204,7 +227,7 @@ mod tests {
             assert_eq!(changed.map_err(|_| ()), wanted, "{password}: {reply}");
             assert_eq!(served.await.unwrap(), given);
         }
-        assert_eq!(change(&Wire::Plain, std::iter::empty(), "old", "new").await, Ok(()));
+        change(&Wire::Plain, std::iter::empty(), "old", "new").await.unwrap();
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Backoff;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -24,7 +25,7 @@ use crate::crd::{KVStore, KVStoreStatus};
 use crate::objects::Defaults;
 use crate::observe::ClusterSnapshot;
 use crate::plan::{DesiredState, ObservedState, Step, plan};
-use crate::turns::Turns;
+use crate::restart_permits::RestartPermits;
 use crate::{backup, default_shards, observe, observed_state, password, rollback, status, users};
 
 /// Requeue delay after a round that executed steps: the next steps rarely wait for anything else.
@@ -55,7 +56,7 @@ pub struct ReconcileContext {
     /// The objects of all stores.
     pub cache: ObjectCache,
     /// Which stores may restart their pods for a change of the operator.
-    pub turns: Arc<Turns>,
+    pub restart_permits: Arc<RestartPermits>,
 }
 
 /// A store as the watch delivers it: metadata only, since one spec that cannot be deserialized
@@ -75,11 +76,11 @@ pub async fn reconcile(
     };
     let uid = reference.uid.clone().unwrap_or_default();
     let stores: Api<KVStore> = Api::namespaced(context.client.clone(), &namespace);
-    let (mut pace, mut found, mut idle) = (Pace::default(), None, false);
+    let (mut delays, mut found, mut idle) = (RequeueDelays::default(), None, false);
     loop {
         // Read the store again: the watch may lag behind our own changes.
         let result = match stores.get_opt(&name).await {
-            Ok(None) => return context.turns.release(&uid),
+            Ok(None) => return context.restart_permits.release(&uid),
             Ok(Some(store)) => {
                 let version = (store.uid(), store.metadata.generation);
                 let is_changed = *found.get_or_insert_with(|| version.clone()) != version;
@@ -108,28 +109,31 @@ pub async fn reconcile(
         };
         tokio::select! {
             changed = updates.changed() => match changed {
-                Ok(()) => pace = Pace::default(),
-                Err(_) => return context.turns.release(&uid),
+                Ok(()) => delays = RequeueDelays::default(),
+                Err(_) => return context.restart_permits.release(&uid),
             },
             () = touched, if idle => {}
-            () = tokio::time::sleep(pace.delay_after(&outcome)) => {}
+            () = tokio::time::sleep(delays.delay_after(&outcome)) => {}
         }
     }
 }
 
 /// The requeue delays that grow.
-struct Pace {
-    after_failure: Duration,
+struct RequeueDelays {
+    after_failure: Backoff,
     in_progress: Duration,
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace { after_failure: BACKOFF_MIN, in_progress: REQUEUE_IN_PROGRESS }
+impl Default for RequeueDelays {
+    fn default() -> RequeueDelays {
+        RequeueDelays {
+            after_failure: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+            in_progress: REQUEUE_IN_PROGRESS,
+        }
     }
 }
 
-impl Pace {
+impl RequeueDelays {
     /// How long to wait until the next round.
     fn delay_after(&mut self, outcome: &Outcome) -> Duration {
         let before = std::mem::take(self);
@@ -141,9 +145,8 @@ impl Pace {
                 before.in_progress
             }
             Outcome::Failed => {
-                self.in_progress = before.in_progress;
-                self.after_failure = (before.after_failure * 2).min(BACKOFF_MAX);
-                before.after_failure
+                *self = before;
+                self.after_failure.next_delay()
             }
         }
     }
@@ -155,7 +158,7 @@ enum Outcome {
     Progressed,
     /// No step can be taken now, but something is in progress.
     InProgress,
-    /// The store matches its spec, or waits for its turn to restart pods.
+    /// The store matches its spec, or waits for a restart permit.
     Settled,
     /// Something failed, and no step succeeded.
     Failed,
@@ -179,8 +182,7 @@ struct Round<'a> {
     context: &'a ReconcileContext,
     stores: &'a Api<KVStore>,
     store: &'a KVStore,
-    /// The spec has changed since this operator found the store, so its pods need not wait for the
-    /// store's turn.
+    /// The spec has changed since this operator found the store, so its pods restart without a permit.
     is_changed: bool,
 }
 
@@ -273,7 +275,7 @@ impl Round<'_> {
     fn may_restart(&self, desired: &DesiredState, observed: &ObservedState) -> bool {
         let store = self.store.uid().unwrap_or_default();
         if self.is_changed || desired.deleted || desired.paused || desired.hibernated {
-            self.context.turns.release(&store);
+            self.context.restart_permits.release(&store);
             return true;
         }
         let pods = observed.pods.values();
@@ -281,7 +283,7 @@ impl Round<'_> {
         let unfinished = pods.filter(|pod| pod.outdated || !pod.is_available()).count();
         // The next store would only try the same image.
         let unfinished = unfinished + usize::from(observed.is_rolled_back());
-        self.context.turns.take(&store, outdated, unfinished, Instant::now())
+        self.context.restart_permits.try_acquire(&store, outdated, unfinished, Instant::now())
     }
 }
 

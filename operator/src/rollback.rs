@@ -1,4 +1,4 @@
-//! Takes back a pod template that does not start.
+//! Rolls back a pod template that does not start.
 //!
 //! A new template is tried on one pod (`plan`). If that one fails, every StatefulSet gets the template back
 //! that the other pods have: a pod that is recreated for another reason would fail, too. Annotations on the

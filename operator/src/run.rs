@@ -16,10 +16,10 @@ use crate::act::FIELD_MANAGER;
 use crate::backup::once::{self, BackupContext};
 use crate::cache::{Changes, ObjectCache, StoreKey};
 use crate::definition;
-use crate::lease::Candidate;
+use crate::lease::{Candidate, LeaseLost};
 use crate::objects::Defaults;
 use crate::reconcile::{ReconcileContext, StoreMetadata, reconcile};
-use crate::turns::Turns;
+use crate::restart_permits::RestartPermits;
 
 /// The command line of `ringfort-operator run`.
 #[derive(Clone, Debug)]
@@ -36,8 +36,28 @@ pub struct Options {
     pub concurrent_upgrades_max: usize,
 }
 
+/// Why the operator has to exit. Kubernetes then restarts it.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The async runtime cannot be started.
+    #[error(transparent)]
+    Runtime(#[from] std::io::Error),
+    /// The client's configuration has to be corrected.
+    #[error("cannot connect to Kubernetes: {0}; check KUBECONFIG or the service account")]
+    Connect(kube::Error),
+    /// A request at startup failed.
+    #[error("Kubernetes: {0}")]
+    Kubernetes(#[from] kube::Error),
+    /// Another operator may be reconciling now.
+    #[error(transparent)]
+    Lease(#[from] LeaseLost),
+    /// Changes of this kind of resource would go unnoticed.
+    #[error("the watch of {0} ended")]
+    WatchEnded(&'static str),
+}
+
 /// Reconciles until the process is asked to stop, or until the lease is lost, which is an error.
-pub async fn run(client: Client, options: Options) -> Result<(), String> {
+pub async fn run(client: Client, options: Options) -> Result<(), RunError> {
     let candidate =
         Candidate::new(client.clone(), &options.lease_namespace, options.identity.clone());
     // One listener for the whole run: a signal that arrives between two listeners is lost.
@@ -57,7 +77,7 @@ pub async fn run(client: Client, options: Options) -> Result<(), String> {
         events: Recorder::new(client.clone(), reporter),
         defaults: options.defaults.into(),
         cache,
-        turns: Turns::new(options.concurrent_upgrades_max).into(),
+        restart_permits: RestartPermits::new(options.concurrent_upgrades_max).into(),
         client: client.clone(),
     };
     let backups = BackupContext { client: client.clone(), defaults: Arc::clone(&context.defaults) };
@@ -66,10 +86,10 @@ pub async fn run(client: Client, options: Options) -> Result<(), String> {
         None => Api::all(client),
     };
     tokio::select! {
-        reason = candidate.renew_until_lost() => Err(reason),
-        () = reconcile_all(&context, stores, changes) => Err("the watch of KVStores ended".into()),
+        reason = candidate.renew_until_lost() => Err(reason.into()),
+        () = reconcile_all(&context, stores, changes) => Err(RunError::WatchEnded("KVStores")),
         () = once::run(backups, options.namespace.as_deref()) => {
-            Err("the watch of KVStoreBackups ended".into())
+            Err(RunError::WatchEnded("KVStoreBackups"))
         }
         () = shutdown => {
             candidate.release().await;

@@ -1,4 +1,4 @@
-//! The users in `spec.users`, on their way to the nodes.
+//! Reconciles the users in `spec.users` to the nodes.
 //!
 //! Each is set with one command, ACL SETUSER with `reset`, so that it never has half of its rules. The
 //! cluster replicates it; nothing restarts.
@@ -21,16 +21,18 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::{Client, ResourceExt};
 use resp::Value;
+use resp_client::Client as Connection;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tls::Wire;
 
 use crate::act::{OperatorError, check_ownership};
-use crate::client_port::{Connection, USER, is_ok, shown};
+use crate::client_port::{USER, connect, is_ok, shown};
 use crate::crd::{KVStore, User};
 use crate::objects::{self, CLIENT_PORT};
 use crate::observe::{ClusterSnapshot, address};
+use crate::password::SecretError;
 use crate::{certificates, password};
 
 /// The key in the Secret that holds the record.
@@ -98,19 +100,30 @@ async fn wanted(
     for user in &store.spec.users {
         match command(user, &found) {
             Ok(command) => wanted.push(WantedUser { name: user.name.clone(), command }),
-            Err(why) => problems.push(why),
+            Err(error) => problems.push(error.to_string()),
         }
     }
     Ok((wanted, problems))
 }
 
-fn command(user: &User, secrets: &BTreeMap<&str, Option<Secret>>) -> Result<Vec<String>, String> {
+/// What has to be corrected before a user of the spec can be set.
+#[derive(Debug, thiserror::Error)]
+enum UserError<'a> {
+    #[error(
+        "user {USER} cannot be in spec.users: remove it there, and set its password with spec.auth"
+    )]
+    Reserved,
+    #[error("user {0} was not changed: {1}: correct the Secret or passwordSecret")]
+    Password(&'a str, SecretError<'a>),
+}
+
+fn command<'a>(
+    user: &'a User,
+    secrets: &BTreeMap<&str, Option<Secret>>,
+) -> Result<Vec<String>, UserError<'a>> {
     let name = &user.name;
     if name == USER {
-        return Err(format!(
-            "user {USER} cannot be in spec.users: remove it there, and set its password with \
-             spec.auth"
-        ));
+        return Err(UserError::Reserved);
     }
     let rules = user.rules.split_ascii_whitespace();
     let start = ["ACL", "SETUSER", name, "reset", "on"];
@@ -118,12 +131,10 @@ fn command(user: &User, secrets: &BTreeMap<&str, Option<Secret>>) -> Result<Vec<
     if let Some(from) = &user.password_secret {
         let secret = secrets.get(from.name.as_str()).and_then(Option::as_ref);
         let password = password::text_in(secret, &from.name, &from.key).and_then(|text| {
-            let is_empty = || format!("{} in Secret {} is empty", from.key, from.name);
-            if text.is_empty() { Err(is_empty()) } else { Ok(text) }
+            let empty = SecretError::Empty { name: &from.name, key: &from.key };
+            if text.is_empty() { Err(empty) } else { Ok(text) }
         });
-        let password = password.map_err(|why| {
-            format!("user {name} was not changed: {why}: correct the Secret or passwordSecret")
-        })?;
+        let password = password.map_err(|error| UserError::Password(name, error))?;
         // Last, so that `nopass` does not override it. As a digest, so that no log or error has it.
         command.push(format!("#{}", sha256_hex(password.as_bytes())));
     }
@@ -137,7 +148,7 @@ async fn log_in(
 ) -> Result<Connection, OperatorError> {
     let mut last = String::new();
     for node in nodes {
-        match Connection::open(wire, node).await {
+        match connect(wire, node).await {
             Ok(mut node) => {
                 if let Some(password) = password {
                     call(&mut node, &["AUTH", USER, password]).await?;

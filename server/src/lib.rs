@@ -65,7 +65,8 @@ pub fn main() -> ExitCode {
     let result = match cli::command() {
         Command::Serve(args) => serve(&args),
         Command::Up(args) => log::start(None, None).and_then(|()| up::run(&args)),
-        Command::Admin(args) => log::start(None, None).and_then(|()| admin::run(&args)),
+        Command::Admin(args) => log::start(None, None)
+            .and_then(|()| admin::run(&args).map_err(|error| error.to_string())),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use archive::{
-    Archive, CLOCKS_DIFFER_MS, Catalog, CheckpointObject, Era, LogObject, Mark, Position, Presence,
-    RecordWriter, TimelineId,
+    Archive, CLOCKS_DIFFER_MS, Catalog, CheckpointObject, Era, LogObject, Position, Presence,
+    RecordWriter, TimelineId, Watermark,
 };
 use base::random::random_u64;
 use cluster::admin::{Admin, proto};
@@ -15,31 +15,31 @@ use tonic::Streaming;
 
 use super::checkpoints::Checkpoints;
 use super::clock::Clock;
-use super::text;
+use crate::error::{Error, Result};
 
-/// Longest wait for the next piece.
+/// Timeout for the next message of a node's stream.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// An object of the log ends after this many bytes, or with the round. A single entry may have more.
+/// A log object is closed after this many bytes, or at the end of the round. A single entry may be larger.
 const LOG_OBJECT_BYTES: usize = 32 << 20;
-/// A leader is only sure to have sent all writes until this long ago.
+/// If a leader's clock is wrong, its log counts as complete only until this long before the request.
 const UNCERTAIN_MS: u64 = 1_000;
 
-/// How far a shard is in the archive.
+/// A shard's progress in the archive.
 #[derive(Default)]
 pub(super) struct ShardArchiver {
     /// `None`: it has no timeline yet.
     pub(super) timeline: Option<TimelineId>,
     /// The last entry in the archive, and its checksum.
     last: (Position, u32),
-    pub(super) mark: Mark,
+    pub(super) mark: Watermark,
     /// The timeline begins after this entry.
     pub(super) begins_at: u64,
     pub(super) checkpoints: Checkpoints,
-    /// Names and sizes of the objects that it has stored, until the run takes them.
+    /// Names and sizes of newly stored objects, until the round collects them.
     pub(super) stored: Vec<(String, u64)>,
-    /// Writes after this time are missing, since the shard no longer had them; until the run takes it.
+    /// Writes after this time are missing, since the shard had purged them. The round reports and clears this.
     pub(super) gap_after_ms: Option<u64>,
-    /// The shard has other entries than the timeline, as after it started on an old copy of its folder.
+    /// The shard's log diverges from the timeline, for instance after a start on an old copy of its data folder.
     pub(super) is_rewound: bool,
 }
 
@@ -52,8 +52,8 @@ pub(super) struct Round<'a> {
     pub(super) restorable_ms: u64,
 }
 
-pub(super) fn position(at: Option<proto::ArchivedPosition>) -> Result<Position, String> {
-    let at = at.ok_or("a node sent a piece without a position")?;
+pub(super) fn position(at: Option<proto::ArchivedPosition>) -> Result<Position> {
+    let at = at.ok_or_else(|| Error::Protocol("a node sent a piece without a position".into()))?;
     Ok(Position { index: at.index, term: at.term })
 }
 
@@ -61,7 +61,7 @@ impl ShardArchiver {
     /// Continues where the archive ends.
     pub(super) fn resume(catalog: &Catalog, era: Era, shard: u32) -> ShardArchiver {
         let Some(timeline) = catalog.furthest(era, shard) else { return ShardArchiver::default() };
-        // A checkpoint may be further, and the log up to it is needed too.
+        // Resume after the last log, even if a checkpoint is newer: the entries in between are needed too.
         let log = timeline
             .logs
             .iter()
@@ -77,14 +77,15 @@ impl ShardArchiver {
         ShardArchiver {
             timeline: Some(timeline.id.clone()),
             last,
-            mark: Mark { index: last.0.index, until_ms, ..mark },
+            mark: Watermark { index: last.0.index, until_ms, ..mark },
             begins_at: timeline.logs.first().map_or(last.0.index, |first| first.after.index),
             checkpoints: Checkpoints::after(checkpoint),
             ..ShardArchiver::default()
         }
     }
 
-    /// Whether a leader has other data than the timeline continues: its shard has lost its disks, or is another store's.
+    /// Whether the leader's data do not continue the timeline: the shard has lost its disks, or belongs to another
+    /// store.
     pub(super) fn is_foreign(&self, leader: &Surveyed, nodes: &BTreeSet<u64>) -> bool {
         let founding = leader.answer.as_ref().ok().and_then(|status| status.founding);
         let is_other = match self.mark.founding.zip(founding) {
@@ -101,20 +102,21 @@ impl ShardArchiver {
         round: &Round<'_>,
         survey: &Survey,
         (shard, presence): (u32, &Presence),
-    ) -> Result<(), String> {
-        let leader = survey.leader(shard).ok_or("no leader answers")?;
+    ) -> Result<()> {
+        let leader =
+            survey.leader(shard).ok_or_else(|| Error::Unavailable("no leader answers".into()))?;
         let founding = leader.answer.as_ref().ok().and_then(|status| status.founding);
         let nodes: BTreeSet<u64> = presence.nodes.keys().copied().collect();
         let is_new = !self.mark.nodes.is_empty() && self.mark.nodes.is_disjoint(&nodes);
         if is_new && (founding.is_none() || founding != self.mark.founding) {
             *self = ShardArchiver::default();
         }
-        let mut admin = survey.connect(leader).await.map_err(|error| error.to_string())?;
+        let mut admin = survey.connect(leader).await?;
         let asked_ms = round.clock.now_ms();
         let pieces = self.begin(round, &mut admin, (shard, presence)).await?;
         (self.mark.founding, self.mark.nodes) = (founding, nodes);
         self.store_pieces(round, pieces, asked_ms).await?;
-        // Any of them may lead when the archive continues.
+        // All replicas must retain their logs, since any of them may lead in the next round.
         let nodes = survey.shard(shard).unwrap_or_default().into_iter();
         let told =
             nodes.map(async |node| survey.connect(node).await?.keep_log(self.mark.index).await);
@@ -124,23 +126,24 @@ impl ShardArchiver {
         Ok(())
     }
 
-    /// Asks for the log, and begins a timeline unless it continues.
+    /// Requests the log, and starts a new timeline unless the log continues the current one.
     async fn begin(
         &mut self,
         round: &Round<'_>,
         leader: &mut Admin,
         (shard, presence): (u32, &Presence),
-    ) -> Result<Streaming<proto::ArchivePiece>, String> {
+    ) -> Result<Streaming<proto::ArchivePiece>> {
         // A new shard is stored from its first entry, since it may have slots before it has a checkpoint.
-        let has_place = self.timeline.is_some() || presence.absent_until_ms.is_some();
+        let has_position = self.timeline.is_some() || presence.absent_until_ms.is_some();
         let (Position { index, term }, checksum) = self.last;
-        let after = has_place.then_some(proto::ArchivedPosition { index, term });
+        let after = has_position.then_some(proto::ArchivedPosition { index, term });
         let (archived_until_ms, archive) =
             (round.restorable_ms, round.archive.address().to_owned());
         let request = proto::ArchiveLogRequest { after, checksum, archived_until_ms, archive };
-        let mut pieces = leader.archive_log(request).await.map_err(|error| error.to_string())?;
+        let mut pieces = leader.archive_log(request).await?;
         let start = next(&mut pieces).await?.and_then(|piece| piece.start);
-        let start = start.ok_or("a node did not say where its log begins")?;
+        let start = start
+            .ok_or_else(|| Error::Protocol("a node did not say where its log begins".into()))?;
         if self.timeline.is_some() && start.at == after {
             return Ok(pieces);
         }
@@ -148,7 +151,7 @@ impl ShardArchiver {
         let at = position(start.at)?;
         self.is_rewound = self.timeline.is_some() && at.index < index;
         if self.is_rewound {
-            return Err("its log differs from the stored one".into());
+            return Err(Error::Refused("its log differs from the stored one".into()));
         }
         let mut fresh = ShardArchiver {
             last: (at, start.checksum),
@@ -157,7 +160,7 @@ impl ShardArchiver {
         };
         fresh.mark.index = at.index;
         match presence.absent_until_ms.filter(|_| start.at == after) {
-            Some(at_ms) => fresh.store_emptiness(round, &timeline, at_ms).await?,
+            Some(at_ms) => fresh.store_empty_checkpoint(round, &timeline, at_ms).await?,
             None if self.timeline.is_some() => fresh.gap_after_ms = Some(self.mark.until_ms),
             None => fresh.gap_after_ms = presence.absent_until_ms,
         }
@@ -166,17 +169,17 @@ impl ShardArchiver {
     }
 
     /// Stores the checkpoint of a shard before its first entry.
-    async fn store_emptiness(
+    async fn store_empty_checkpoint(
         &mut self,
         round: &Round<'_>,
         timeline: &TimelineId,
         at_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let checkpoint =
             CheckpointObject { at: Position::default(), checksum: 0, at_ms, base: 0, bytes: 0 };
         let (name, mut records) = (timeline.checkpoint(&checkpoint), RecordWriter::default());
         records.put_record(proto::ArchivedUnit::default().encode_to_vec().into());
-        let bytes = round.archive.write(&name, &records).await.map_err(text)?;
+        let bytes = round.archive.write(&name, &records).await?;
         self.stored.push((name, bytes));
         self.checkpoints = Checkpoints::after(Some(&checkpoint));
         Ok(())
@@ -187,8 +190,8 @@ impl ShardArchiver {
         round: &Round<'_>,
         mut pieces: Streaming<proto::ArchivePiece>,
         asked_ms: u64,
-    ) -> Result<(), String> {
-        // What a wrong clock says is replaced by the time of the request.
+    ) -> Result<()> {
+        // An implausible timestamp is replaced by the time of the request.
         let checked = |ms: u64, earliest_ms: u64| {
             (earliest_ms.saturating_sub(CLOCKS_DIFFER_MS)..=round.clock.now_ms() + CLOCKS_DIFFER_MS)
                 .contains(&ms)
@@ -215,7 +218,7 @@ impl ShardArchiver {
                     bytes: 0,
                 };
                 let name = self.timeline.as_ref().expect("it has begun").log(&log);
-                let bytes = round.archive.write(&name, &records).await.map_err(text)?;
+                let bytes = round.archive.write(&name, &records).await?;
                 self.stored.push((name, bytes));
                 (self.last, self.mark.index) = ((log.last, log.checksum), log.last.index);
                 (records, upto) = (RecordWriter::default(), None);
@@ -227,14 +230,14 @@ impl ShardArchiver {
                 return Ok(());
             }
         }
-        Err("the node ended the stream".into())
+        Err(Error::Unavailable("the node ended the stream".into()))
     }
 }
 
 pub(super) async fn next(
     pieces: &mut Streaming<proto::ArchivePiece>,
-) -> Result<Option<proto::ArchivePiece>, String> {
+) -> Result<Option<proto::ArchivePiece>> {
     let piece = tokio::time::timeout(SILENCE_MAX, pieces.message()).await;
-    let piece = piece.map_err(|_| "the node stopped sending data".to_owned())?;
-    piece.map_err(|status| status.message().to_owned())
+    let piece = piece.map_err(|_| Error::Unavailable("the node stopped sending data".into()))?;
+    piece.map_err(|status| Error::Unavailable(status.message().to_owned()))
 }

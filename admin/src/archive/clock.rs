@@ -1,12 +1,12 @@
-//! The time of an archive: that of the store's clocks, except while they jump.
+//! The archive's clock: follows the cluster's clocks, but ignores short jumps.
 
 use archive::CLOCKS_DIFFER_MS;
 use shard::base::clock::{unix_ms, uptime_ms};
 
-/// If all clocks stay at another time for this long, they were set.
+/// A jump of all clocks that lasts this long is accepted as a deliberate change.
 const SETTLED_MS: u64 = 60_000;
 
-/// Runs with the monotonic clock, and is set by the store's.
+/// Advances with the monotonic clock, and is adjusted to the cluster's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     set: Reading,

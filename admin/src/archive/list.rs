@@ -1,23 +1,24 @@
-//! `ringfort admin backups`: which moments an archive can restore, and the proof of it.
+//! `ringfort admin backups`: lists the moments that an archive can restore, and verifies them.
 
 use archive::{Archive, ArchiveError, Catalog, Span};
 use futures::StreamExt;
 
 use super::replay::replay;
-use super::{Existing, shown_span, text};
+use super::{OpenBackup, shown_span};
 use crate::args::{AdminArgs, BackupsArgs};
+use crate::error::{Error, Result};
 use crate::moment::shown;
 use crate::table::aligned;
 
-/// Objects that are read at the same time: most are so small that a request takes longer than its answer.
+/// Concurrent reads. Most objects are so small that latency dominates.
 const VERIFIED_AT_ONCE: usize = 8;
 /// How often verifying begins again because a backup has deleted or joined objects meanwhile.
 const ATTEMPTS_MAX: usize = 5;
 
 /// Runs the command.
-pub(crate) async fn list(args: &AdminArgs, how: &BackupsArgs) -> Result<(), String> {
-    let mut existing = Existing::open(&how.address, how.key_file.as_deref()).await?;
-    let mut faults = if how.verify { verify(&mut existing).await? } else { Vec::new() };
+pub(crate) async fn list(args: &AdminArgs, options: &BackupsArgs) -> Result<()> {
+    let mut existing = OpenBackup::open(&options.address, options.key_file.as_deref()).await?;
+    let mut faults = if options.verify { verify(&mut existing).await? } else { Vec::new() };
     let catalog = &existing.listing.catalog;
     let moments: Vec<Span> =
         catalog.moments().values().flat_map(|times| times.spans().to_vec()).collect();
@@ -28,7 +29,7 @@ pub(crate) async fn list(args: &AdminArgs, how: &BackupsArgs) -> Result<(), Stri
         format!("the moments {} were stored, but objects are missing or damaged", shown_span(span))
     }));
     if args.json {
-        print_json(&existing, &moments, how.verify.then_some(&faults));
+        print_json(&existing, &moments, options.verify.then_some(&faults));
     } else {
         let (cluster, bytes) = (&existing.cluster, catalog.bytes());
         if moments.is_empty() {
@@ -38,33 +39,32 @@ pub(crate) async fn list(args: &AdminArgs, how: &BackupsArgs) -> Result<(), Stri
                 "cluster {cluster}, {bytes} bytes; any moment of these times can be restored:"
             );
             let rows = moments.iter().map(|span| vec![shown(span.from_ms), shown(span.until_ms)]);
-            print!(
-                "{}",
-                aligned(
-                    &[vec!["from".into(), "until".into()]]
-                        .into_iter()
-                        .chain(rows)
-                        .collect::<Vec<_>>()
-                )
-            );
+            let header = vec!["from".into(), "until".into()];
+            print!("{}", aligned(&Vec::from_iter([header].into_iter().chain(rows))));
         }
         faults.iter().for_each(|what| println!("{what}"));
     }
     match faults.len() {
-        _ if !how.verify => Ok(()),
-        0 if moments.is_empty() => Err("the backup cannot restore any moment".into()),
+        _ if !options.verify => Ok(()),
+        0 if moments.is_empty() => {
+            Err(Error::Damaged("the backup cannot restore any moment".into()))
+        }
         0 => Ok(()),
-        count => Err(format!(
-            "{count} parts of the backup cannot be read: one `backup --checkpoint-every 1s` makes later moments independent of them"
-        )),
+        count => Err(Error::Damaged(format!(
+            "{count} parts of the backup cannot be read: one `backup --checkpoint-every 1s` makes later moments \
+             independent of them"
+        ))),
     }
 }
 
-fn print_json(existing: &Existing, moments: &[Span], faults: Option<&Vec<String>>) {
+fn print_json(existing: &OpenBackup, moments: &[Span], faults: Option<&Vec<String>>) {
     let catalog = &existing.listing.catalog;
     let mut shards = Vec::new();
     for ((_, shard), times) in catalog.moments_of_shards() {
-        let row = |span: &Span| serde_json::json!({ "shard": shard, "from": shown(span.from_ms), "until": shown(span.until_ms) });
+        let row = |span: &Span| {
+            let (from, until) = (shown(span.from_ms), shown(span.until_ms));
+            serde_json::json!({ "shard": shard, "from": from, "until": until })
+        };
         shards.extend(times.spans().iter().map(row));
     }
     #[derive(serde::Serialize)]
@@ -82,7 +82,7 @@ fn print_json(existing: &Existing, moments: &[Span], faults: Option<&Vec<String>
 }
 
 /// Reads every object and replays every checkpoint with its log. Removes what fails from the catalog, and returns why.
-async fn verify(existing: &mut Existing) -> Result<Vec<String>, String> {
+async fn verify(existing: &mut OpenBackup) -> Result<Vec<String>> {
     let (archive, is_clustered) = (existing.archive.clone(), existing.is_clustered());
     let (mut results, mut replayed) = (std::collections::BTreeMap::new(), Vec::new());
     for _ in 0..ATTEMPTS_MAX {
@@ -96,7 +96,9 @@ async fn verify(existing: &mut Existing) -> Result<Vec<String>, String> {
         for (name, error) in
             results.iter().filter_map(|(name, read)| Some((name, read.clone().err()?)))
         {
-            error.object().ok_or_else(|| error.to_string())?;
+            if error.object().is_none() {
+                return Err(error.into());
+            }
             faults.extend(catalog.remove(name).then_some(error));
         }
         let is_missing = |error: &ArchiveError| matches!(error, ArchiveError::Missing(_));
@@ -106,9 +108,11 @@ async fn verify(existing: &mut Existing) -> Result<Vec<String>, String> {
         if !faults.iter().any(is_missing) {
             return Ok(faults.iter().map(ToString::to_string).collect());
         }
-        existing.listing = archive.listing().await.map_err(text)?;
+        existing.listing = archive.listing().await?;
     }
-    Err("objects are deleted faster than they can be verified: try again".into())
+    Err(Error::Unavailable(
+        "objects are deleted faster than they can be verified: try again".into(),
+    ))
 }
 
 /// `done`: the checkpoints that earlier attempts have replayed, with the last entry after them.
@@ -117,7 +121,7 @@ async fn replay_all(
     is_clustered: bool,
     catalog: &mut Catalog,
     done: &mut Vec<(String, Option<u64>)>,
-) -> Result<Vec<ArchiveError>, String> {
+) -> Result<Vec<ArchiveError>> {
     let mut faults = Vec::new();
     let key = |plan: &archive::Plan| {
         (plan.timeline.checkpoint(&plan.checkpoints[0]), plan.logs.last().map(|log| log.last.index))
@@ -125,7 +129,7 @@ async fn replay_all(
     while let Some(plan) = catalog.all_plans().into_iter().find(|plan| !done.contains(&key(plan))) {
         match replay(archive, is_clustered, &plan, u64::MAX).await {
             Ok(_) => done.push(key(&plan)),
-            Err(error @ ArchiveError::Storage(_)) => return Err(error.to_string()),
+            Err(error @ ArchiveError::Storage(_)) => return Err(error.into()),
             Err(error) => {
                 // Another checkpoint may serve instead.
                 catalog.remove(error.object().unwrap_or(&key(&plan).0));

@@ -1,64 +1,61 @@
 //! Backups in an archive (`ringfort admin backup s3://...`), from which any moment can be restored. Decision 0028.
 //!
-//! `run` stores, with an `archiver` for each shard, and `tidy` deletes and joins objects meanwhile. `restore` is the way
-//! back, and `list` shows and verifies the moments. What counts as stored is decided in one place,
-//! [`archive::Catalog::moments`].
+//! `run` writes the backup, with one `archiver` per shard, while `compaction` deletes and joins objects. `restore`
+//! reads a backup, and `list` shows and verifies its moments. Only [`archive::Catalog::moments`] defines what counts as
+//! stored.
 
 mod archiver;
 mod checkpoints;
 mod clock;
-mod cut;
+mod compaction;
+mod cutoff;
 mod list;
 mod replay;
 mod report;
 mod restore;
 mod run;
-mod tidy;
 
 use std::path::Path;
 
-use archive::{Archive, ArchiveError, Key, Listing, Span};
+use archive::{Archive, Key, Listing, Span};
 use cluster::STANDALONE_CLUSTER_ID;
 
 pub(super) use self::list::list;
 pub(super) use self::restore::restore;
 pub(super) use self::run::backup;
+use crate::error::{Error, Result};
 use crate::moment::shown;
 
-/// The address, if this is one, and not a path.
+/// The argument as an archive's URL; `None` if it is a path.
 pub(super) fn address(text: &Path) -> Option<&str> {
     text.to_str().filter(|text| Archive::is_address(text))
 }
 
 /// Opens the archive at an address, with the key in a file.
-async fn open(address: &str, key_file: Option<&Path>) -> Result<Archive, String> {
-    let key = key_file.map(Key::read).transpose().map_err(text)?;
-    Archive::open(address, key).await.map_err(text)
+async fn open(address: &str, key_file: Option<&Path>) -> Result<Archive> {
+    let key = key_file.map(Key::read).transpose()?;
+    Ok(Archive::open(address, key).await?)
 }
 
 /// An archive that has a backup.
-struct Existing {
+struct OpenBackup {
     archive: Archive,
     cluster: String,
     listing: Listing,
 }
 
-impl Existing {
-    async fn open(address: &str, key_file: Option<&Path>) -> Result<Existing, String> {
+impl OpenBackup {
+    async fn open(address: &str, key_file: Option<&Path>) -> Result<OpenBackup> {
         let archive = open(address, key_file).await?;
-        let owner = archive.owner().await.map_err(text)?;
-        let cluster = owner.ok_or_else(|| format!("{address} has no backup"))?.cluster;
-        Ok(Existing { listing: archive.listing().await.map_err(text)?, archive, cluster })
+        let owner = archive.owner().await?;
+        let cluster =
+            owner.ok_or_else(|| Error::Usage(format!("{address} has no backup")))?.cluster;
+        Ok(OpenBackup { listing: archive.listing().await?, archive, cluster })
     }
 
     fn is_clustered(&self) -> bool {
         self.cluster != STANDALONE_CLUSTER_ID
     }
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn text(error: ArchiveError) -> String {
-    error.to_string()
 }
 
 fn shown_span(span: Span) -> String {

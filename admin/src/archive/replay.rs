@@ -15,15 +15,15 @@ use raft::{Position, UnitId};
 use shard::replay::{Replay, time_of};
 use tokio::sync::mpsc;
 
-use super::cut::Cut;
-use crate::rdb_file::cannot;
+use super::cutoff::Cutoff;
+use crate::error::{Error, Result};
 
 /// Entries that may wait to be applied: most are short.
 const ENTRIES_MAX: usize = 256;
 /// Units that may wait to be loaded: each has the data of a slot.
 const UNITS_MAX: usize = 8;
-/// Parts of the log that are requested before they are applied. Most have the writes of a few seconds, so that a day's
-/// would take minutes if each were only requested after the one before.
+/// Log objects that are prefetched. Most hold a few seconds of writes, so reading a day's objects one by one would take
+/// minutes.
 const LOGS_AHEAD: usize = 16;
 /// Written at once.
 const WRITE_BYTES: usize = 1 << 20;
@@ -37,38 +37,38 @@ pub(super) async fn replay(
 ) -> Result<Replay, ArchiveError> {
     let (units, units_read) = mpsc::channel(UNITS_MAX);
     let (entries, entries_read) = mpsc::channel(ENTRIES_MAX);
-    let (at, cut) = (plan.checkpoints[0].at, Cut::new(plan, at_ms));
+    let (at, cutoff) = (plan.checkpoints[0].at, Cutoff::new(plan, at_ms));
     let at = Position { index: at.index, term: at.term };
     let replaying = tokio::task::spawn_blocking(move || {
-        apply(begin(is_clustered, at, units_read)?, cut, entries_read)
+        apply(begin(is_clustered, at, units_read)?, cutoff, entries_read)
     });
     let read = async move {
-        pass_on_units(archive, plan, units).await?;
-        pass_on_entries(archive, plan, entries).await
+        send_units(archive, plan, units).await?;
+        send_entries(archive, plan, entries).await
     };
-    // The replay ends with what it has got, which counts only if that was all.
+    // A failed read also ends the replay, without an error, so check the read first.
     let (read, replayed) = (read.await, replaying.await.expect("a replay does not panic"));
     read?;
     replayed.map_err(|why| ArchiveError::Refused(format!("shard {}: {why}", plan.timeline.shard)))
 }
 
 /// Writes a shard's keys as an RDB file.
-pub(super) fn write(replay: Replay, path: &Path) -> Result<(), String> {
-    let mut file = File::create(path).map_err(|error| cannot("create", path, &error))?;
+pub(super) fn write(replay: Replay, path: &Path) -> Result<()> {
+    let mut file = File::create(path).map_err(|error| Error::file("create", path, error))?;
     let (mut rdb, mut buffer, mut more) = (replay.into_rdb(), Vec::new(), true);
     while more {
-        more = rdb.write(&mut buffer)?;
+        more = rdb.write(&mut buffer).map_err(|fault| Error::Damaged(fault.into()))?;
         if buffer.len() >= WRITE_BYTES || !more {
-            file.write_all(&buffer).map_err(|error| cannot("write", path, &error))?;
+            file.write_all(&buffer).map_err(|error| Error::file("write", path, error))?;
             buffer.clear();
         }
     }
     Ok(())
 }
 
-/// Passes on the units of a checkpoint. Those that have not changed are read from the checkpoints that it is based on;
-/// all have their units in the same order.
-async fn pass_on_units(
+/// Sends a checkpoint's units to the replay. Unchanged units are read from the base checkpoints, which all list their
+/// units in the same order.
+async fn send_units(
     archive: &Archive,
     plan: &Plan,
     to: mpsc::Sender<ArchivedUnit>,
@@ -106,7 +106,7 @@ async fn pass_on_units(
     Ok(())
 }
 
-async fn pass_on_entries(
+async fn send_entries(
     archive: &Archive,
     plan: &Plan,
     to: mpsc::Sender<ArchivedEntry>,
@@ -144,24 +144,26 @@ fn begin(
     is_clustered: bool,
     at: Position,
     mut read: mpsc::Receiver<ArchivedUnit>,
-) -> Result<Replay, String> {
-    let level = read.blocking_recv().ok_or("the checkpoint is empty")?.level;
+) -> Result<Replay> {
+    let level =
+        read.blocking_recv().ok_or_else(|| Error::Damaged("the checkpoint is empty".into()))?.level;
     let mut units = std::iter::from_fn(|| read.blocking_recv())
         .map(|unit| Ok((unit.unit as UnitId, Vec::from(unit.data))));
     Replay::begin(is_clustered, DATABASES_MAX, (at, level), &mut units)
-        .map_err(|trouble| trouble.to_string())
+        .map_err(|error| Error::Damaged(error.to_string()))
 }
 
 fn apply(
     mut replay: Replay,
-    mut cut: Cut<raft::ArchivedEntry>,
+    mut cutoff: Cutoff<raft::ArchivedEntry>,
     mut entries: mpsc::Receiver<ArchivedEntry>,
-) -> Result<Replay, String> {
+) -> Result<Replay> {
     while let Some(ArchivedEntry { index, term, payload }) = entries.blocking_recv() {
         let (time_ms, bytes) = (time_of(&payload), payload.len());
         let entry = raft::ArchivedEntry { at: Position { index, term }, payload };
-        let Some(mut due) = cut.take(entry, index, time_ms, bytes) else { break };
-        due.try_for_each(|entry| replay.apply(&entry)).map_err(|trouble| trouble.to_string())?;
+        let Some(mut due) = cutoff.take(entry, index, time_ms, bytes) else { break };
+        due.try_for_each(|entry| replay.apply(&entry))
+            .map_err(|error| Error::Damaged(error.to_string()))?;
     }
     Ok(replay)
 }

@@ -1,11 +1,11 @@
-//! What a backup says about its progress.
+//! Progress reports of a backup.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::checkpoints::Copying;
+use super::checkpoints::UploadProgress;
+use crate::error::{Error, Result};
 use crate::moment::shown;
-use crate::rdb_file::cannot;
 
 /// How far a backup is.
 pub(super) struct Report {
@@ -42,11 +42,11 @@ impl Report {
     }
 
     /// Prints how much of the checkpoints is stored. What has not changed counts as read.
-    pub(super) fn print_copying(&self, copying: &Copying) {
+    pub(super) fn print_upload(&self, upload: &UploadProgress) {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        let bytes = load(&copying.bytes);
-        // What is sent has more than the data.
-        let done = load(&copying.done).min(bytes);
+        let bytes = load(&upload.bytes);
+        // The stream is larger than the data, because of its framing.
+        let done = load(&upload.done).min(bytes);
         if self.is_json {
             println!(
                 "{}",
@@ -58,12 +58,13 @@ impl Report {
     }
 
     /// Writes it for `--report`, with the size of the archive.
-    pub(super) fn write(&self, path: &Path, bytes: u64) -> Result<(), String> {
+    pub(super) fn write(&self, path: &Path, bytes: u64) -> Result<()> {
         let until_ms = self.until_ms.unwrap_or(0);
         let report = serde_json::json!({
             "until": shown(until_ms), "until_ms": until_ms, "stored_bytes": self.stored_bytes, "bytes": bytes,
         });
         // Not replaced by a new file: it may be mounted, as the termination message of a container is.
-        std::fs::write(path, format!("{report}\n")).map_err(|error| cannot("write", path, &error))
+        std::fs::write(path, format!("{report}\n"))
+            .map_err(|error| Error::file("write", path, error))
     }
 }

@@ -1,7 +1,7 @@
 //! `ringfort admin restore s3://... --at TIME`: brings a cluster's keys back as they were at any moment.
 //!
-//! Every shard of the former cluster is replayed up to the moment into an RDB file. The files are then restored like any
-//! others, into a cluster with any number of shards.
+//! Every shard of the former cluster is replayed up to the moment into an RDB file. The files are then restored like
+//! any others, into a cluster with any number of shards.
 //!
 //! A slot that was moving at that moment is in two files. It belongs to the shard that served it then.
 
@@ -16,15 +16,15 @@ use keyspace::slot::SLOTS;
 use shard::migration::SlotState;
 
 use super::replay::{next, replay, write};
-use super::{Existing, shown_span, text};
+use super::{OpenBackup, shown_span};
 use crate::args::{AdminArgs, RestoreArgs};
+use crate::error::{Error, Result};
 use crate::moment::shown;
-use crate::rdb_file::cannot;
-use crate::restore::{self as files, How, Part};
+use crate::restore::{self as files, Part, RestoreOptions};
 use crate::{configuration, survey};
 
-/// Objects that may turn out to be damaged or gone before a restore gives up.
-const PASSED_OVER_MAX: usize = 50;
+/// How many damaged or missing objects a restore skips before it gives up.
+const SKIPPED_OBJECTS_MAX: usize = 50;
 
 /// A shard's data as of a moment.
 struct Replayed {
@@ -37,13 +37,9 @@ struct Replayed {
 }
 
 /// Runs the command.
-pub(crate) async fn restore(
-    args: &AdminArgs,
-    address: &str,
-    how: &RestoreArgs,
-) -> Result<(), String> {
-    let existing = Existing::open(address, how.key_file.as_deref()).await?;
-    let at_ms = match &how.at {
+pub(crate) async fn restore(args: &AdminArgs, address: &str, options: &RestoreArgs) -> Result<()> {
+    let existing = OpenBackup::open(address, options.key_file.as_deref()).await?;
+    let at_ms = match &options.at {
         Some(at) if args.json => at.ms,
         Some(at) => {
             println!("{at}");
@@ -52,20 +48,26 @@ pub(crate) async fn restore(
         None => last_moment(&existing.listing.catalog)?,
     };
     let plan = plan(&existing.listing.catalog, at_ms)?;
-    let wanted = read_configuration(&existing, &plan, how).await?;
+    let wanted = read_configuration(&existing, &plan, options).await?;
     // Fails now rather than after an hour of replaying.
     let target = survey(args).await?;
-    let spool = Spool::create(&how.spool)?;
-    let mut restoring = Restoring {
+    let spool = Spool::create(&options.spool)?;
+    let mut restoring = Restore {
         existing,
         spool: &spool.0,
-        parallel: how.parallel.into(),
+        parallel: options.parallel.into(),
         is_json: args.json,
         bad: Vec::new(),
     };
     let parts = restoring.parts(at_ms).await?;
-    let configure = configuration::restore(args, wanted, how);
-    files::restore(args, &parts, How { replace: how.replace, partial: false }, configure).await?;
+    let configure = configuration::restore(args, wanted, options);
+    files::restore(
+        args,
+        &parts,
+        RestoreOptions { replace: options.replace, partial: false },
+        configure,
+    )
+    .await?;
     if target.topology.cluster_id == restoring.existing.cluster {
         for founding in target
             .nodes
@@ -73,7 +75,7 @@ pub(crate) async fn restore(
             .filter(|node| node.leads())
             .filter_map(|node| node.answer.as_ref().ok()?.founding)
         {
-            if let Err(why) = restoring.existing.archive.note_restored(founding).await {
+            if let Err(why) = restoring.existing.archive.record_restore(founding).await {
                 tracing::debug!("a backup into this archive will need --take-over: {why}");
             }
         }
@@ -85,23 +87,25 @@ pub(crate) async fn restore(
 }
 
 /// The last moment, unless later ones were stored and are lost.
-fn last_moment(catalog: &Catalog) -> Result<u64, String> {
+fn last_moment(catalog: &Catalog) -> Result<u64> {
     let moments = catalog.moments();
     let last_ms = moments.last_key_value().and_then(|(_, times)| times.last_ms());
     match (last_ms, catalog.lost().last()) {
-        (None, None) => Err("the backup has no complete checkpoint yet".into()),
-        (None, Some(_)) => Err("the backup has lost objects, and cannot restore any moment".into()),
-        (Some(last_ms), Some(lost)) if lost.until_ms > last_ms => Err(format!(
+        (None, None) => Err(Error::Refused("the backup has no complete checkpoint yet".into())),
+        (None, Some(_)) => {
+            Err(Error::Damaged("the backup has lost objects, and cannot restore any moment".into()))
+        }
+        (Some(last_ms), Some(lost)) if lost.until_ms > last_ms => Err(Error::Damaged(format!(
             "the backup had writes until {}, but has lost objects: the last moment that it can restore is --at {}",
             shown(lost.until_ms),
             shown(last_ms)
-        )),
+        ))),
         (Some(last_ms), _) => Ok(last_ms),
     }
 }
 
-/// What to read for a moment, or which to choose instead.
-fn plan(catalog: &Catalog, at_ms: u64) -> Result<RestorePlan, String> {
+/// The restore plan for a moment. The error suggests moments that can be restored.
+fn plan(catalog: &Catalog, at_ms: u64) -> Result<RestorePlan> {
     catalog.plan(at_ms).ok_or_else(|| {
         let spans: Vec<_> =
             catalog.moments().values().flat_map(|times| times.spans().to_vec()).collect();
@@ -109,7 +113,7 @@ fn plan(catalog: &Catalog, at_ms: u64) -> Result<RestorePlan, String> {
             spans.iter().filter(|span| span.until_ms < at_ms).max_by_key(|span| span.until_ms);
         let after = spans.iter().filter(|span| span.from_ms > at_ms).min();
         let at = shown(at_ms);
-        match (before, after) {
+        Error::Refused(match (before, after) {
             (None, None) => "the backup has no complete checkpoint yet".to_owned(),
             (None, Some(first)) => format!(
                 "the backup begins at {}: choose a later moment than {at}",
@@ -126,27 +130,27 @@ fn plan(catalog: &Catalog, at_ms: u64) -> Result<RestorePlan, String> {
                     shown_span(*after)
                 )
             }
-        }
+        })
     })
 }
 
 /// The users and settings of the moment, if they are wanted.
 async fn read_configuration(
-    existing: &Existing,
+    existing: &OpenBackup,
     plan: &RestorePlan,
-    how: &RestoreArgs,
-) -> Result<Option<Configuration>, String> {
-    if !how.users && !how.settings {
+    options: &RestoreArgs,
+) -> Result<Option<Configuration>> {
+    if !options.users && !options.settings {
         return Ok(None);
     }
-    let name = plan.configuration.ok_or(configuration::NONE)?.name();
-    let mut records = existing.archive.read(&name).await.map_err(text)?;
-    next(&mut records).await.map_err(text)
+    let name = plan.configuration.ok_or_else(configuration::missing)?.name();
+    let mut records = existing.archive.read(&name).await?;
+    Ok(next(&mut records).await?)
 }
 
-/// The replaying of all shards.
-struct Restoring<'a> {
-    existing: Existing,
+/// The replay of all shards into RDB files.
+struct Restore<'a> {
+    existing: OpenBackup,
     spool: &'a Path,
     parallel: usize,
     is_json: bool,
@@ -154,11 +158,12 @@ struct Restoring<'a> {
     bad: Vec<String>,
 }
 
-impl Restoring<'_> {
-    /// Gives each slot to the file of the shard that had it.
-    async fn parts(&mut self, at_ms: u64) -> Result<Vec<Part>, String> {
+impl Restore<'_> {
+    /// Replays the shards, and assigns each slot to the file of the shard that owned it.
+    async fn parts(&mut self, at_ms: u64) -> Result<Vec<Part>> {
         let (mut parts, mut missing) = (Vec::new(), vec![true; usize::from(SLOTS)]);
-        // By clocks that differ, a slot may have left one shard before it arrived at the next. It had no writes in between.
+        // With clock skew, a slot may appear to have left one shard before it reached the next. It had no writes in
+        // between, so a second pass looks slightly later.
         let last_ms = self
             .existing
             .listing
@@ -184,18 +189,14 @@ impl Restoring<'_> {
                 return Ok(parts);
             }
         }
-        Err(format!(
+        Err(Error::Damaged(format!(
             "the backup has no complete data of {} slots for that moment, and nothing was restored: choose another one",
             missing.iter().filter(|is_missing| **is_missing).count()
-        ))
+        )))
     }
 
-    /// Passes over objects that cannot be used, as long as others serve. `earlier`: how many files there are already.
-    async fn replay_all(
-        &mut self,
-        at_ms: u64,
-        earlier: usize,
-    ) -> Result<BTreeMap<u32, Replayed>, String> {
+    /// Skips unusable objects while others can replace them. `earlier`: the number of files from the first pass.
+    async fn replay_all(&mut self, at_ms: u64, earlier: usize) -> Result<BTreeMap<u32, Replayed>> {
         let (mut replayed, mut plans) =
             (BTreeMap::new(), plan(&self.existing.listing.catalog, at_ms)?.shards);
         loop {
@@ -210,8 +211,8 @@ impl Restoring<'_> {
                 match result {
                     Ok(one) => drop(replayed.insert(shard, one)),
                     Err(error) => {
-                        let name = error.object().filter(|_| self.bad.len() < PASSED_OVER_MAX);
-                        self.bad.push(name.ok_or_else(|| error.to_string())?.to_owned());
+                        let name = error.object().filter(|_| self.bad.len() < SKIPPED_OBJECTS_MAX);
+                        self.bad.push(name.ok_or_else(|| error.clone())?.to_owned());
                         eprintln!("{error}: looking for another way to that moment");
                         failed = Some(error);
                     }
@@ -219,12 +220,14 @@ impl Restoring<'_> {
             }
             let Some(error) = failed else { return Ok(replayed) };
             // A backup may have joined logs meanwhile.
-            let mut catalog = self.existing.archive.listing().await.map_err(text)?.catalog;
+            let mut catalog = self.existing.archive.listing().await?.catalog;
             for name in &self.bad {
                 catalog.remove(name);
             }
             plans = plan(&catalog, at_ms)
-                .map_err(|why| format!("{error}, and nothing was restored. Without it {why}"))?
+                .map_err(|why| {
+                    Error::Damaged(format!("{error}, and nothing was restored. Without it {why}"))
+                })?
                 .shards;
             self.existing.listing.catalog = catalog;
         }
@@ -245,7 +248,9 @@ impl Restoring<'_> {
         let (slots, outgoing, index, to) =
             (replay.slots(), replay.outgoing(), replay.at().index, path.clone());
         let written = tokio::task::spawn_blocking(move || write(replay, &to)).await;
-        written.expect("writing a file does not panic").map_err(ArchiveError::Refused)?;
+        written
+            .expect("writing a file does not panic")
+            .map_err(|error| ArchiveError::Refused(error.to_string()))?;
         if !self.is_json {
             println!("shard {shard}: replayed up to entry {index}");
         }
@@ -253,27 +258,27 @@ impl Restoring<'_> {
     }
 }
 
-/// The folder for the files, which goes away with this.
+/// The temporary folder for the RDB files. Dropping it deletes the folder.
 struct Spool(PathBuf);
 
 impl Spool {
-    fn create(parent: &Path) -> Result<Spool, String> {
+    fn create(parent: &Path) -> Result<Spool> {
         let path = parent.join(format!("ringfort-restore-{}", std::process::id()));
         let created = std::fs::create_dir_all(&path);
-        created.map_err(|error| cannot("create", &path, &error))?;
+        created.map_err(|error| Error::file("create", &path, error))?;
         Ok(Spool(path))
     }
 }
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        // Nothing more can be done about a folder that stays.
+        // Best effort.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-/// The shard whose data of a slot count: one that served it and was not giving it away, else one that served it, else
-/// the one that had frozen it to give it away.
+/// For each slot, the shard to restore it from. In order of preference: one that served it and was not migrating it,
+/// one that served it, one that had frozen it for a migration.
 fn owners<'a>(replayed: impl Iterator<Item = (u32, &'a Replayed)>) -> Vec<Option<u32>> {
     let mut best = vec![None; usize::from(SLOTS)];
     for (shard, one) in replayed {

@@ -1,8 +1,8 @@
 //! `ringfort admin backup s3://...`: stores the shards' logs and checkpoints, once or continuously.
 //!
-//! Each round asks every shard's leader for the entries that the archive lacks, and then stores a ledger. What was stored is
-//! in the archive itself, so another run continues there, also on another machine. A shard that fails does not stop the
-//! others, and is tried again in the next round.
+//! Each round requests the missing entries from every shard's leader, and then stores a ledger. All progress is in the
+//! archive, so another run can resume on any machine. A failing shard does not stop the others, and is retried in the
+//! next round.
 
 mod round;
 
@@ -18,50 +18,47 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::archiver::ShardArchiver;
-use super::checkpoints::{Copying, Stored, Task};
+use super::checkpoints::{CheckpointTask, Stored, UploadProgress};
 use super::clock::Clock;
+use super::compaction::Compaction;
 use super::report::Report;
-use super::tidy::Tidy;
-use super::{millis, open, text};
+use super::{millis, open};
 use crate::args::{AdminArgs, ArchiveArgs};
+use crate::error::{Error, Result};
 
-/// How long one backup tries again when a shard or the storage does not answer.
+/// How long a one-time backup retries while a shard or the storage is unreachable.
 const ONCE_RETRY_MAX: Duration = Duration::from_secs(180);
-/// Between the rounds of a backup that is not continuous, and between looks for new and removed shards.
+/// Interval between the rounds of a one-time backup, and between checks for added and removed shards.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a backup that is not continuous tries to store checkpoints.
 const CHECKPOINT_ATTEMPTS_MAX: u32 = 3;
-/// Between lines about a continuous backup.
+/// Interval between reports of a continuous backup.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// Between lines about checkpoints that are being stored.
+/// Interval between progress reports of checkpoint uploads.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Between two times of tidying, which lists the whole archive.
-const TIDY_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval between compactions, each of which lists the whole archive.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(3600);
 /// Checkpoints that are stored at the same time. They read whole shards.
 const CHECKPOINTS_MAX: usize = 2;
 
 /// Runs the command.
-pub(crate) async fn backup(
-    args: &AdminArgs,
-    address: &str,
-    how: &ArchiveArgs,
-) -> Result<(), String> {
-    let archive = open(address, how.key_file.as_deref()).await?;
+pub(crate) async fn backup(args: &AdminArgs, address: &str, options: &ArchiveArgs) -> Result<()> {
+    let archive = open(address, options.key_file.as_deref()).await?;
     let asked_at = Instant::now();
     let survey = crate::survey(args).await?;
     let clock = Clock::new(round::reading(&survey, asked_at.elapsed()));
-    let mut catalog = archive.claim(&survey.topology.cluster_id).await.map_err(text)?.catalog;
+    let mut catalog = archive.claim(&survey.topology.cluster_id).await?.catalog;
     let era = catalog.ledger.era();
     let shards = catalog
         .shards()
         .into_iter()
         .map(|id| (id, ShardArchiver::resume(&catalog, era, id)))
         .collect();
-    catalog.forget_the_past();
-    let run = Run {
-        how,
+    catalog.retain_latest();
+    let run = Backup {
+        options,
         is_json: args.json,
-        may_take_over: how.take_over,
+        may_take_over: options.take_over,
         began_ms: clock.now_ms(),
         clock,
         ledgers: LedgerWriter::new(random_u64()),
@@ -73,21 +70,21 @@ pub(crate) async fn backup(
         survey,
         leaving: BTreeMap::new(),
         checkpoints: JoinSet::new(),
-        copying: Arc::default(),
-        stored_while_tidying: None,
+        upload: Arc::default(),
+        stored_while_compacting: None,
         configuration: None,
         errors: Vec::new(),
-        is_foreign: false,
+
         bytes: 0,
     };
-    if how.follow { run.follow().await } else { run.once().await }
+    if options.follow { run.follow().await } else { run.once().await }
 }
 
 /// A running backup.
-struct Run<'a> {
-    how: &'a ArchiveArgs,
+struct Backup<'a> {
+    options: &'a ArchiveArgs,
     is_json: bool,
-    /// `--take-over`, until it has seen the store that it is meant for.
+    /// `--take-over`. Cleared once shard 0 was checked, so that it does not apply to a later loss of data.
     may_take_over: bool,
     archive: Archive,
     /// The recent part of the archive.
@@ -103,30 +100,30 @@ struct Run<'a> {
     leaving: BTreeMap<u32, (Presence, u64)>,
     /// The cluster as of the last round.
     survey: Survey,
-    checkpoints: JoinSet<(TimelineId, Result<Stored, String>)>,
-    copying: Arc<Copying>,
-    /// Objects that the listing of a running `tidy` may lack.
-    stored_while_tidying: Option<Vec<(String, u64)>>,
-    /// What was stored last, and when.
+    checkpoints: JoinSet<(TimelineId, Result<Stored>)>,
+    upload: Arc<UploadProgress>,
+    /// Objects that the listing of a running `compaction` may lack.
+    stored_while_compacting: Option<Vec<(String, u64)>>,
+    /// The users and settings that were stored last, and when.
     configuration: Option<(proto::Configuration, u64)>,
     /// What failed in the last round.
-    errors: Vec<String>,
-    /// Whether that is because the archive is another store's.
-    is_foreign: bool,
+    errors: Vec<Error>,
     /// Stored by this run.
     bytes: u64,
 }
 
-impl Run<'_> {
+impl Backup<'_> {
     /// Stores everything that is committed now.
-    async fn once(mut self) -> Result<(), String> {
+    async fn once(mut self) -> Result<()> {
         let (mut worked_at, mut is_failing, mut failures) = (Instant::now(), false, 0);
         let wanted_ms = self.began_ms;
         loop {
             let was_done = self.restorable_ms >= Some(wanted_ms);
             self.round().await;
             if let Some(error) = self.errors.first() {
-                if self.is_foreign || worked_at.elapsed() >= ONCE_RETRY_MAX {
+                if matches!(error, Error::ForeignArchive { .. })
+                    || worked_at.elapsed() >= ONCE_RETRY_MAX
+                {
                     return Err(error.clone());
                 }
                 if !std::mem::replace(&mut is_failing, true) {
@@ -142,10 +139,14 @@ impl Run<'_> {
             self.start_checkpoints().await;
             let is_done = self.restorable_ms >= Some(wanted_ms);
             match (self.checkpoints.is_empty(), is_done) {
-                // The last round has told the nodes.
+                // The extra round has reported the restorable time to the nodes.
                 (true, true) if was_done => break,
                 (true, false) if worked_at.elapsed() >= ONCE_RETRY_MAX => {
-                    return Err("the present cannot be restored, although nothing has failed: check the clocks".into());
+                    return Err(Error::Refused(
+                        "the present cannot be restored, although nothing has failed: check \
+                        the clocks"
+                            .into(),
+                    ));
                 }
                 (true, false) => tokio::time::sleep(POLL_INTERVAL / 2).await,
                 _ => {}
@@ -158,35 +159,40 @@ impl Run<'_> {
                         eprintln!("{why}; trying again");
                         failures += 1;
                     }
-                    Err(_) => self.report().print_copying(&self.copying),
+                    Err(_) => self.report().print_upload(&self.upload),
                 }
             }
         }
-        let tidied = self.tidy().run().await?;
+        let compacted = self.compaction().run().await?;
         let report = self.report();
         report.print();
-        self.how.report.as_ref().map_or(Ok(()), |path| report.write(path, tidied.bytes))
+        self.options.report.as_ref().map_or(Ok(()), |path| report.write(path, compacted.bytes))
     }
 
     /// Stores every write soon after it was committed, until the process is ended.
-    async fn follow(mut self) -> Result<(), String> {
-        let (mut reported, mut tidied) = (None::<(Instant, Report)>, None::<Instant>);
-        let (mut worked_at, mut tidying) = (Instant::now(), JoinSet::new());
-        let tidy_interval = self.how.keep.map_or(TIDY_INTERVAL, |keep| TIDY_INTERVAL.min(keep / 2));
+    async fn follow(mut self) -> Result<()> {
+        let (mut reported, mut compacted) = (None::<(Instant, Report)>, None::<Instant>);
+        let (mut worked_at, mut compacting) = (Instant::now(), JoinSet::new());
+        let compaction_interval =
+            self.options.keep.map_or(COMPACTION_INTERVAL, |keep| COMPACTION_INTERVAL.min(keep / 2));
         let first_ms = self.restorable_ms;
         loop {
-            let (next, before_ms) = (Instant::now() + self.how.interval, self.restorable_ms);
+            let (next, before_ms) = (Instant::now() + self.options.interval, self.restorable_ms);
             self.round().await;
             let report = self.report();
-            match report.errors.first() {
-                Some(error) if self.is_foreign && self.how.fail_after.is_some() => {
+            let first_error = self.all_errors().next();
+            match first_error {
+                Some(error @ Error::ForeignArchive { .. }) if self.options.fail_after.is_some() => {
                     return Err(error.clone());
                 }
                 Some(_) if self.restorable_ms > before_ms && self.errors.is_empty() => {
                     worked_at = Instant::now()
                 }
                 Some(error)
-                    if self.how.fail_after.is_some_and(|after| worked_at.elapsed() >= after) =>
+                    if self
+                        .options
+                        .fail_after
+                        .is_some_and(|after| worked_at.elapsed() >= after) =>
                 {
                     return Err(error.clone());
                 }
@@ -195,11 +201,12 @@ impl Run<'_> {
             }
             self.start_checkpoints().await;
             if self.restorable_ms > before_ms
-                && tidying.is_empty()
-                && tidied.is_none_or(|at| at.elapsed() >= tidy_interval)
+                && compacting.is_empty()
+                && compacted.is_none_or(|at| at.elapsed() >= compaction_interval)
             {
-                (tidied, self.stored_while_tidying) = (Some(Instant::now()), Some(Vec::new()));
-                tidying.spawn(self.tidy().run());
+                (compacted, self.stored_while_compacting) =
+                    (Some(Instant::now()), Some(Vec::new()));
+                compacting.spawn(self.compaction().run());
             }
             let has_begun = before_ms == first_ms && self.restorable_ms != first_ms;
             if has_begun
@@ -211,10 +218,10 @@ impl Run<'_> {
                 reported = Some((Instant::now(), report));
             }
             self.wait_for_next_round(next).await;
-            if let Some(ended) = tidying.try_join_next() {
-                let recent = self.stored_while_tidying.take().unwrap_or_default();
-                match ended.expect("tidying does not panic") {
-                    Ok(tidied) => self.refresh(tidied.catalog, &recent),
+            if let Some(ended) = compacting.try_join_next() {
+                let recent = self.stored_while_compacting.take().unwrap_or_default();
+                match ended.expect("compaction does not panic") {
+                    Ok(compacted) => self.refresh(compacted.catalog, &recent),
                     Err(why) => eprintln!("old backups are not deleted yet: {why}"),
                 }
             }
@@ -227,7 +234,7 @@ impl Run<'_> {
             let look_at = next.min(Instant::now() + POLL_INTERVAL);
             match tokio::time::timeout_at(look_at, self.checkpoint_ended()).await {
                 Ok(Ok(())) => return,
-                // The next report has it.
+                // The next report includes the error.
                 Ok(Err(_)) => {}
                 Err(_) if self.is_changing().await => return,
                 Err(_) => {}
@@ -261,13 +268,14 @@ impl Run<'_> {
 
     /// Starts to store checkpoints that are due: first where the present cannot be restored, then the oldest.
     async fn start_checkpoints(&mut self) {
-        let (every_ms, now_ms) = (millis(self.how.checkpoint_every), self.clock.now_ms());
+        if self.errors.iter().any(|error| matches!(error, Error::ForeignArchive { .. })) {
+            return;
+        }
+        let (every_ms, now_ms) = (millis(self.options.checkpoint_every), self.clock.now_ms());
         // One backup takes one checkpoint of each shard, however long that takes.
-        let is_done = |checked_ms| !self.how.follow && checked_ms >= self.began_ms;
+        let is_done = |checked_ms| !self.options.follow && checked_ms >= self.began_ms;
         let mut due = Vec::new();
-        for id in
-            self.survey.topology.shards.iter().map(|shard| shard.id).filter(|_| !self.is_foreign)
-        {
+        for id in self.survey.topology.shards.iter().map(|shard| shard.id) {
             let Some(shard) = self.shards.get(&id).filter(|shard| !shard.checkpoints.is_storing)
             else {
                 continue;
@@ -302,7 +310,7 @@ impl Run<'_> {
         let is_first = oldest_ms.is_none() && shard.checkpoints.index == 0;
         let wanted = if is_first { shard.begins_at } else { shard.mark.index };
         let nodes = self.survey.shard(timeline.shard).unwrap_or_default();
-        // A follower has more time.
+        // Prefer a follower, to keep the load off the leader.
         let follower = nodes.into_iter().find(|node| {
             let fits = if is_first {
                 checkpoint_of(node) == wanted
@@ -313,15 +321,15 @@ impl Run<'_> {
         });
         let Some(node) = follower.or_else(|| self.survey.leader(timeline.shard)) else { return };
         let Ok(admin) = self.survey.connect(node).await else { return };
-        let task = Task {
+        let task = CheckpointTask {
             archive: self.archive.clone(),
             timeline: timeline.clone(),
             clock: self.clock,
             before: shard.checkpoints.clone(),
             oldest_ms,
-            every_ms: millis(self.how.checkpoint_every),
+            every_ms: millis(self.options.checkpoint_every),
             end: (shard.mark.index, shard.mark.until_ms),
-            copying: Arc::clone(&self.copying),
+            upload: Arc::clone(&self.upload),
         };
         shard.checkpoints.is_storing = true;
         let is_renewed = !is_first && checkpoint_of(node) < wanted;
@@ -329,14 +337,14 @@ impl Run<'_> {
     }
 
     /// Waits until a checkpoint was stored; for ever if none is being stored.
-    async fn checkpoint_ended(&mut self) -> Result<(), String> {
+    async fn checkpoint_ended(&mut self) -> Result<()> {
         let Some(ended) = self.checkpoints.join_next().await else {
             return std::future::pending().await;
         };
         let (timeline, stored) = ended.expect("storing a checkpoint does not panic");
         let shard = self.shards.get_mut(&timeline.shard);
         let stored = stored.map_err(|why| {
-            format!("shard {}: its checkpoint was not stored: {why}", timeline.shard)
+            Error::context(format!("shard {}: its checkpoint was not stored", timeline.shard), why)
         });
         if let Some(shard) = shard.filter(|shard| shard.timeline.as_ref() == Some(&timeline)) {
             if let Ok((after, _)) = &stored {
@@ -349,17 +357,17 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Notes objects that were stored.
+    /// Adds newly stored objects to the catalog.
     fn add(&mut self, stored: &[(String, u64)]) {
         for (name, bytes) in stored {
             self.catalog.add(name, *bytes);
             self.bytes += bytes;
         }
         self.catalog.sort();
-        self.stored_while_tidying.iter_mut().for_each(|recent| recent.extend_from_slice(stored));
+        self.stored_while_compacting.iter_mut().for_each(|recent| recent.extend_from_slice(stored));
     }
 
-    /// Continues with what the archive really has.
+    /// Replaces the catalog by a fresh listing, plus the objects stored since it began.
     fn refresh(&mut self, mut listed: Catalog, recent: &[(String, u64)]) {
         recent.iter().for_each(|(name, bytes)| listed.add(name, *bytes));
         listed.sort();
@@ -372,20 +380,25 @@ impl Run<'_> {
         self.catalog = listed;
     }
 
-    fn tidy(&self) -> Tidy {
+    fn compaction(&self) -> Compaction {
         let (archive, now_ms) = (self.archive.clone(), self.clock.now_ms());
-        Tidy { archive, now_ms, keep: self.how.keep, can_delete: self.ledgers.can_delete }
+        Compaction { archive, now_ms, keep: self.options.keep, can_delete: self.ledgers.can_delete }
+    }
+
+    /// The errors of the last round, and then those of each shard's last checkpoint.
+    fn all_errors(&self) -> impl Iterator<Item = &Error> {
+        let of_checkpoints =
+            self.shards.values().filter_map(|shard| shard.checkpoints.error.as_ref());
+        self.errors.iter().chain(of_checkpoints)
     }
 
     fn report(&self) -> Report {
-        let of_checkpoints =
-            self.shards.values().filter_map(|shard| shard.checkpoints.error.clone());
         Report {
             is_json: self.is_json,
             until_ms: self.restorable_ms,
             shards: self.survey.topology.shards.len(),
             stored_bytes: self.bytes,
-            errors: self.errors.iter().cloned().chain(of_checkpoints).collect(),
+            errors: self.all_errors().map(Error::to_string).collect(),
         }
     }
 }

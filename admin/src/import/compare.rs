@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use follow::compare::{Entry, Extent, KeyReader, ValueComparison};
-use follow::{Endpoint, FollowError, Keys};
+use redis_source::compare::{Entry, Extent, KeyReader, ValueComparison};
+use redis_source::{Endpoint, Keys, SourceError};
 
-use super::across;
-use super::feed::Copy;
+use super::cross_slot;
+use super::feed::KeyCopy;
 use super::target::Target;
+use crate::error::{Error, Result};
 
 /// Names of keys that are reported.
 const SHOWN_MAX: usize = 10;
@@ -26,7 +27,7 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Counts keys that were made equal.
-    pub(super) fn note<'k>(&mut self, repaired: impl Iterator<Item = &'k [u8]>) {
+    pub(super) fn record<'k>(&mut self, repaired: impl Iterator<Item = &'k [u8]>) {
         for key in repaired {
             self.repaired += 1;
             self.names
@@ -55,7 +56,7 @@ impl Comparer {
     pub(super) async fn start(
         endpoint: &Endpoint,
         extent: Extent,
-    ) -> Result<Comparer, FollowError> {
+    ) -> Result<Comparer, SourceError> {
         let reader = KeyReader::connect(endpoint, extent).await?;
         Ok(Comparer { reader, values: ValueComparison::default(), keys: 0 })
     }
@@ -65,18 +66,18 @@ impl Comparer {
         &mut self,
         target: &Target,
         now_ms: u64,
-    ) -> Result<Option<Vec<Copy>>, String> {
-        let batch = self.reader.next().await.map_err(|error| error.to_string())?;
-        let Some(batch) = batch else { return Ok(None) };
+    ) -> Result<Option<Vec<KeyCopy>>> {
+        let Some(batch) = self.reader.next().await? else { return Ok(None) };
         let mut by_database: BTreeMap<u32, Vec<Entry>> = BTreeMap::new();
         for entry in batch {
             by_database.entry(entry.database).or_default().push(entry);
         }
         let mut repairs = Vec::new();
         for (database, entries) in by_database {
-            let database = u8::try_from(database).map_err(|_| "an unknown database".to_owned())?;
+            let database =
+                u8::try_from(database).map_err(|_| Error::Refused("an unknown database".into()))?;
             let keys: Vec<&[u8]> = entries.iter().map(|entry| &entry.key[..]).collect();
-            let copies = across::fetch(target, database, &keys, now_ms).await?;
+            let copies = cross_slot::fetch(target, database, &keys, now_ms).await?;
             self.keys += entries.len() as u64;
             let different = entries
                 .into_iter()
@@ -101,7 +102,7 @@ impl Leftovers {
         endpoint: &Endpoint,
         slots: &[u16],
         databases: &[u8],
-    ) -> Result<Leftovers, FollowError> {
+    ) -> Result<Leftovers, SourceError> {
         let cursors = |slots: &[u16]| slots.iter().map(|slot| (*slot, 0)).collect();
         let left = databases.iter().flat_map(|database| {
             slots.chunks(SLOTS_AT_ONCE).map(move |slots| (*database, cursors(slots)))
@@ -110,17 +111,16 @@ impl Leftovers {
     }
 
     /// Looks at the next keys; `None`: there are no more.
-    pub(super) async fn next(&mut self, target: &Target) -> Result<Option<Vec<Copy>>, String> {
+    pub(super) async fn next(&mut self, target: &Target) -> Result<Option<Vec<KeyCopy>>> {
         let Some((database, mut cursors)) = self.left.pop() else { return Ok(None) };
         let names = target.list_keys(database, &mut cursors).await?;
         self.left.extend((!cursors.is_empty()).then_some((database, cursors)));
-        let lacking =
-            self.source.lacking(database.into(), names).await.map_err(|error| error.to_string())?;
+        let lacking = self.source.lacking(database.into(), names).await?;
         Ok(Some(lacking.into_iter().map(|name| ((database, name.to_vec()), None)).collect()))
     }
 }
 
-fn is_same(values: &ValueComparison, entry: &Entry, copy: Option<&across::Copy>) -> bool {
+fn is_same(values: &ValueComparison, entry: &Entry, copy: Option<&cross_slot::Dump>) -> bool {
     copy.is_some_and(|(payload, expires_at_ms)| {
         *expires_at_ms == entry.expires_at_ms.unwrap_or(0)
             && values.is_same(&entry.payload, payload) == Some(true)

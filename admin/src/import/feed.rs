@@ -1,101 +1,102 @@
-//! Feeds the events of one master to the cluster's slots, and knows how far the cluster is.
+//! Feeds one master's events to the cluster's slots, and tracks which position is stored.
 
-mod settling;
+mod resync;
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use follow::{Command, Endpoint, Event, Position};
 use keyspace::Record;
 use keyspace::slot::{SLOTS, slot_of};
+use redis_source::{Command, Endpoint, Event, Position};
 use resp::Value;
 use shard::base::clock::unix_ms;
 
-pub(super) use self::settling::Copy;
-use self::settling::Settling;
-use super::across;
+pub(super) use self::resync::KeyCopy;
+use self::resync::Resync;
+use super::cross_slot;
+use super::dirty::DirtySet;
 use super::lanes::{Lanes, Outcome};
 use super::master::Import;
-use super::notes::{Master, Notes};
 use super::plan::{Plan, SlotCommand, keys, plan};
+use super::state::{ImportState, Master};
 use super::target::Target;
-use super::unsettled::Unsettled;
+use crate::error::{Error, Result};
 
 /// Numbers of the stream's commands begin here, above those of the snapshot's records.
 const STREAM: u64 = 1 << 62;
-/// Places of the stream that wait until everything before them is stored. With more, the last one is replaced.
-const PLACES_MAX: usize = 1_000;
+/// Limit of the stream positions that wait to be confirmed as stored. Beyond it, the newest is replaced.
+const POSITIONS_MAX: usize = 1_000;
 /// Commands run as if the epoch had begun this much earlier, so that differences between clocks do no harm.
 const CLOCKS_DIFFER_MS: u64 = 60_000;
 
-/// After a restart or a failover, a source may lack this part of the keys: they may have expired while the importer was
-/// away. A server without persistence lacks all but the newest, and its replicas would delete theirs, too.
+/// After a restart or failover, the source may lack up to one in this many keys, which may have expired meanwhile. A
+/// larger loss suggests a restart without persistence, and must not empty the copy.
 const LOST_ONE_IN_MAX: u64 = 10;
 
-/// The notes of all masters.
-pub(super) type SharedNotes = Rc<RefCell<Notes>>;
+/// The import's state, shared by all masters.
+pub(super) type SharedState = Rc<RefCell<ImportState>>;
 
-/// What follows from an event.
+/// What the caller does after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     Continue,
     /// The snapshot was passed on completely.
     SnapshotEnded,
     /// Start with a new snapshot.
-    StartAnew,
+    FullResync,
 }
 
 /// The import of one master.
 pub(super) struct Feed {
     target: Rc<Target>,
     outcome: Rc<Outcome>,
-    notes: SharedNotes,
-    /// Its index in the notes.
+    state: SharedState,
+    /// This master's index in [`ImportState::masters`].
     index: usize,
     pub(super) slots: Vec<u16>,
     replaces: bool,
     /// `--recopy`, and whether the source is read by its keys.
     may_shrink: bool,
     by_scan: bool,
-    settling: Settling,
+    resync: Resync,
     lanes: Lanes,
     /// Records of the snapshot so far.
     records: u64,
-    /// Numbers with the place after them, in order.
-    places: VecDeque<(u64, Position)>,
+    /// Command numbers with the stream position after them, in order.
+    positions: VecDeque<(u64, Position)>,
 }
 
 impl Feed {
-    /// Continues where the notes say.
+    /// Resumes from the stored state.
     pub(super) fn new(import: &Import, index: usize, endpoint: &Endpoint) -> Feed {
-        let Import { target, outcome, notes, .. } = import;
+        let Import { target, outcome, state, .. } = import;
         let mut slots: Vec<u16> = match &endpoint.slots {
             Some(ranges) => ranges.iter().flat_map(|(first, last)| *first..=*last).collect(),
             None => (0..SLOTS).collect(),
         };
         slots.sort_unstable();
-        let Master { epoch, began_ms, .. } = notes.borrow().masters[index];
+        let Master { epoch, began_ms, .. } = state.borrow().masters[index];
         Feed {
             lanes: Lanes::start(target, outcome, epoch, began_ms),
             target: target.clone(),
             outcome: outcome.clone(),
-            notes: notes.clone(),
+            state: state.clone(),
             index,
             slots,
             replaces: import.replaces,
             may_shrink: import.may_shrink,
             by_scan: import.options.by_scan,
-            settling: Settling::new(endpoint.clone()),
+            resync: Resync::new(endpoint.clone()),
             records: 0,
-            places: VecDeque::new(),
+            positions: VecDeque::new(),
         }
     }
 
-    /// Passes an event on; `position` is the place after it.
-    pub(super) async fn take(&mut self, event: Event, position: Position) -> Result<Next, String> {
-        self.note_failures();
+    /// Applies an event. `position` is the stream position after it.
+    pub(super) async fn take(&mut self, event: Event, position: Position) -> Result<Next> {
+        self.track_failures();
         match event {
             Event::SnapshotStarted { keys } => {
                 let history = self.check_source(keys, position).await?;
@@ -112,8 +113,8 @@ impl Feed {
                 let mut behind: u64 = commands.iter().map(width).sum();
                 for command in commands {
                     behind -= width(&command);
-                    if self.run(command, end - behind).await? == Next::StartAnew {
-                        return Ok(Next::StartAnew);
+                    if self.run(command, end - behind).await? == Next::FullResync {
+                        return Ok(Next::FullResync);
                     }
                 }
                 self.reach(end, position);
@@ -122,86 +123,84 @@ impl Feed {
         Ok(Next::Continue)
     }
 
-    /// Up to where the cluster has everything; `None`: the snapshot is not complete.
+    /// The position up to which the cluster has stored everything; `None`: the snapshot is not complete.
     pub(super) fn stored(&mut self) -> Option<Position> {
         let stored = self.lanes.stored();
-        self.note_failures();
-        self.settling.forget_upto(stored);
-        while self.places.len() > 1 && self.places[1].0 <= stored {
-            self.places.pop_front();
+        self.track_failures();
+        self.resync.forget_upto(stored);
+        while self.positions.len() > 1 && self.positions[1].0 <= stored {
+            self.positions.pop_front();
         }
-        let (number, place) = self.places.front()?;
+        let (number, position) = self.positions.front()?;
         if *number <= stored {
-            self.notes.borrow_mut().masters[self.index].place = Some(place.clone());
+            self.state.borrow_mut().masters[self.index].position = Some(position.clone());
         }
-        self.notes.borrow().masters[self.index].place.clone()
+        self.state.borrow().masters[self.index].position.clone()
     }
 
     /// Waits until the cluster has everything that was passed on.
-    pub(super) async fn drain(&mut self) -> Result<(), String> {
+    pub(super) async fn drain(&mut self) -> Result<()> {
         self.lanes.drain().await;
-        self.note_failures();
+        self.track_failures();
         self.outcome.fatal.borrow().clone().map_or(Ok(()), Err)
     }
 
     /// The epoch's time.
     pub(super) fn now_ms(&self) -> u64 {
-        self.notes.borrow().masters[self.index].began_ms
+        self.state.borrow().masters[self.index].began_ms
     }
 
-    /// What differs from the source.
-    pub(super) fn unsettled(&self) -> RefMut<'_, Unsettled> {
-        RefMut::map(self.notes.borrow_mut(), |notes| &mut notes.masters[self.index].unsettled)
+    /// The keys that differ from the source.
+    pub(super) fn dirty(&self) -> RefMut<'_, DirtySet> {
+        RefMut::map(self.state.borrow_mut(), |state| &mut state.masters[self.index].dirty)
     }
 
     /// The databases in which keys were written, if the cluster has no others than the source's.
     pub(super) fn own_databases(&self) -> Vec<u8> {
-        let notes = self.notes.borrow();
-        if notes.owns_all { notes.databases.clone() } else { Vec::new() }
+        let state = self.state.borrow();
+        if state.owns_all { state.databases.clone() } else { Vec::new() }
     }
 
-    /// Fails if a snapshot with so many keys would replace a larger copy of an earlier run of the source. Returns the name
-    /// of the present run.
-    async fn check_source(
-        &mut self,
-        keys: Option<u64>,
-        position: Position,
-    ) -> Result<String, String> {
+    /// Fails if a snapshot with so many keys would replace a larger copy of an earlier run of the source. Returns the
+    /// name of the present run.
+    async fn check_source(&mut self, keys: Option<u64>, position: Position) -> Result<String> {
         let history =
-            if self.by_scan { self.settling.run_id().await? } else { position.replication_id };
-        let Master { history: known, place, .. } = self.notes.borrow().masters[self.index].clone();
+            if self.by_scan { self.resync.run_id().await? } else { position.replication_id };
+        let Master { history: known, position: stored, .. } =
+            self.state.borrow().masters[self.index].clone();
         let is_same = !history.is_empty()
             && (history == known
-                || place.as_ref().is_some_and(|place| place.replication_id == history));
+                || stored.as_ref().is_some_and(|stored| stored.replication_id == history));
         let Some(keys) = keys.filter(|_| !is_same && !self.may_shrink) else { return Ok(history) };
         self.drain().await?;
         let copied = self.target.count_keys(&self.slots, &self.own_databases()).await?;
         // Nodes of 0.2.0 do not count.
-        let copied = copied.unwrap_or(u64::from(place.is_some()));
+        let copied = copied.unwrap_or(u64::from(stored.is_some()));
         if keys >= copied - copied / LOST_ONE_IN_MAX {
             return Ok(history);
         }
-        Err(format!(
-            "the source has lost keys, perhaps by a restart without persistence: it has {keys}, and the cluster keeps its \
+        Err(Error::Refused(format!(
+            "the source has lost keys, perhaps by a restart without persistence: it has {keys}, and the cluster \
+             keeps its \
              {copied}. End the import with --cancel, or replace the copy with --recopy"
-        ))
+        )))
     }
 
-    fn reach(&mut self, number: u64, place: Position) {
+    fn reach(&mut self, number: u64, position: Position) {
         self.lanes.skip_to(number);
-        if self.places.len() == PLACES_MAX {
-            self.places.pop_back();
+        if self.positions.len() == POSITIONS_MAX {
+            self.positions.pop_back();
         }
-        self.places.push_back((number, place));
+        self.positions.push_back((number, position));
     }
 
-    /// Begins a snapshot, without the keys of the last one.
-    async fn begin_snapshot(&mut self, history: String) -> Result<(), String> {
+    /// Starts a snapshot, and deletes the keys of the previous one if the import owns all keys.
+    async fn begin_snapshot(&mut self, history: String) -> Result<()> {
         self.drain().await?;
-        let owns_all = self.notes.borrow().owns_all;
-        let is_again = self.notes.borrow().masters[self.index].epoch > 0;
-        self.unsettled().begin_snapshot(owns_all);
-        self.notes.borrow_mut().masters[self.index].history = history;
+        let owns_all = self.state.borrow().owns_all;
+        let is_again = self.state.borrow().masters[self.index].epoch > 0;
+        self.dirty().begin_snapshot(owns_all);
+        self.state.borrow_mut().masters[self.index].history = history;
         self.begin_epoch(None, unix_ms() - CLOCKS_DIFFER_MS).await?;
         if !owns_all {
             return Ok(());
@@ -209,40 +208,40 @@ impl Feed {
         if is_again {
             self.run_on_all_shards(vec!["FUNCTION".into(), "FLUSH".into()]).await?;
         }
-        let databases = self.notes.borrow().databases.clone();
+        let databases = self.state.borrow().databases.clone();
         self.records += 1;
         self.flush(&databases, self.records).await;
         Ok(())
     }
 
-    /// Begins an epoch, whose commands run after all earlier ones. `place`: the cluster has everything before it.
-    async fn begin_epoch(&mut self, place: Option<Position>, began_ms: u64) -> Result<(), String> {
+    /// Begins an epoch, whose commands run after all earlier ones. `position`: the cluster has everything before it.
+    async fn begin_epoch(&mut self, position: Option<Position>, began_ms: u64) -> Result<()> {
         self.drain().await?;
-        self.settling.begin_epoch();
+        self.resync.begin_epoch();
         let (epoch, text) = {
-            let mut notes = self.notes.borrow_mut();
-            notes.epoch += 1;
-            let epoch = notes.epoch;
-            let master = &mut notes.masters[self.index];
-            (master.epoch, master.began_ms, master.place) = (epoch, began_ms, place);
-            (epoch, notes.next())
+            let mut state = self.state.borrow_mut();
+            state.epoch += 1;
+            let epoch = state.epoch;
+            let master = &mut state.masters[self.index];
+            (master.epoch, master.began_ms, master.position) = (epoch, began_ms, position);
+            (epoch, state.next())
         };
-        Notes::store(&self.target, &text).await?;
+        ImportState::store(&self.target, &text).await?;
         self.lanes = Lanes::start(&self.target, &self.outcome, epoch, began_ms);
-        self.places.clear();
+        self.positions.clear();
         self.records = 0;
         Ok(())
     }
 
-    async fn restore(&mut self, record: Record<'static>) -> Result<(), String> {
+    async fn restore(&mut self, record: Record<'static>) -> Result<()> {
         self.records += 1;
         match record {
             Record::Key { database, key, expires_at_ms, payload } => {
                 let Ok(database) = u8::try_from(database) else {
-                    return Err(format!("the cluster has no database {database}"));
+                    return Err(Error::Refused(format!("the cluster has no database {database}")));
                 };
                 self.remember_database(database).await?;
-                let mut args = across::restore(&key, expires_at_ms.unwrap_or(0), &payload);
+                let mut args = cross_slot::restore(&key, expires_at_ms.unwrap_or(0), &payload);
                 if !self.replaces {
                     args.retain(|arg| arg != b"REPLACE");
                 }
@@ -259,27 +258,25 @@ impl Feed {
                 if database <= u8::MAX.into() =>
             {
                 self.remember_database(database as u8).await?;
-                self.unsettled().refuse((database as u8, key), &why);
+                self.dirty().refuse((database as u8, key), &why);
             }
-            Record::Skipped { what, why, .. } => {
-                self.unsettled().leave_out(format!("{what}: {why}"))
-            }
+            Record::Skipped { what, why, .. } => self.dirty().leave_out(format!("{what}: {why}")),
             Record::End => {}
         }
         Ok(())
     }
 
     /// Runs a command whose last write gets the number `top`.
-    async fn run(&mut self, command: Command, top: u64) -> Result<Next, String> {
+    async fn run(&mut self, command: Command, top: u64) -> Result<Next> {
         let (keys, removes) = keys(command.database, &command.args);
         if self.is_of_another_master(&keys) {
             return Ok(Next::Continue);
         }
         let plan = plan(command, unix_ms());
-        self.note_command(top, keys, removes, plan == Plan::Copy);
+        self.track_command(top, keys, removes, plan == Plan::Copy);
         match plan {
             Plan::Copy => {}
-            Plan::Unknown(database, args) => self.note_unknown(top, database, &args).await,
+            Plan::Unknown(database, args) => self.track_unknown(top, database, &args).await,
             Plan::InSlots(commands) => {
                 let first = top + 1 - commands.len() as u64;
                 for (number, command) in (first..).zip(commands) {
@@ -290,34 +287,34 @@ impl Feed {
                     self.lanes.push(number, command).await;
                 }
             }
-            Plan::Across(slots, command) => {
+            Plan::CrossSlot(slots, command) => {
                 let first = top + 1 - width(&command);
                 self.lanes.combine(&slots, command, first, top).await;
             }
-            Plan::Flush(_) if !self.notes.borrow().owns_all => {
+            Plan::Flush(_) if !self.state.borrow().owns_all => {
                 let what =
                     "FLUSHDB or FLUSHALL: its keys cannot be told from the cluster's own, and stay";
-                self.unsettled().leave_out(what.into());
-                self.unsettled().has_unnamed = true;
+                self.dirty().leave_out(what.into());
+                self.dirty().has_unnamed = true;
             }
             Plan::Flush(Some(database)) => self.flush(&[database], top).await,
             Plan::Flush(None) => {
-                let databases = self.notes.borrow().databases.clone();
+                let databases = self.state.borrow().databases.clone();
                 self.flush(&databases, top).await;
             }
             Plan::OnAllShards(args) => {
                 self.drain().await?;
                 self.run_on_all_shards(args).await?;
             }
-            Plan::StartAnew => return Ok(Next::StartAnew),
-            Plan::Refused(why) => self.unsettled().leave_out(why),
+            Plan::FullResync => return Ok(Next::FullResync),
+            Plan::Refused(why) => self.dirty().leave_out(why),
         }
         Ok(Next::Continue)
     }
 
     /// Empties databases in this master's slots.
     async fn flush(&mut self, databases: &[u8], number: u64) {
-        self.note_flush(databases);
+        self.track_flush(databases);
         let Some((&database, others)) = databases.split_first() else { return };
         for &slot in &self.slots {
             // In a slot, FLUSHALL empties the databases that are named beside it.
@@ -327,27 +324,27 @@ impl Feed {
         }
     }
 
-    async fn run_on_all_shards(&mut self, args: Vec<Bytes>) -> Result<(), String> {
+    async fn run_on_all_shards(&mut self, args: Vec<Bytes>) -> Result<()> {
         let what = args.iter().take(2).map(|arg| String::from_utf8_lossy(arg).into_owned());
         let what = what.collect::<Vec<_>>().join(" ");
         if let Value::Error(error) = self.target.run_on_all_shards(args).await? {
-            self.unsettled().leave_out(format!("{what}: {error}"));
+            self.dirty().leave_out(format!("{what}: {error}"));
         }
         Ok(())
     }
 
-    /// Notes the databases that a new snapshot has to empty, before the first key is written there.
-    async fn remember_database(&mut self, database: u8) -> Result<(), String> {
-        if self.notes.borrow().databases.contains(&database) {
+    /// Records a database before its first key is written, so that a later snapshot can empty it.
+    async fn remember_database(&mut self, database: u8) -> Result<()> {
+        if self.state.borrow().databases.contains(&database) {
             return Ok(());
         }
         let text = {
-            let mut notes = self.notes.borrow_mut();
-            let all: BTreeSet<u8> = notes.databases.iter().copied().chain([database]).collect();
-            notes.databases = all.into_iter().collect();
-            notes.next()
+            let mut state = self.state.borrow_mut();
+            let all: BTreeSet<u8> = state.databases.iter().copied().chain([database]).collect();
+            state.databases = all.into_iter().collect();
+            state.next()
         };
-        Notes::store(&self.target, &text).await
+        ImportState::store(&self.target, &text).await
     }
 }
 

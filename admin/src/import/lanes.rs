@@ -1,21 +1,22 @@
-//! Keeps the source's order where it matters: each slot belongs to a lane, and a lane has one request in flight.
-//! What arrives meanwhile goes with the next.
+//! Preserves the source's order within each slot: a slot belongs to one lane, and a lane has one request in flight.
+//! Commands that arrive meanwhile are batched into the next request.
 //!
-//! A command that combines slots of several lanes holds these lanes while it runs. The others go on.
+//! A cross-slot command blocks the lanes of its slots while it runs. The other lanes continue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use follow::Command;
 use keyspace::ImportedCommands;
+use redis_source::Command;
 use resp::Value;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::across;
+use super::cross_slot;
 use super::plan::SlotCommand;
 use super::target::{Target, command};
+use crate::error::{Error, Result};
 
 /// Requests in flight. More of them make fuller entries in the cluster's log, up to some ten.
 const LANES: usize = 16;
@@ -28,7 +29,7 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// What waits in a lane.
 enum Item {
     Command(SlotCommand),
-    /// The lane tells that it has arrived here, and waits until the other end is dropped.
+    /// A barrier: the lane signals its arrival, and waits until the other end is dropped.
     Hold(oneshot::Sender<()>, oneshot::Receiver<()>),
 }
 
@@ -38,13 +39,13 @@ struct Numbered {
     item: Item,
 }
 
-/// What became of the commands.
+/// Results that all lanes share.
 #[derive(Default)]
 pub(super) struct Outcome {
     /// Keys that existed and were kept.
     pub(super) kept: Cell<u64>,
     /// Why the import has to stop.
-    pub(super) fatal: RefCell<Option<String>>,
+    pub(super) fatal: RefCell<Option<Error>>,
 }
 
 /// A command that returned an error.
@@ -139,11 +140,11 @@ impl Lanes {
             progress.first.set(number);
         }
         progress.missing.set(progress.missing.get() + 1);
-        // A lane that has ended has noted a fatal error.
+        // A lane ends only after it has recorded a fatal error.
         let _ = items.send(Numbered { number, item }).await;
     }
 
-    /// Tells that there are no other commands up to this number.
+    /// Declares that all commands up to this number have been added.
     pub(super) fn skip_to(&self, number: u64) {
         self.last.set(number);
     }
@@ -220,7 +221,7 @@ async fn run(sender: Sender, progress: Rc<Progress>, mut waiting: mpsc::Receiver
 }
 
 impl Sender {
-    /// Sends commands; notes why if the import has to stop.
+    /// Sends commands, and records a fatal error.
     async fn send_or_fail(&self, batch: &mut Vec<(u64, SlotCommand)>) {
         if !batch.is_empty()
             && self.outcome.fatal.borrow().is_none()
@@ -231,8 +232,8 @@ impl Sender {
     }
 
     /// Runs a command on copies of its keys, and writes the results one after the other.
-    async fn combine(&self, command: &Command, top: u64) -> Result<(), String> {
-        let Some(writes) = across::split(&self.target, command, self.now_ms).await? else {
+    async fn combine(&self, command: &Command, top: u64) -> Result<()> {
+        let Some(writes) = cross_slot::split(&self.target, command, self.now_ms).await? else {
             let error = "it cannot be repeated".into();
             self.failed.borrow_mut().push(Failed { number: top, command: command.clone(), error });
             return Ok(());
@@ -244,7 +245,7 @@ impl Sender {
         Ok(())
     }
 
-    async fn send(&self, batch: Vec<(u64, SlotCommand)>) -> Result<(), String> {
+    async fn send(&self, batch: Vec<(u64, SlotCommand)>) -> Result<()> {
         let (mut groups, mut bytes) = (Vec::new(), 0);
         // The last group of each slot. A slot's groups have ascending positions.
         let mut last_of_slot: HashMap<u16, usize> = HashMap::new();
@@ -274,7 +275,7 @@ impl Sender {
         self.request(groups).await
     }
 
-    async fn request(&self, groups: Vec<Group>) -> Result<(), String> {
+    async fn request(&self, groups: Vec<Group>) -> Result<()> {
         let mut labels = Vec::new();
         let commands = groups.into_iter().map(|group| {
             labels.push(group.labels);
@@ -285,16 +286,18 @@ impl Sender {
             match reply {
                 Value::Array(replies) => {
                     for (reply, label) in replies.into_iter().zip(labels) {
-                        self.note(reply, label);
+                        self.record(reply, label);
                     }
                 }
-                other => return Err(format!("the cluster refuses commands: {other:?}")),
+                other => {
+                    return Err(Error::Refused(format!("the cluster refuses commands: {other:?}")));
+                }
             }
         }
         Ok(())
     }
 
-    fn note(&self, reply: Value, (number, command): (u64, Command)) {
+    fn record(&self, reply: Value, (number, command): (u64, Command)) {
         match reply {
             Value::Error(text) if text.starts_with("BUSYKEY") => {
                 self.outcome.kept.set(self.outcome.kept.get() + 1);

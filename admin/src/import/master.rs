@@ -7,26 +7,27 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use follow::compare::Extent;
-use follow::{Endpoint, Follower, Options, Position, Progress};
+use redis_source::compare::Extent;
+use redis_source::{Endpoint, Options, Position, Progress, SourceReader};
 
 use super::compare::Comparison;
-use super::feed::{Feed, Next, SharedNotes};
+use super::feed::{Feed, Next, SharedState};
 use super::lanes::Outcome;
 use super::target::Target;
+use crate::error::Result;
 
 /// Interval at which the display and the spool learn how far the cluster is.
 const TICK: Duration = Duration::from_millis(200);
 /// With less than this many seconds missing, the switch begins.
 const SWITCH_LAG_MAX_SECONDS: u64 = 1;
-/// Before this time it is not known how far the source is ahead.
+/// The source's offset is polled every 2 s, so the lag is unknown before this time.
 const SWITCH_AFTER: Duration = Duration::from_secs(3);
 
 /// What all masters share.
 pub(super) struct Import {
     pub(super) target: Rc<Target>,
     pub(super) outcome: Rc<Outcome>,
-    pub(super) notes: SharedNotes,
+    pub(super) state: SharedState,
     pub(super) options: Options,
     /// Whether keys of the snapshot replace existing ones.
     pub(super) replaces: bool,
@@ -77,8 +78,8 @@ pub(super) struct Switched {
     pub(super) compared: Comparison,
     /// The source has refused to pause its writes.
     pub(super) is_unpaused: bool,
-    /// To let writes go on if the switch is called off.
-    pub(super) follower: Option<Follower>,
+    /// Needed to resume the source's writes if the switch is aborted.
+    pub(super) reader: Option<SourceReader>,
 }
 
 /// Imports one master until the end that `import` names. `from`: where to continue.
@@ -89,24 +90,24 @@ pub(super) async fn run(
     from: Option<Position>,
     spool: &Path,
     status: Rc<Status>,
-) -> Result<Switched, String> {
+) -> Result<Switched> {
     let mut master = Master::start(import, index, endpoint, from, spool, status).await?;
     loop {
         let next = master.step().await?;
         match (master.import.until, next) {
-            (_, Next::StartAnew) => master = master.start_anew(spool).await?,
+            (_, Next::FullResync) => master = master.full_resync(spool).await?,
             (Until::Snapshot, Next::SnapshotEnded) => {
                 master.feed.drain().await?;
-                master.give_up_unsettled();
+                master.give_up_dirty_keys();
                 return Ok(Switched::default());
             }
             (Until::Switch, _) if master.may_switch() => {
                 let switched = master.switch().await;
                 if switched.is_err() {
                     // The application stays with the source. If this fails too, the pause ends by itself.
-                    let _ = master.follower.resume_writes().await;
+                    let _ = master.reader.resume_writes().await;
                 }
-                return Ok(Switched { follower: Some(master.follower), ..switched? });
+                return Ok(Switched { reader: Some(master.reader), ..switched? });
             }
             _ => {}
         }
@@ -117,21 +118,21 @@ struct Master {
     import: Rc<Import>,
     index: usize,
     endpoint: Endpoint,
-    follower: Follower,
+    reader: SourceReader,
     feed: Feed,
     status: Rc<Status>,
     started: Instant,
     /// When writes at the source were paused last.
     paused: Instant,
-    /// The source refuses that.
+    /// The source refuses CLIENT PAUSE.
     is_unpaused: bool,
     /// Commands so far that do more than delete a key, which a source also does by itself.
     writes: u64,
     ticks: tokio::time::Interval,
     /// Whether it was counted as ready for the switch.
     is_ready: bool,
-    /// The place after the last event.
-    place: Option<Position>,
+    /// The stream position after the last event.
+    position: Option<Position>,
 }
 
 impl Master {
@@ -142,18 +143,17 @@ impl Master {
         from: Option<Position>,
         spool: &Path,
         status: Rc<Status>,
-    ) -> Result<Master, String> {
+    ) -> Result<Master> {
         let options = import.options.clone();
         // Until the source has answered: an import that continues has its snapshot already.
         status.follows.set(from.is_some());
-        let follower = Follower::start(endpoint.clone(), from.clone(), spool, options).await;
-        let follower = follower.map_err(|error| error.to_string())?;
-        status.follows.set(!follower.progress().has_snapshot);
+        let reader = SourceReader::start(endpoint.clone(), from.clone(), spool, options).await?;
+        status.follows.set(!reader.progress().has_snapshot);
         let feed = Feed::new(&import, index, &endpoint);
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         Ok(Master {
-            follower,
+            reader,
             import,
             index,
             endpoint,
@@ -165,60 +165,60 @@ impl Master {
             writes: 0,
             ticks,
             is_ready: false,
-            place: from,
+            position: from,
         })
     }
 
     /// Loads a new snapshot instead of following further.
-    async fn start_anew(self, spool: &Path) -> Result<Master, String> {
-        let Master { import, index, endpoint, follower, mut feed, status, .. } = self;
+    async fn full_resync(self, spool: &Path) -> Result<Master> {
+        let Master { import, index, endpoint, reader, mut feed, status, .. } = self;
         feed.drain().await?;
-        drop(follower);
+        drop(reader);
         Master::start(import, index, endpoint, None, spool, status).await
     }
 
-    /// Passes one event on, or only looks how far the cluster is.
-    async fn step(&mut self) -> Result<Next, String> {
+    /// Applies one event, or updates the progress at a tick.
+    async fn step(&mut self) -> Result<Next> {
         let event = tokio::select! {
-            event = self.follower.next() => event,
+            event = self.reader.next() => event,
             _ = self.ticks.tick() => {
-                self.look();
-                if let Some(place) = self.place.as_ref().filter(|_| self.status.follows.get()) {
-                    self.feed.settle_resting(place).await?;
+                self.update_progress();
+                if let Some(position) = self.position.as_ref().filter(|_| self.status.follows.get()) {
+                    self.feed.resync_idle_keys(position).await?;
                 }
                 return Ok(Next::Continue);
             }
         };
-        let (event, position) = event.map_err(|error| error.to_string())?;
+        let (event, position) = event?;
         let count = |counter: &Cell<u64>, more: usize| counter.set(counter.get() + more as u64);
         match &event {
-            follow::Event::SnapshotStarted { keys } => {
+            redis_source::Event::SnapshotStarted { keys } => {
                 self.status.keys.set(0);
                 self.status.keys_total.set(*keys);
                 self.status.follows.set(false);
             }
-            follow::Event::Record(_) => count(&self.status.keys, 1),
-            follow::Event::SnapshotEnded => self.status.follows.set(true),
-            follow::Event::Commands(commands) => {
+            redis_source::Event::Record(_) => count(&self.status.keys, 1),
+            redis_source::Event::SnapshotEnded => self.status.follows.set(true),
+            redis_source::Event::Commands(commands) => {
                 count(&self.status.commands, commands.len());
                 self.writes +=
                     commands.iter().filter(|command| command.args.len() > 2).count() as u64;
             }
         }
-        self.place = Some(position.clone());
+        self.position = Some(position.clone());
         self.feed.take(event, position).await
     }
 
-    fn look(&mut self) {
+    fn update_progress(&mut self) {
         if let Some(stored) = self.feed.stored() {
-            self.follower.stored(&stored);
+            self.reader.stored(&stored);
         }
-        *self.status.progress.borrow_mut() = self.follower.progress();
+        *self.status.progress.borrow_mut() = self.reader.progress();
     }
 
     /// Whether all masters have nearly everything.
     fn may_switch(&mut self) -> bool {
-        let progress = self.follower.progress();
+        let progress = self.reader.progress();
         let is_near = self.status.follows.get()
             && !progress.has_snapshot
             && self.started.elapsed() > SWITCH_AFTER
@@ -232,10 +232,10 @@ impl Master {
     }
 
     /// Without following, keys of the snapshot that have failed stay missing.
-    fn give_up_unsettled(&mut self) {
-        let mut unsettled = self.feed.unsettled();
-        for key in unsettled.keys(false).cloned().collect::<Vec<_>>() {
-            unsettled.refuse(key, "the cluster refuses its value");
+    fn give_up_dirty_keys(&mut self) {
+        let mut dirty = self.feed.dirty();
+        for key in dirty.keys(false).cloned().collect::<Vec<_>>() {
+            dirty.refuse(key, "the cluster refuses its value");
         }
     }
 }

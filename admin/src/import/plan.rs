@@ -1,12 +1,12 @@
 //! Decides how a command that ran at the source runs in the cluster: a pure function.
 
 use bytes::Bytes;
-use follow::Command;
 use keyspace::command::{AccessRule, Coverage, DatabaseCommand, Flags, KeyAccess};
 use keyspace::slot::slot_of;
+use redis_source::Command;
 
+use super::dirty::Key;
 use super::rewrite;
-use super::unsettled::Key;
 
 /// What to do for a command of the source.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,13 +14,13 @@ pub(super) enum Plan {
     /// Run these, each in one slot. They are independent of each other.
     InSlots(Vec<SlotCommand>),
     /// Run a command that combines keys of these slots.
-    Across(Vec<u16>, Command),
+    CrossSlot(Vec<u16>, Command),
     /// Empty one database, or all.
     Flush(Option<u8>),
     /// Run a command about functions on every shard.
     OnAllShards(Vec<Bytes>),
     /// Load a new snapshot: the cluster has no such command.
-    StartAnew,
+    FullResync,
     /// Copy its keys from the source: here it could have another effect.
     Copy,
     /// The same with the keys that the source finds in it.
@@ -54,7 +54,7 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
         Coverage::Scripts => return Plan::OnAllShards(args),
         Coverage::Database(DatabaseCommand::Flush) => return Plan::Flush(Some(database)),
         Coverage::Database(DatabaseCommand::FlushAll) => return Plan::Flush(None),
-        Coverage::Database(DatabaseCommand::Swap) => return Plan::StartAnew,
+        Coverage::Database(DatabaseCommand::Swap) => return Plan::FullResync,
         _ => {}
     }
     let mut keys = Vec::new();
@@ -90,7 +90,7 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
     }
     let slots = keys.iter().map(|index| slot_of(words[*index])).collect();
     let args = rewrite::without_conditions(args);
-    Plan::Across(slots, Command { database: database.into(), args })
+    Plan::CrossSlot(slots, Command { database: database.into(), args })
 }
 
 /// The keys that a command may read or write, and whether it deletes them. None if it is not known.
@@ -151,9 +151,10 @@ mod tests {
     fn deleted_keys_are_deleted_one_by_one_and_others_are_combined() {
         assert_eq!(plan_of("DEL a b"), in_slots(&[("a", "DEL a", &[]), ("b", "DEL b", &[])]));
         let slots = [b"a", b"b"].map(|key| slot_of(key)).to_vec();
-        let across = |line| Plan::Across(slots.clone(), Command { database: 2, args: words(line) });
-        assert_eq!(plan_of("SMOVE a b x"), across("SMOVE a b x"));
-        assert_eq!(plan_of("RENAMENX a b"), across("RENAME a b"));
+        let cross_slot =
+            |line| Plan::CrossSlot(slots.clone(), Command { database: 2, args: words(line) });
+        assert_eq!(plan_of("SMOVE a b x"), cross_slot("SMOVE a b x"));
+        assert_eq!(plan_of("RENAMENX a b"), cross_slot("RENAME a b"));
     }
 
     #[test]
@@ -161,7 +162,7 @@ mod tests {
         assert_eq!(plan_of("FLUSHDB ASYNC"), Plan::Flush(Some(2)));
         assert_eq!(plan_of("FLUSHALL"), Plan::Flush(None));
         assert_eq!(plan_of("FUNCTION FLUSH"), Plan::OnAllShards(words("FUNCTION FLUSH")));
-        assert_eq!(plan_of("SWAPDB 0 1"), Plan::StartAnew);
+        assert_eq!(plan_of("SWAPDB 0 1"), Plan::FullResync);
         for line in ["FT.CREATE i", "GET", "KEYS *"] {
             assert_eq!(plan_of(line), Plan::Unknown(2, words(line)));
         }

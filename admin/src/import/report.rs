@@ -6,12 +6,13 @@ use std::ops::Add as _;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bytesize::ByteSize;
 use serde::Serialize;
 
 use super::compare::Comparison;
 use super::lanes::Outcome;
 use super::master::{Status, Switched};
-use super::notes::Notes;
+use super::state::ImportState;
 use super::target::Target;
 use crate::args::ImportArgs;
 
@@ -19,7 +20,7 @@ use crate::args::ImportArgs;
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Shows how far an import is: in one line that is replaced, or in lines from time to time, as text or JSON.
-pub(super) struct Display {
+pub(super) struct ProgressDisplay {
     is_terminal: bool,
     is_json: bool,
     shown_at: Option<Instant>,
@@ -29,7 +30,7 @@ pub(super) struct Display {
 
 /// How far an import is.
 #[derive(Debug, Serialize)]
-struct Now {
+struct ProgressReport {
     /// Whether the snapshot is complete, and later writes arrive.
     is_following: bool,
     /// Keys of the snapshot so far, and about how many there are; 0: unknown.
@@ -51,28 +52,28 @@ struct Now {
     state: Option<String>,
 }
 
-impl Display {
-    pub(super) fn new(is_terminal: bool, is_json: bool) -> Display {
+impl ProgressDisplay {
+    pub(super) fn new(is_terminal: bool, is_json: bool) -> ProgressDisplay {
         let is_terminal = is_terminal && !is_json;
-        Display { is_terminal, is_json, shown_at: None, writes: 0, last: String::new() }
+        ProgressDisplay { is_terminal, is_json, shown_at: None, writes: 0, last: String::new() }
     }
 
     /// Prints the state if it is time to.
-    pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, notes: &Notes) {
+    pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, state: &ImportState) {
         let interval = if self.is_terminal { Duration::ZERO } else { LINE_INTERVAL };
         let elapsed = self.shown_at.map(|at| at.elapsed());
         if elapsed.is_some_and(|elapsed| elapsed < interval) {
             return;
         }
-        let mut now = Now::of(statuses, target, notes);
+        let mut report = ProgressReport::of(statuses, target, state);
         let writes: u64 = statuses.iter().map(|status| status.commands.get()).sum();
-        now.writes_per_second = elapsed.map_or(0, |elapsed| {
+        report.writes_per_second = elapsed.map_or(0, |elapsed| {
             ((writes - self.writes) as f64 / elapsed.as_secs_f64().max(0.001)) as u64
         });
         (self.shown_at, self.writes) = (Some(Instant::now()), writes);
         let line = match self.is_json {
-            true => serde_json::to_string(&now).expect("it is plain data"),
-            false => now.to_string(),
+            true => serde_json::to_string(&report).expect("it is plain data"),
+            false => report.to_string(),
         };
         if self.is_terminal {
             print!("\r\x1b[K{line}");
@@ -91,15 +92,15 @@ impl Display {
     }
 }
 
-impl Now {
-    fn of(statuses: &[Rc<Status>], target: &Target, notes: &Notes) -> Now {
+impl ProgressReport {
+    fn of(statuses: &[Rc<Status>], target: &Target, state: &ImportState) -> ProgressReport {
         let sum = |of: &dyn Fn(&Status) -> u64| statuses.iter().map(|status| of(status)).sum();
         let keys = sum(&|status| status.keys.get());
         let first = statuses.iter().find(|status| !status.follows.get() && status.keys.get() == 0);
         let preparing = first.map(|status| status.progress.borrow().state.clone());
         let lags = statuses.iter().map(|status| status.progress.borrow().lag_seconds);
-        let trouble = target.trouble().map(|trouble| format!("waiting for the cluster: {trouble}"));
-        Now {
+        let waiting = target.retry_reason().map(|why| format!("waiting for the cluster: {why}"));
+        ProgressReport {
             is_following: statuses.iter().all(|status| status.follows.get()),
             keys,
             keys_total: sum(&|status| status.keys_total.get().unwrap_or(0)),
@@ -107,20 +108,20 @@ impl Now {
             lag_bytes: sum(&|status| status.progress.borrow().lag_bytes),
             writes_per_second: 0,
             compared: statuses.iter().filter_map(|status| status.compared.get()).reduce(u64::add),
-            failed: notes.missing().len() as u64,
-            pending: notes
+            failed: state.missing().len() as u64,
+            pending: state
                 .masters
                 .iter()
-                .map(|master| master.unsettled.keys(false).count() as u64)
+                .map(|master| master.dirty.keys(false).count() as u64)
                 .sum(),
-            is_in_doubt: notes.masters.iter().any(|master| master.unsettled.has_unnamed)
+            is_in_doubt: state.masters.iter().any(|master| master.dirty.has_unnamed)
                 || statuses.iter().any(|status| status.progress.borrow().is_in_doubt),
-            state: trouble.or_else(|| preparing.filter(|state| !state.is_empty() && keys == 0)),
+            state: waiting.or_else(|| preparing.filter(|state| !state.is_empty() && keys == 0)),
         }
     }
 }
 
-impl fmt::Display for Now {
+impl fmt::Display for ProgressReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.state {
             Some(state) => f.write_str(state)?,
@@ -142,7 +143,7 @@ impl fmt::Display for Now {
                     }
                     0 if self.failed > 0 => f.write_str("the cluster has all that it can take")?,
                     0 => f.write_str("the cluster has everything")?,
-                    bytes => write!(f, "{} s behind, {} to go", self.lag_seconds, size(bytes))?,
+                    bytes => write!(f, "{} s behind, {} to go", self.lag_seconds, ByteSize(bytes))?,
                 }
                 write!(f, ", {} writes/s", self.writes_per_second)?;
                 if self.lag_seconds <= 1 {
@@ -154,14 +155,6 @@ impl fmt::Display for Now {
             0 => Ok(()),
             failed => write!(f, "; {failed} commands or keys could not be imported"),
         }
-    }
-}
-
-fn size(bytes: u64) -> String {
-    match bytes {
-        0..10_000 => format!("{bytes} bytes"),
-        10_000..10_000_000 => format!("{} KB", bytes / 1_000),
-        _ => format!("{} MB", bytes / 1_000_000),
     }
 }
 
@@ -256,7 +249,7 @@ mod tests {
 
     #[test]
     fn the_state_is_one_line() {
-        let mut now = Now {
+        let mut report = ProgressReport {
             is_following: false,
             keys: 0,
             keys_total: 0,
@@ -269,19 +262,20 @@ mod tests {
             is_in_doubt: false,
             state: Some("receiving the snapshot".into()),
         };
-        assert_eq!(now.to_string(), "receiving the snapshot");
-        (now.state, now.keys, now.keys_total, now.failed) = (None, 5, 10, 1);
+        assert_eq!(report.to_string(), "receiving the snapshot");
+        (report.state, report.keys, report.keys_total, report.failed) = (None, 5, 10, 1);
         let copying = "copying: 5 of about 10 keys; 1 commands or keys could not be imported";
-        assert_eq!(now.to_string(), copying);
-        (now.is_following, now.failed, now.lag_seconds, now.lag_bytes) = (true, 0, 3, 20_000);
-        assert_eq!(now.to_string(), "following: 3 s behind, 20 KB to go, 0 writes/s");
-        (now.lag_seconds, now.lag_bytes, now.writes_per_second) = (0, 0, 70);
+        assert_eq!(report.to_string(), copying);
+        (report.is_following, report.failed, report.lag_seconds, report.lag_bytes) =
+            (true, 0, 3, 20_000);
+        assert_eq!(report.to_string(), "following: 3 s behind, 19.5 KiB to go, 0 writes/s");
+        (report.lag_seconds, report.lag_bytes, report.writes_per_second) = (0, 0, 70);
         let hint = "to switch, run this with --switch";
         let done = format!("following: the cluster has everything, 70 writes/s; {hint}");
-        assert_eq!(now.to_string(), done);
-        now.pending = 2;
-        assert!(now.to_string().starts_with("following: 2 keys have to be copied again"));
-        now.compared = Some(20);
-        assert_eq!(now.to_string(), "switching: 20 keys compared");
+        assert_eq!(report.to_string(), done);
+        report.pending = 2;
+        assert!(report.to_string().starts_with("following: 2 keys have to be copied again"));
+        report.compared = Some(20);
+        assert_eq!(report.to_string(), "switching: 20 keys compared");
     }
 }

@@ -95,8 +95,8 @@ pub(super) fn without_conditions(mut args: Vec<Bytes>) -> Vec<Bytes> {
     args
 }
 
-/// Commands whose effect depends on more than their keys and arguments: on other keys and the locale, on chance, on the
-/// last digits of a sine, or on when a structure was last read.
+/// Commands whose effect depends on more than their keys and arguments: on other keys, the locale, randomness,
+/// floating-point rounding, or the time of the last read.
 const INEXACT: [&str; 12] = [
     "sort",
     "topk.add",

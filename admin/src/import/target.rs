@@ -16,7 +16,9 @@ use resp::{ReplyDecoder, Value};
 use shard::forward::MESSAGE_BYTES_MAX;
 use tls::Wire;
 
-/// Between two attempts.
+use crate::error::{Error, Result};
+
+/// Delay between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Commands without data in one request.
 const SMALL_COMMANDS_MAX: usize = 2_048;
@@ -32,60 +34,60 @@ pub(super) struct Target {
     connection: RefCell<Option<Admin>>,
     next_node: Cell<usize>,
     /// Why the cluster does not take commands now; empty: it does.
-    trouble: RefCell<String>,
+    retry_reason: RefCell<String>,
 }
 
 impl Target {
     /// The nodes are tried in turn.
     pub(super) fn new(nodes: Vec<Address>, wire: Wire) -> Target {
-        let (connection, next_node, trouble) = Default::default();
-        Target { nodes, wire, connection, next_node, trouble }
+        let (connection, next_node, retry_reason) = Default::default();
+        Target { nodes, wire, connection, next_node, retry_reason }
     }
 
     /// Why the cluster does not take commands now; `None`: it does.
-    pub(super) fn trouble(&self) -> Option<String> {
-        Some(self.trouble.borrow().clone()).filter(|trouble| !trouble.is_empty())
+    pub(super) fn retry_reason(&self) -> Option<String> {
+        Some(self.retry_reason.borrow().clone()).filter(|retry_reason| !retry_reason.is_empty())
     }
 
     /// Runs commands and returns their replies. Waits for as long as the cluster cannot run them.
-    pub(super) async fn run(&self, commands: Vec<ImportCommand>) -> Result<Vec<Value>, String> {
+    pub(super) async fn run(&self, commands: Vec<ImportCommand>) -> Result<Vec<Value>> {
         let mut replies = vec![Value::Null; commands.len()];
         let mut left: Vec<(usize, ImportCommand)> = commands.into_iter().enumerate().collect();
         while !left.is_empty() {
             let commands = left.iter().map(|(_, command)| command.clone()).collect();
             let request = ImportRequest { commands, for_all_shards: Vec::new() };
             let answers = self.request(request).await?;
-            let mut trouble = None;
+            let mut retry_reason = None;
             left = left
                 .into_iter()
                 .zip(answers)
-                .filter_map(|((place, command), answer)| match temporary(&answer) {
+                .filter_map(|((index, command), answer)| match temporary(&answer) {
                     Some(why) => {
-                        trouble = Some(why);
-                        Some((place, command))
+                        retry_reason = Some(why);
+                        Some((index, command))
                     }
                     None => {
-                        replies[place] = answer;
+                        replies[index] = answer;
                         None
                     }
                 })
                 .collect();
-            self.note(trouble).await;
+            self.wait_before_retry(retry_reason).await;
         }
         Ok(replies)
     }
 
     /// Runs a command about functions on every shard. It may run twice.
-    pub(super) async fn run_on_all_shards(&self, args: Vec<Bytes>) -> Result<Value, String> {
+    pub(super) async fn run_on_all_shards(&self, args: Vec<Bytes>) -> Result<Value> {
         loop {
             let for_all_shards = vec![ImportCommand { database: 0, args: args.clone() }];
             let request = ImportRequest { commands: Vec::new(), for_all_shards };
             let reply = self.request(request).await?.pop().unwrap_or(Value::Null);
-            let trouble = temporary(&reply);
-            if trouble.is_none() {
+            let retry_reason = temporary(&reply);
+            if retry_reason.is_none() {
                 return Ok(reply);
             }
-            self.note(trouble).await;
+            self.wait_before_retry(retry_reason).await;
         }
     }
 
@@ -93,30 +95,26 @@ impl Target {
     pub(super) async fn read(
         &self,
         requests: Vec<(u16, u8, ImportedCommands)>,
-    ) -> Result<Vec<Vec<Value>>, String> {
+    ) -> Result<Vec<Vec<Value>>> {
         let commands = requests
             .into_iter()
             .map(|(slot, database, commands)| command(database, commands.into_args(slot, &[])));
         let replies = self.run(commands.collect()).await?;
         let lists = replies.into_iter().map(|reply| match reply {
             Value::Array(replies) => Ok(replies),
-            other => Err(format!("the cluster refuses to read keys: {other:?}")),
+            other => Err(Error::Refused(format!("the cluster refuses to read keys: {other:?}"))),
         });
         lists.collect()
     }
 
     /// How many keys these slots have in these databases; `None`: its nodes are too old to tell.
-    pub(super) async fn count_keys(
-        &self,
-        slots: &[u16],
-        databases: &[u8],
-    ) -> Result<Option<u64>, String> {
+    pub(super) async fn count_keys(&self, slots: &[u16], databases: &[u8]) -> Result<Option<u64>> {
         let mut keys = 0;
         for (database, slots) in databases.iter().flat_map(|database| {
             slots.chunks(SMALL_COMMANDS_MAX).map(move |slots| (*database, slots))
         }) {
-            let questions = slots.iter().map(|slot| (*slot, database, question(&[COUNT_KEYS])));
-            for replies in self.read(questions.collect()).await? {
+            let reads = slots.iter().map(|slot| (*slot, database, read_only(&[COUNT_KEYS])));
+            for replies in self.read(reads.collect()).await? {
                 let [Value::Integer(count)] = replies[..] else { return Ok(None) };
                 keys += count as u64;
             }
@@ -129,14 +127,18 @@ impl Target {
         &self,
         database: u8,
         cursors: &mut Vec<(u16, i64)>,
-    ) -> Result<Vec<Bytes>, String> {
-        let questions = cursors
-            .iter()
-            .map(|(slot, at)| (*slot, database, question(&[LIST_KEYS, at.to_string().as_bytes()])));
-        let (answers, mut names) = (self.read(questions.collect()).await?, Vec::new());
+    ) -> Result<Vec<Bytes>> {
+        let reads = cursors.iter().map(|(slot, at)| {
+            (*slot, database, read_only(&[LIST_KEYS, at.to_string().as_bytes()]))
+        });
+        let (answers, mut names) = (self.read(reads.collect()).await?, Vec::new());
         for ((slot, _), replies) in std::mem::take(cursors).into_iter().zip(answers) {
             let [Value::Array(items)] = &replies[..] else {
-                return Err("the cluster cannot list its keys for the comparison: upgrade its nodes, or add --compare none".into());
+                return Err(Error::Refused(
+                    "the cluster cannot list its keys for the comparison: upgrade its nodes, \
+                    or add --compare none"
+                        .into(),
+                ));
             };
             for item in items {
                 match item {
@@ -149,22 +151,20 @@ impl Target {
         Ok(names)
     }
 
-    /// Stores the importer's notes in a slot, or only reads them.
-    pub(super) async fn notes(
-        &self,
-        slot: u16,
-        notes: Option<&[u8]>,
-    ) -> Result<Option<Bytes>, String> {
-        let replies = self.run(vec![command(0, import_notes_args(slot, notes))]).await?;
+    /// Replaces the import's state in a slot, or only reads it. Returns the previous state.
+    pub(super) async fn state(&self, slot: u16, state: Option<&[u8]>) -> Result<Option<Bytes>> {
+        let replies = self.run(vec![command(0, import_notes_args(slot, state))]).await?;
         match replies.into_iter().next() {
-            Some(Value::Bulk(notes)) => Ok(Some(notes)),
-            Some(Value::Error(error)) => Err(format!("the cluster refuses the import: {error}")),
+            Some(Value::Bulk(state)) => Ok(Some(state)),
+            Some(Value::Error(error)) => {
+                Err(Error::Refused(format!("the cluster refuses the import: {error}")))
+            }
             _ => Ok(None),
         }
     }
 
     /// Ends the import into every slot: from now on keys expire as usual.
-    pub(super) async fn end(&self) -> Result<(), String> {
+    pub(super) async fn end(&self) -> Result<()> {
         let all: Vec<u16> = (0..SLOTS).collect();
         for slots in all.chunks(SMALL_COMMANDS_MAX) {
             let commands = slots.iter().map(|slot| command(0, end_import_args(*slot)));
@@ -174,15 +174,15 @@ impl Target {
     }
 
     /// Sends a request until a node answers. An error is final.
-    async fn request(&self, request: ImportRequest) -> Result<Vec<Value>, String> {
+    async fn request(&self, request: ImportRequest) -> Result<Vec<Value>> {
         loop {
             match self.attempt(request.clone()).await {
                 Ok(replies) => return replies.into_iter().map(decode).collect(),
-                Err(AdminError::Refused { why, .. }) => return Err(why),
+                Err(AdminError::Refused { why, .. }) => return Err(Error::Refused(why)),
                 Err(error @ AdminError::Unreachable { .. }) => {
                     *self.connection.borrow_mut() = None;
                     self.next_node.set(self.next_node.get() + 1);
-                    self.note(Some(error.to_string())).await;
+                    self.wait_before_retry(Some(error.to_string())).await;
                 }
             }
         }
@@ -202,10 +202,10 @@ impl Target {
         admin.import(request).await
     }
 
-    /// Notes why something has to be tried again, and waits a little.
-    async fn note(&self, trouble: Option<String>) {
-        let wait = trouble.is_some();
-        *self.trouble.borrow_mut() = trouble.unwrap_or_default();
+    /// Records the reason for a retry, for display, and waits before it. `None` clears the reason.
+    async fn wait_before_retry(&self, retry_reason: Option<String>) {
+        let wait = retry_reason.is_some();
+        *self.retry_reason.borrow_mut() = retry_reason.unwrap_or_default();
         if wait {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -213,7 +213,7 @@ impl Target {
 }
 
 /// A command that only reads.
-fn question(args: &[&[u8]]) -> ImportedCommands {
+fn read_only(args: &[&[u8]]) -> ImportedCommands {
     let mut commands = ImportedCommands::new(0, u64::MAX);
     commands.push(0, args);
     commands
@@ -234,7 +234,10 @@ fn temporary(reply: &Value) -> Option<String> {
     TEMPORARY.iter().any(|code| text.starts_with(code)).then(|| text.clone())
 }
 
-fn decode(reply: Bytes) -> Result<Value, String> {
+fn decode(reply: Bytes) -> Result<Value> {
     let decoded = ReplyDecoder::new(MESSAGE_BYTES_MAX).decode(&mut BytesMut::from(reply));
-    decoded.ok().flatten().ok_or_else(|| "the cluster has sent a malformed reply".into())
+    decoded
+        .ok()
+        .flatten()
+        .ok_or_else(|| Error::Protocol("the cluster has sent a malformed reply".into()))
 }

@@ -4,7 +4,7 @@
 
 use super::tests::{checkpoint, log};
 use super::*;
-use crate::{Mark, Observation, Presence};
+use crate::{Observation, Presence, Watermark};
 
 /// So long that logs are joined by two.
 const TICK_MS: u64 = 1_800_000;
@@ -123,7 +123,7 @@ impl World {
             }
             Prune => {
                 let mut catalog = self.catalog();
-                let old = catalog.give_up_before(now_ms - 2 * TICK_MS).names();
+                let old = catalog.prune_before(now_ms - 2 * TICK_MS).names();
                 self.bucket.retain(|name| !old.contains(name));
                 self.stored = catalog.ledger;
             }
@@ -192,7 +192,7 @@ impl World {
                 self.bucket.insert(id.log(&log(*last, index, shard.time_of(index))));
             }
             *last = index;
-            backup.ledger.advance(id, Mark { index, until_ms: at_ms, ..Mark::default() });
+            backup.ledger.advance(id, Watermark { index, until_ms: at_ms, ..Watermark::default() });
         }
     }
 
@@ -252,7 +252,7 @@ impl World {
             && let Some(seen) = self.stored.seen()
         {
             let all = Span { from_ms: TICK_MS, until_ms: seen.at_ms };
-            let missing = Times::from_iter([all]).without(&listed);
+            let missing = SpanSet::from_iter([all]).without(&listed);
             assert_eq!(missing.spans(), [], "after {:?}", self.steps);
         }
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Mark, Observation, Position, Presence};
+use crate::{Observation, Position, Presence, Watermark};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -32,7 +32,7 @@ fn add(
     names.chain(logs.iter().map(|one| id.log(one))).for_each(|name| catalog.add(&name, 1));
     catalog.sort();
     let index = logs.last().map_or(checkpoints[0].at.index, |log| log.last.index);
-    catalog.ledger.advance(id, Mark { index, until_ms, ..Mark::default() });
+    catalog.ledger.advance(id, Watermark { index, until_ms, ..Watermark::default() });
 }
 
 fn one_shard(checkpoints: &[CheckpointObject], logs: &[LogObject], until_ms: u64) -> Catalog {
@@ -80,8 +80,8 @@ fn a_store_that_takes_over_leaves_the_earlier_moments_as_they_were() {
     [500, 600].into_iter().for_each(|at_ms| observe(&mut catalog, 1, at_ms, 1));
     assert_eq!(spans(&catalog), [(100, 400), (500, 600)]);
     assert_ne!(catalog.plan(400).unwrap().shards[0].timeline, next);
-    assert!(catalog.give_up_before(400).names().is_empty());
-    assert_eq!(catalog.give_up_before(DAY_MS).names().len(), 2);
+    assert!(catalog.prune_before(400).names().is_empty());
+    assert_eq!(catalog.prune_before(DAY_MS).names().len(), 2);
     assert_eq!(spans(&catalog), [(500, 600)], "the last moment stays");
 }
 
@@ -106,6 +106,6 @@ fn ninety_days_of_a_shard_are_planned_pruned_and_joined() {
     let mut catalog = Catalog { timelines, ..Catalog::default() };
     observe(&mut catalog, 0, 90 * DAY_MS, 1);
     assert_eq!(catalog.plan(45 * DAY_MS + 1).unwrap().shards[0].logs.len(), 1);
-    assert_eq!(catalog.give_up_before(88 * DAY_MS).timelines[0].logs.len() as u64, 88 * A_DAY);
+    assert_eq!(catalog.prune_before(88 * DAY_MS).timelines[0].logs.len() as u64, 88 * A_DAY);
     assert_eq!(catalog.joins(90 * DAY_MS).len(), 47);
 }

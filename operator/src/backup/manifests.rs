@@ -163,7 +163,7 @@ pub fn restore(store: &KVStore, from: &RestoreFrom, defaults: &Defaults, secrets
     let container = &mut pod["spec"]["containers"][0];
     push(&mut container["volumeMounts"], json!({ "name": "spool", "mountPath": "/spool" }));
     if task.additions().resources.is_none() {
-        // It puts one shard after the other together in memory, as the nodes hold them.
+        // The restore replays one shard at a time in memory, so it needs as much as a node.
         container["resources"] = objects::resources(store);
     }
     let mut job = with_digest(json!({
@@ -282,7 +282,7 @@ impl Task<'_> {
             "image": store.spec.image.as_deref().unwrap_or(&defaults.image),
             "args": arguments,
             "volumeMounts": mounts,
-            // The sentence with which the program ends is in the pod's status.
+            // The program's final error message appears in the pod's status.
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "resources": { "requests": { "cpu": BACKUP_CPU, "memory": BACKUP_MEMORY } },
             "securityContext": objects::restricted(),

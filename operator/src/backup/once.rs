@@ -94,7 +94,7 @@ pub async fn advance(
     if let Some(job) = jobs.get_opt(&name).await? {
         let is_owner = |uid: &str| Some(uid) == backup.uid().as_deref();
         if !job.owner_references().iter().any(|owner| is_owner(&owner.uid)) {
-            // That of an earlier KVStoreBackup of the same name is about to be deleted.
+            // The Job of an earlier KVStoreBackup with the same name is about to be deleted.
             return Ok(pending(format!("Job {name} exists and belongs to something else")));
         }
         return Ok(progress(&job, &pods_of(client, &namespace, &name).await?));
@@ -115,7 +115,7 @@ pub async fn advance(
     };
     let secrets = match secret_versions(client, &namespace, location).await? {
         Ok(versions) => versions,
-        Err(why) => return Ok(pending(why)),
+        Err(obstacle) => return Ok(pending(obstacle.message)),
     };
     let job = manifests::once(&store, backup, location, &context.defaults, &secrets);
     let job: Job = match serde_json::from_value(job) {

@@ -164,7 +164,7 @@ async fn advance(
     if let Some(from) = from.filter(|_| !is_complete) {
         secrets = match secret_versions(client, namespace, from.into()).await? {
             Ok(versions) => versions,
-            Err(why) => return Ok(RestoreState::Blocked(Obstacle::secret(why))),
+            Err(obstacle) => return Ok(RestoreState::Blocked(obstacle)),
         };
     }
     let pods = if existing.is_some() { pods_of(client, namespace, &name).await? } else { vec![] };

@@ -55,7 +55,7 @@ pub(super) async fn reconcile(
     Ok(status.last_schedule_time.map(|at| Due { at: at.0, is_active: !active.is_empty() }))
 }
 
-/// Whether an active Job has to make way for the next one.
+/// Whether an active Job is stuck and has to be deleted.
 fn is_stuck(job: &Job, pods: &[Pod], is_outdated: bool, now: Timestamp) -> bool {
     let is_own = |pod: &&Pod| pod.owner_references().iter().any(|one| one.name == job.name_any());
     let pod = pods.iter().filter(is_own).max_by_key(|pod| pod.creation_timestamp());

@@ -165,7 +165,10 @@ pub(crate) fn set_given<const N: usize>(object: &mut Value, fields: [(&str, Valu
 }
 
 fn volumes(store: &KVStore) -> Vec<Value> {
-    let secret = |name: &str, secret: String| json!({ "name": name, "secret": { "secretName": secret, "defaultMode": SECRET_MODE } });
+    let secret = |name: &str, secret: String| {
+        let source = json!({ "secretName": secret, "defaultMode": SECRET_MODE });
+        json!({ "name": name, "secret": source })
+    };
     let mut volumes = vec![secret("tls", tls_secret(store))];
     if has_password(store) {
         volumes.push(secret(SETTINGS_VOLUME, settings_secret(store)));
@@ -223,10 +226,9 @@ fn container(store: &KVStore, defaults: &Defaults) -> Value {
 
 /// Keeps the liveness probe from starting before the node has been ready once.
 ///
-/// While a node loads its data, which takes minutes for a large store, version 0.1.0 accepts no
-/// connections at its peer port; while it waits for its place, it serves no HTTP. So no probe tells
-/// a node of that version that starts from one that hangs, and a node that is killed while it loads
-/// begins anew and is killed again. A node that fails to start exits by itself.
+/// A node of version 0.1.0 accepts no peer connections while it loads its data, which takes minutes for a large store,
+/// and serves no HTTP while it waits for its assignment. So no probe can tell a starting node from a hung one, and a
+/// node killed while loading would be killed again after each restart. A node that fails to start exits by itself.
 fn startup_probe() -> Value {
     json!({
         "httpGet": { "path": "/readyz", "port": "http" },

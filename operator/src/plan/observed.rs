@@ -41,7 +41,7 @@ pub struct ObservedState {
     /// The newest topology that a node has received from the cluster; `None`: no node has received
     /// any.
     pub topology: Option<ObservedTopology>,
-    /// Pods that serve do not restart yet, since it is another store's turn (`turns`).
+    /// Serving pods do not restart yet, since the store waits for a permit (`restart_permits`).
     pub restarts_postponed: bool,
 }
 

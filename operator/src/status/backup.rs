@@ -68,7 +68,7 @@ fn backed_up(store: &KVStore, snapshot: &ClusterSnapshot, now: &Time) -> Option<
     }
     let (until, pods) = (until(store, snapshot), &snapshot.backup.pods);
     let error = pods::newest(pods).and_then(|pod| {
-        // What was stored later shows that the cause has gone.
+        // A later successful backup shows that the error is resolved.
         let stored_since =
             until.zip(pods::failed_at(pod)).is_some_and(|(u, at)| u.as_second() > at);
         pods::error(pod).filter(|_| backup.schedule.is_some() || !stored_since)
@@ -102,7 +102,7 @@ fn scheduled(
     let until = until(store, snapshot);
     let is_missing = |due: &Due| until.is_none_or(|until| due.at.duration_since(until) > SKEW_MAX);
     let missing = snapshot.backup.due.filter(is_missing);
-    // The pod that said why may be gone, and the next attempt is no success yet.
+    // The failed pod may have been deleted, and the next attempt has not succeeded yet.
     let mut before = store.status.iter().flat_map(|status| &status.conditions);
     let failure = before.find(|one| one.type_ == BACKED_UP && one.reason == FAILED);
     let is_unresolved = missing.is_some() || snapshot.backup.is_unknown;

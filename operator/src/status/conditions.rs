@@ -20,7 +20,7 @@ use crate::plan::{
 /// request is repeated.
 const MAY_PASS: [&str; 3] = ["Unschedulable", "PodNotReady", "ReconcileFailed"];
 
-/// The reason of `Progressing` while a store waits for its turn to restart (`turns`).
+/// The reason of `Progressing` while a store waits for a restart permit (`restart_permits`).
 const POSTPONED: &str = "RestartPostponed";
 const HIBERNATED: &str = "spec.hibernated is set: no pod runs";
 
@@ -56,7 +56,7 @@ pub(super) fn conditions(
 /// [kstatus]: https://github.com/kubernetes-sigs/cli-utils/blob/master/pkg/kstatus/README.md
 fn for_deployers(progressing: &NewCondition, degraded: &NewCondition) -> [NewCondition; 2] {
     let stalled = degraded.holds && !MAY_PASS.contains(&degraded.reason);
-    // A store that waits for its turn matches its spec, and may wait for hours.
+    // A store that waits for a restart permit matches its spec, and may wait for hours.
     let is_changing = progressing.holds && progressing.reason != POSTPONED;
     let reconciling = !stalled && (is_changing || degraded.holds);
     let condition = |kind, holds, cause: &NewCondition| {

@@ -120,7 +120,7 @@ pub(super) fn shards_refused(store: &KVStore, observed: &ObservedState) -> Optio
     ))
 }
 
-/// What to say of a store whose pods have their previous template again.
+/// The message for a store that was rolled back.
 pub(super) fn rolled_back(snapshot: &ClusterSnapshot) -> String {
     let why = rollback::reason(snapshot).unwrap_or_default();
     format!(

@@ -2,10 +2,11 @@
 //! between steps, lost pods and volumes, templates that do not start, and specs that change before
 //! they are reached.
 
+use fastrand::Rng;
 use operator::plan::{ObservedNode, Step, plan};
 use proptest::prelude::*;
 
-use crate::simulation::{Random, Simulation};
+use crate::simulation::Simulation;
 
 /// An event in a store's life.
 #[derive(Clone, Copy, Debug)]
@@ -47,15 +48,15 @@ const ROUNDS_MAX: usize = 400;
 
 /// One round of an operator that may crash after any step, cannot reach some nodes, and executes
 /// its steps in any order.
-fn faulty_round(sim: &mut Simulation, random: &mut Random) {
+fn faulty_round(sim: &mut Simulation, random: &mut Rng) {
     let observed = sim.observe(random, 8);
     let mut steps = plan(&sim.desired, &observed);
     random.shuffle(&mut steps);
-    let done = if random.one_in(3) { random.below(steps.len() + 1) } else { steps.len() };
+    let done = if random.usize(..3) == 0 { random.usize(..=steps.len()) } else { steps.len() };
     for step in steps.into_iter().take(done) {
-        sim.execute(&step, random.one_in(10));
+        sim.execute(&step, random.usize(..10) == 0);
     }
-    if !random.one_in(4) {
+    if random.usize(..4) != 0 {
         sim.tick();
     }
 }
@@ -84,7 +85,7 @@ proptest! {
         seed in any::<u64>(),
         delete in prop::option::weighted(0.2, any::<bool>()),
     ) {
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         let mut sim = Simulation::new(shards, replicas);
         for event in events {
             match event {
@@ -215,7 +216,7 @@ fn a_rolling_restart_waits_until_kubernetes_counts_a_pod_as_ready() {
 }
 
 #[test]
-fn a_store_that_waits_for_its_turn_restarts_only_pods_that_are_down() {
+fn a_store_that_waits_for_a_permit_restarts_only_pods_that_are_down() {
     let mut sim = Simulation::new(2, 3);
     settle(&mut sim);
     sim.new_template(true);
@@ -301,7 +302,7 @@ fn a_store_whose_second_shard_is_refused_is_still_updated_and_repaired() {
     let mut sim = with_cross_slot_clients();
     (sim.desired.shards, sim.desired.replicas) = (2, 5);
     sim.new_template(true);
-    sim.lose_volume(&mut Random(0));
+    sim.lose_volume(&mut Rng::with_seed(0));
     settle(&mut sim);
     sim.assert_matches_spec();
     assert_eq!((sim.running(), sim.ids().len()), (5, 6));

@@ -7,34 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use fastrand::Rng;
 use operator::plan::{
     AnnouncedAddress, DesiredState, InitialMembers, ObservedMigration, ObservedNode, ObservedPod,
     ObservedReplica, ObservedShard, ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
     Step,
 };
-
-/// A seeded random number generator: SplitMix64.
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
-
-    pub(crate) fn one_in(&mut self, many: usize) -> bool {
-        self.below(many) == 0
-    }
-
-    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
-        for last in (1..items.len()).rev() {
-            items.swap(last, self.below(last + 1));
-        }
-    }
-}
 
 /// A node's volume.
 #[derive(Clone, Debug)]
@@ -165,14 +143,14 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn kill(&mut self, random: &mut Random) {
+    pub(crate) fn kill(&mut self, random: &mut Rng) {
         if let Some(pod_id) = self.random_pod(random) {
             self.pods.remove(&pod_id);
         }
     }
 
     /// Loses a pod's volume if a quorum of its shard remains: no operator could recover more.
-    pub(crate) fn lose_volume(&mut self, random: &mut Random) {
+    pub(crate) fn lose_volume(&mut self, random: &mut Rng) {
         let Some(pod_id) = self.random_pod(random) else { return };
         let Some(cluster) = &self.cluster else { return };
         let shard = cluster.shards.get(pod_id.shard as usize);
@@ -187,9 +165,9 @@ impl Simulation {
         }
     }
 
-    fn random_pod(&self, random: &mut Random) -> Option<PodId> {
+    fn random_pod(&self, random: &mut Rng) -> Option<PodId> {
         let pod_ids: Vec<PodId> = self.pods.keys().copied().collect();
-        (!pod_ids.is_empty()).then(|| pod_ids[random.below(pod_ids.len())])
+        (!pod_ids.is_empty()).then(|| pod_ids[random.usize(..pod_ids.len())])
     }
 
     /// The pod in which the node with this id runs.
@@ -208,11 +186,11 @@ impl Simulation {
 
     /// The complete observed state.
     pub(crate) fn observe_all(&self) -> ObservedState {
-        self.observe(&mut Random(0), usize::MAX)
+        self.observe(&mut Rng::with_seed(0), usize::MAX)
     }
 
     /// The observed state while one node in `silent_one_in` does not answer.
-    pub(crate) fn observe(&self, random: &mut Random, silent_one_in: usize) -> ObservedState {
+    pub(crate) fn observe(&self, random: &mut Rng, silent_one_in: usize) -> ObservedState {
         let newest = self.templates.len() - 1;
         let node = |pod_id: &PodId, pod: &Pod, silent: bool| {
             let volume = &self.volumes[pod_id];
@@ -222,7 +200,7 @@ impl Simulation {
                 Some(id) => ObservedNode::Assigned { id, ready: self.serves(id) },
             }
         };
-        let mut silent = || silent_one_in < usize::MAX && random.one_in(silent_one_in);
+        let mut silent = || silent_one_in < usize::MAX && random.usize(..silent_one_in) == 0;
         let pods = self.pods.iter().map(|(pod_id, pod)| {
             let outdated = pod.template != self.wanted_template(pod_id.shard);
             let fails = !pod.up && !self.templates[pod.template];

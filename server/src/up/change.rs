@@ -96,7 +96,7 @@ impl Changer<'_> {
         let (_, replicas) = self.supervisor.layout.borrow().size();
         let topology = self.topology().await?;
         if !force {
-            check_second_shard(&topology, count)?;
+            check_second_shard(&topology, count).map_err(|error| error.to_string())?;
         }
         let mut known = topology.shards.len() as u32;
         while known < count {

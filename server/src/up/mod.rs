@@ -76,7 +76,7 @@ async fn forward_to_running(layout: &Layout, args: &UpArgs) -> Option<Result<(),
     for wanted in differences(layout, args) {
         match control::request_change(&layout.control(), wanted).await? {
             Ok(()) => outcome = Some(Ok(())),
-            Err(why) => return Some(Err(why)),
+            Err(error) => return Some(Err(error.to_string())),
         }
     }
     if outcome.is_none() && control::is_listening(&layout.control()).await {
@@ -294,7 +294,8 @@ async fn carry_out(supervisor: Rc<Supervisor>, request: control::ChangeRequest) 
         print_problem(&format!("{:?} was not carried out: {why}", request.wanted));
     }
     // The requester may have disconnected.
-    let _ = request.progress.send(Progress::Finished(outcome)).await;
+    let finished = outcome.map_or_else(Progress::Failed, |()| Progress::Done);
+    let _ = request.progress.send(finished).await;
 }
 
 /// Carries out the changes that this command's own arguments request.

@@ -1,4 +1,4 @@
-//! One round of a backup: what is new in each shard, and then the ledger that says so.
+//! One round of a backup: stores each shard's new entries, and then the ledger that records them.
 
 use archive::{CLOCKS_DIFFER_MS, ConfigurationObject, Observation, Presence, RecordWriter};
 use cluster::admin::proto;
@@ -8,8 +8,9 @@ use prost::Message;
 
 use super::super::archiver::{Round, ShardArchiver};
 use super::super::clock::Reading;
-use super::super::{millis, text};
-use super::Run;
+use super::super::millis;
+use super::Backup;
+use crate::error::{Error, Result};
 use crate::moment::shown;
 
 /// Shards whose logs are read at the same time. Each takes some memory.
@@ -17,7 +18,7 @@ const SHARDS_MAX: usize = 8;
 /// How long a removed shard is asked for its last entries.
 const LEAVING_MS_MAX: u64 = 20_000;
 
-/// The clocks as of a survey that has taken so long.
+/// Reads the clocks from a survey. `took`: the survey's duration, which bounds the age of its answers.
 pub(super) fn reading(survey: &Survey, took: std::time::Duration) -> Reading {
     let leaders = survey.nodes.iter().filter(|node| node.leads());
     Reading::of(
@@ -26,20 +27,21 @@ pub(super) fn reading(survey: &Survey, took: std::time::Duration) -> Reading {
     )
 }
 
-impl Run<'_> {
+impl Backup<'_> {
     /// Stores what is new in each shard.
     pub(super) async fn round(&mut self) {
-        self.errors.clear();
+        // The archive counts as foreign until `choose_era` has checked again, even if this round fails earlier.
+        self.errors.retain(|error| matches!(error, Error::ForeignArchive { .. }));
         if let Err(why) = self.try_round().await {
             self.errors.push(why);
         }
     }
 
-    async fn try_round(&mut self) -> Result<(), String> {
+    async fn try_round(&mut self) -> Result<()> {
         let asked_at = tokio::time::Instant::now();
         self.update_survey().await;
         if !self.survey.nodes.iter().any(cluster::survey::Surveyed::leads) {
-            return Err("shard 0: no leader answers".into());
+            return Err(Error::Unavailable("shard 0: no leader answers".into()));
         }
         self.clock.adjust(reading(&self.survey, asked_at.elapsed()));
         let at_ms = self.clock.now_ms() - millis(asked_at.elapsed());
@@ -50,11 +52,9 @@ impl Run<'_> {
         let configured = self.store_configuration().await;
         self.check_checkpoints().await?;
         self.catalog.promise();
-        self.ledgers.store(&self.archive, &self.catalog.ledger).await.map_err(text)?;
+        self.ledgers.store(&self.archive, &self.catalog.ledger).await?;
         self.restorable_ms = self.catalog.last_ms(self.era);
-        if let Err(why) = self.archive.write_progress(&self.catalog).await {
-            tracing::debug!("version 0.2.0 cannot restore the latest moments: {why}");
-        }
+        crate::legacy::write_progress(&self.archive, &self.catalog).await;
         configured
     }
 
@@ -74,7 +74,7 @@ impl Run<'_> {
             else {
                 return;
             };
-            // Moves change the epoch all the time, and no address.
+            // Slot moves change the epoch constantly, but no addresses.
             let has_same_nodes = (newer.shards.len(), newer.next_node_id)
                 == (topology.shards.len(), topology.next_node_id);
             topology = newer.clone();
@@ -85,10 +85,11 @@ impl Run<'_> {
         }
     }
 
-    /// Begins another history if the clocks were set back, or if another store may continue the archive.
-    async fn choose_era(&mut self) -> Result<(), String> {
-        if self.archive.has_era(self.era + 1).await.map_err(text)? {
-            let listed = self.archive.listing().await.map_err(text)?.catalog;
+    /// Starts a new era if the clocks were set back, a shard has lost writes, or another store may take over the
+    /// archive.
+    async fn choose_era(&mut self) -> Result<()> {
+        if self.archive.has_era(self.era + 1).await? {
+            let listed = self.archive.listing().await?.catalog;
             self.refresh(listed, &[]);
         }
         let seen_ms = self.catalog.ledger.seen().map_or(0, |seen| seen.at_ms);
@@ -118,23 +119,18 @@ impl Run<'_> {
             let founding =
                 leader.answer.as_ref().ok().and_then(|status| status.founding).unwrap_or(0);
             // If the earlier store was still backed up after that, the restore was only a trial.
-            let restored_ms = self.archive.restored_at_ms(founding).await.map_err(text)?;
-            self.is_foreign =
-                !self.may_take_over && restored_ms.is_none_or(|ms| ms + CLOCKS_DIFFER_MS < seen_ms);
-            if self.is_foreign {
-                return Err(format!(
-                    "{} has the backup of another store, or of shard {} before it lost its data: choose another folder. If that \
-                     store is gone, restore its backup first, or add --take-over",
-                    self.archive.address(),
-                    shard.id
-                ));
+            let restored_ms = self.archive.restored_at_ms(founding).await?;
+            if !self.may_take_over && restored_ms.is_none_or(|ms| ms + CLOCKS_DIFFER_MS < seen_ms) {
+                self.errors.clear();
+                let address = self.archive.address().to_owned();
+                return Err(Error::ForeignArchive { address, shard: shard.id });
             }
             is_new = true;
         }
-        (self.is_foreign, self.may_take_over) =
-            (false, self.may_take_over && self.survey.leader(0).is_none());
+        self.errors.clear();
+        self.may_take_over &= self.survey.leader(0).is_none();
         if is_new {
-            self.archive.note_era(self.era + 1).await.map_err(text)?;
+            self.archive.record_era(self.era + 1).await?;
             (self.era, self.restorable_ms, self.configuration) = (self.era + 1, None, None);
             self.shards.clear();
             self.leaving.clear();
@@ -164,7 +160,7 @@ impl Run<'_> {
         });
         let mut results: Vec<_> =
             futures::stream::iter(stored).buffer_unordered(SHARDS_MAX).collect().await;
-        results.sort();
+        results.sort_by_key(|(id, _)| *id);
         for (id, result) in results {
             let shard = self.shards.get_mut(&id).expect("it was just stored");
             let gone_ms = self.leaving.get(&id).map(|(_, gone_ms)| *gone_ms);
@@ -184,7 +180,7 @@ impl Run<'_> {
             if result.is_ok() || is_given_up {
                 self.leaving.remove(&id);
             }
-            self.errors.extend(result.err().map(|why| format!("shard {id}: {why}")));
+            self.errors.extend(result.err().map(|why| Error::context(format!("shard {id}"), why)));
             shard
                 .timeline
                 .iter()
@@ -194,8 +190,9 @@ impl Run<'_> {
         }
     }
 
-    /// Notices a checkpoint that the bucket's rules or another program have deleted. The oldest goes first.
-    async fn check_checkpoints(&mut self) -> Result<(), String> {
+    /// Detects checkpoints that a lifecycle rule or another program has deleted. Checking the oldest one is enough,
+    /// since it is deleted first.
+    async fn check_checkpoints(&mut self) -> Result<()> {
         let present =
             self.survey.topology.shards.iter().filter_map(|shard| self.shards.get(&shard.id));
         let oldest =
@@ -209,30 +206,30 @@ impl Run<'_> {
         let asked =
             futures::stream::iter(oldest).map(async |name| (archive.has(&name).await, name));
         for (is_there, name) in asked.buffer_unordered(SHARDS_MAX).collect::<Vec<_>>().await {
-            if !is_there.map_err(text)? {
+            if !is_there? {
                 self.catalog.remove(&name);
-                self.errors.push(format!("{name} was deleted while it was needed"));
+                self.errors.push(Error::Damaged(format!("{name} was deleted while it was needed")));
             }
         }
         Ok(())
     }
 
     /// Stores the users and settings when they have changed, and as often as checkpoints.
-    async fn store_configuration(&mut self) -> Result<(), String> {
+    async fn store_configuration(&mut self) -> Result<()> {
         let Some(now) = crate::configuration::read(&self.survey).await? else { return Ok(()) };
         let at_ms = self.clock.now_ms();
         let is_recent =
-            |ms: u64| at_ms.abs_diff(ms + CLOCKS_DIFFER_MS) < millis(self.how.checkpoint_every);
+            |ms: u64| at_ms.abs_diff(ms + CLOCKS_DIFFER_MS) < millis(self.options.checkpoint_every);
         if self.configuration.as_ref().is_some_and(|(last, ms)| *last == now && is_recent(*ms)) {
             return Ok(());
         }
-        // The last moment of this round has to get them, and is a little earlier.
+        // Backdated, so that a restore of this round's last moment includes them.
         let earliest_ms = self.configuration.as_ref().map_or(0, |(_, ms)| ms + 1);
         let at_ms = at_ms.saturating_sub(CLOCKS_DIFFER_MS).max(earliest_ms);
         let object = ConfigurationObject { era: self.era, at_ms };
         let (name, mut records) = (object.name(), RecordWriter::default());
         records.put_record(now.encode_to_vec().into());
-        self.archive.write(&name, &records).await.map_err(text)?;
+        self.archive.write(&name, &records).await?;
         self.catalog.ledger.configurations.insert(object);
         self.configuration = Some((now, at_ms));
         Ok(())
@@ -246,7 +243,7 @@ async fn store_last_log(
     cluster: &Survey,
     (id, presence): (u32, &Presence),
     gone_ms: u64,
-) -> Result<(), String> {
+) -> Result<()> {
     let replica = |(&node_id, peer): (&u64, &String)| proto::Replica {
         node_id,
         peer: peer.clone(),
@@ -255,7 +252,13 @@ async fn store_last_log(
     let replicas = presence.nodes.iter().map(replica).collect();
     let shards = vec![proto::Shard { id, replicas, ..Default::default() }];
     let survey = Survey::of(proto::Topology { shards, ..Default::default() }, &cluster.wire).await;
-    shard.store_log(round, &survey.ok_or("its addresses are not known")?, (id, presence)).await?;
+    shard
+        .store_log(
+            round,
+            &survey.ok_or_else(|| Error::Unavailable("its addresses are not known".into()))?,
+            (id, presence),
+        )
+        .await?;
     // It has had no slots since, and no writes.
     shard.mark.until_ms = shard.mark.until_ms.max(gone_ms);
     Ok(())
