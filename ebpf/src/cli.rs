@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser};
 
+use crate::error::TraceError;
+
 /// Shows what crosses the wire between clients and replicas, and between replicas.
 ///
 /// Copies packets with BPF: the nodes need no setting and no restart.
@@ -93,7 +95,8 @@ pub struct View {
     pub otlp: Option<String>,
 }
 
-fn nanoseconds(text: &str) -> Result<u64, String> {
+fn nanoseconds(text: &str) -> Result<u64, TraceError> {
+    let invalid = || TraceError::Usage("expected a number with a unit: us, ms, s or m".into());
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let factor = match unit {
@@ -101,17 +104,16 @@ fn nanoseconds(text: &str) -> Result<u64, String> {
         "ms" => 1_000_000,
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
-        _ => return Err("expected a number with a unit: us, ms, s or m".to_owned()),
+        _ => return Err(invalid()),
     };
-    let number = number.parse::<u64>();
-    let number = number.map_err(|_| "expected a number with a unit: us, ms, s or m".to_owned())?;
-    number.checked_mul(factor).ok_or_else(|| "the time is too long".to_owned())
+    let number: u64 = number.parse().map_err(|_| invalid())?;
+    number.checked_mul(factor).ok_or_else(|| TraceError::Usage("the time is too long".into()))
 }
 
-fn buffer(text: &str) -> Result<u32, String> {
+fn buffer(text: &str) -> Result<u32, TraceError> {
     match text.parse::<u32>() {
         Ok(size) if size.is_power_of_two() && size <= 1024 => Ok(size),
-        _ => Err("expected a power of two, at most 1024".to_owned()),
+        _ => Err(TraceError::Usage("expected a power of two, at most 1024".into())),
     }
 }
 
@@ -121,8 +123,8 @@ mod tests {
 
     #[test]
     fn times_have_units() {
-        assert_eq!(nanoseconds("5ms"), Ok(5_000_000));
-        assert_eq!(nanoseconds("2m"), Ok(120_000_000_000));
+        assert_eq!(nanoseconds("5ms").unwrap(), 5_000_000);
+        assert_eq!(nanoseconds("2m").unwrap(), 120_000_000_000);
         assert!(nanoseconds("5").is_err() && nanoseconds("ms").is_err());
         assert!(
             nanoseconds("99999999999999999999s").is_err() && nanoseconds("9999999999999m").is_err()

@@ -9,16 +9,17 @@ use serde_json::{Map, json};
 use crate::capture::Heat;
 use crate::cli::Cli;
 use crate::client::SLOTS;
+use crate::error::TraceError;
 use crate::names::Replica;
 use crate::output;
-use crate::session::{SessionError, cluster, traced_cgroup};
+use crate::session::{cluster, traced_cgroup};
 
 /// Time between two tables, and between two checks whether to stop.
 const TABLE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(10);
 
 /// Counts until it is stopped.
-pub fn run(cli: &Cli, stop: &AtomicBool) -> Result<(), SessionError> {
+pub fn run(cli: &Cli, stop: &AtomicBool) -> Result<(), TraceError> {
     let mut heat = Heat::start(traced_cgroup(cli)?.as_deref())?;
     let (replicas, updates) = cluster(cli)?;
     for port in &cli.ports {
@@ -54,7 +55,7 @@ pub fn run(cli: &Cli, stop: &AtomicBool) -> Result<(), SessionError> {
     Ok(())
 }
 
-fn add_ports(heat: &mut Heat, replicas: &[Replica]) -> Result<(), SessionError> {
+fn add_ports(heat: &mut Heat, replicas: &[Replica]) -> Result<(), TraceError> {
     let mut ports = replicas.iter().flat_map(|replica| &replica.client);
     ports.try_for_each(|address| heat.add_port(address.port()))
 }

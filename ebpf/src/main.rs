@@ -12,6 +12,7 @@ mod capture;
 mod check;
 mod cli;
 mod client;
+mod error;
 mod filter;
 mod fingerprint;
 mod follow;
@@ -40,10 +41,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use clap::Parser;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::error::TraceError;
+
 fn main() -> ExitCode {
     let cli = cli::Cli::parse();
     let stop = Arc::new(AtomicBool::new(false));
-    let caught = stop_at_signals(&stop).map_err(|error| format!("cannot catch signals: {error}"));
+    let caught = stop_at_signals(&stop)
+        .map_err(|error| TraceError::Io("cannot catch signals".into(), error));
     match caught.and_then(|()| session::run(&cli, &stop)) {
         Ok(false) => ExitCode::SUCCESS,
         Ok(true) => ExitCode::FAILURE,

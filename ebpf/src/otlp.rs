@@ -4,16 +4,18 @@
 //! the replication to each follower until the entry was on its disk.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use base::Backoff;
 use serde_json::{Value, json};
 
 use crate::client::Kind;
+use crate::error::TraceError;
 use crate::follow::Trace;
 use crate::names::Names;
 use crate::output::describe;
@@ -26,14 +28,12 @@ const BATCH_MAX: usize = 512;
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 /// Timeout of a request to the collector.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Pauses before a batch is sent again that the collector could not take at that moment. After the last one it
-/// counts as lost, and the next ones are sent once each until the collector takes one.
-const RETRY_PAUSES: [Duration; 4] = [
-    Duration::from_millis(250),
-    Duration::from_millis(500),
-    Duration::from_millis(1_000),
-    Duration::from_millis(2_000),
-];
+/// Retries of a batch that the collector cannot accept at the moment. After the last one the batch counts as lost,
+/// and later batches get no retries until the collector accepts one.
+const RETRIES_MAX: usize = 4;
+/// Bounds of the backoff between those retries.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// The most that is read of an answer.
 const HEAD_BYTES_MAX: u64 = 16 << 10;
 /// The longest pause that a collector may ask for.
@@ -59,14 +59,16 @@ struct Collector {
 
 impl Exporter {
     /// `endpoint` is `http://HOST:PORT`, with a path or without.
-    pub fn start(endpoint: &str) -> Result<Exporter, String> {
-        let rest = endpoint.strip_prefix("http://").ok_or("--otlp takes http://HOST:PORT")?;
+    pub fn start(endpoint: &str) -> Result<Exporter, TraceError> {
+        let rest = endpoint
+            .strip_prefix("http://")
+            .ok_or_else(|| TraceError::Usage("--otlp takes http://HOST:PORT".into()))?;
         let (host, path) = match rest.split_once('/') {
             Some((host, path)) if !path.is_empty() => (host, format!("/{path}")),
             _ => (rest.trim_end_matches('/'), "/v1/traces".to_owned()),
         };
         let collector = Collector { host: host.to_owned(), path };
-        collector.address()?;
+        collector.address().map_err(|error| TraceError::Usage(error.to_string()))?;
         let (spans, queue) = sync_channel(QUEUED_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&lost);
@@ -197,7 +199,7 @@ fn encode_attributes(values: &Value) -> Value {
 }
 
 fn export(collector: &Collector, queue: &Receiver<Value>, lost: &AtomicU64) {
-    let (mut reported, mut is_taking) = (false, true);
+    let (mut reported, mut is_accepting) = (false, true);
     while let Ok(first) = queue.recv() {
         let mut spans = vec![first];
         let until = Instant::now() + BATCH_DELAY;
@@ -207,8 +209,8 @@ fn export(collector: &Collector, queue: &Receiver<Value>, lost: &AtomicU64) {
             spans.push(span);
         }
         let count = spans.len() as u64;
-        let sent = collector.post(spans, if is_taking { &RETRY_PAUSES } else { &[] });
-        is_taking = sent.is_ok();
+        let sent = collector.post(spans, if is_accepting { RETRIES_MAX } else { 0 });
+        is_accepting = sent.is_ok();
         if let Err(error) = sent {
             lost.fetch_add(count, Ordering::Relaxed);
             if !reported {
@@ -220,74 +222,81 @@ fn export(collector: &Collector, queue: &Receiver<Value>, lost: &AtomicU64) {
 }
 
 impl Collector {
-    fn address(&self) -> Result<SocketAddr, String> {
-        let mut found = self.host.to_socket_addrs().map_err(|e| format!("{}: {e}", self.host))?;
-        found.next().ok_or_else(|| format!("{} has no address", self.host))
+    fn address(&self) -> io::Result<SocketAddr> {
+        let host = &self.host;
+        let mut found =
+            host.to_socket_addrs().map_err(|error| io::Error::other(format!("{host}: {error}")))?;
+        found.next().ok_or_else(|| io::Error::other(format!("{host} has no address")))
     }
 
-    /// Sends spans, and again after each of these pauses if the collector cannot take them now.
-    fn post(&self, spans: Vec<Value>, pauses: &[Duration]) -> Result<(), String> {
+    /// Sends spans, and retries while the collector is busy or unreachable.
+    fn post(&self, spans: Vec<Value>, retries: usize) -> Result<(), PostError> {
         let service = json!({ "key": "service.name", "value": { "stringValue": "ringfort" } });
         let body = json!({ "resourceSpans": [{
             "resource": { "attributes": [service] },
             "scopeSpans": [{ "scope": { "name": "ringfort-trace" }, "spans": spans }],
         }] })
         .to_string();
-        let mut pauses = pauses.iter();
-        loop {
-            match (self.try_post(&body), pauses.next()) {
-                (Ok(()), _) => return Ok(()),
-                (Err(Refusal { retry: Some(after), .. }), Some(pause)) => {
-                    std::thread::sleep(after.min(RETRY_AFTER_MAX).max(*pause));
-                }
-                (Err(Refusal { why, .. }), _) => return Err(why),
-            }
+        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
+        for _ in 0..retries {
+            let wanted = match self.try_post(&body) {
+                Err(PostError::Unreachable(_)) => Duration::ZERO,
+                Err(PostError::Busy { retry_after, .. }) => retry_after.min(RETRY_AFTER_MAX),
+                done @ (Ok(()) | Err(PostError::Rejected { .. })) => return done,
+            };
+            std::thread::sleep(wanted.max(backoff.next_delay()));
         }
+        self.try_post(&body)
     }
 
-    fn try_post(&self, body: &str) -> Result<(), Refusal> {
-        let answer =
-            self.request(body).map_err(|why| Refusal { why, retry: Some(Duration::ZERO) })?;
+    fn try_post(&self, body: &str) -> Result<(), PostError> {
+        let answer = self.request(body)?;
         let mut lines = answer.lines();
-        let status = lines.next().unwrap_or_default();
-        let is_temporary = match status.split(' ').nth(1) {
+        let status = lines.next().unwrap_or_default().to_owned();
+        match status.split(' ').nth(1) {
             Some("200" | "202") => return Ok(()),
-            code => matches!(code, Some("429" | "502" | "503" | "504")),
-        };
+            Some("429" | "502" | "503" | "504") => {}
+            _ => return Err(PostError::Rejected { status }),
+        }
         let after = lines.find_map(|line| {
             let (name, value) = line.split_once(':')?;
             name.eq_ignore_ascii_case("retry-after").then(|| value.trim().parse().ok())?
         });
-        let retry = is_temporary.then(|| Duration::from_secs(after.unwrap_or(0)));
-        Err(Refusal { why: format!("it answered {status:?}"), retry })
+        Err(PostError::Busy { status, retry_after: Duration::from_secs(after.unwrap_or(0)) })
     }
 
     /// Sends a request; returns the head of the answer.
-    fn request(&self, body: &str) -> Result<String, String> {
-        let to_text = |error: std::io::Error| error.to_string();
-        let mut stream = TcpStream::connect_timeout(&self.address()?, TIMEOUT).map_err(to_text)?;
-        stream.set_read_timeout(Some(TIMEOUT)).map_err(to_text)?;
-        stream.set_write_timeout(Some(TIMEOUT)).map_err(to_text)?;
+    fn request(&self, body: &str) -> io::Result<String> {
+        let mut stream = TcpStream::connect_timeout(&self.address()?, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
         let Collector { host, path } = self;
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: {host}\r\nContent-Type: application/json\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n",
             body.len()
         );
-        stream.write_all(head.as_bytes()).map_err(to_text)?;
-        stream.write_all(body.as_bytes()).map_err(to_text)?;
+        stream.write_all(head.as_bytes())?;
+        stream.write_all(body.as_bytes())?;
         let mut head = String::new();
         let mut answer = BufReader::new(stream).take(HEAD_BYTES_MAX);
-        while answer.read_line(&mut head).map_err(to_text)? > 2 {}
+        while answer.read_line(&mut head)? > 2 {}
         Ok(head)
     }
 }
 
-/// Why the collector did not take a batch, and after which time it may.
-struct Refusal {
-    why: String,
-    /// `None`: it never will.
-    retry: Option<Duration>,
+/// Why the collector did not accept a batch.
+#[derive(Debug, thiserror::Error)]
+enum PostError {
+    /// Retry.
+    #[error(transparent)]
+    Unreachable(#[from] io::Error),
+    /// Retry, but not before `retry_after`.
+    #[error("it answered {status:?}")]
+    Busy { status: String, retry_after: Duration },
+    /// Drop the batch.
+    #[error("it answered {status:?}")]
+    Rejected { status: String },
 }
 
 #[cfg(test)]
@@ -347,7 +356,7 @@ mod tests {
         exporter.spans.send(json!({ "name": "GET" })).unwrap();
         let first = request.recv().unwrap();
         assert_eq!([request.recv().unwrap(), request.recv().unwrap()], [first.clone(), first]);
-        assert!(begun.elapsed() >= Duration::from_secs(1) + RETRY_PAUSES[1]);
+        assert!(begun.elapsed() >= Duration::from_secs(1) + BACKOFF_MIN * 2);
         exporter.spans.send(json!({ "name": "SET" })).unwrap();
         assert_eq!(exporter.finish(), 1, "a batch that is refused for good is lost");
     }

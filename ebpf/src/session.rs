@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::capture::{self, Capture, Losses, Options};
 use crate::check::Check;
 use crate::cli::{Cli, View};
+use crate::error::TraceError;
 use crate::filter::Filter;
 use crate::follow::{Follow, tree};
 use crate::names::{Names, Replica};
@@ -36,9 +37,6 @@ const HELD_BACK_NS: u64 = 1_000_000_000;
 
 /// Distance from a node's client port to its peer port, if there is no topology.
 const PEER_PORT_OFFSET: u16 = 10_000;
-
-/// The error that ended a session.
-pub type SessionError = String;
 
 /// The form of the output.
 enum Mode {
@@ -79,7 +77,7 @@ struct Sink {
 }
 
 /// Traces until it is stopped; returns whether a violation was found.
-pub fn run(cli: &Cli, stop: &Arc<AtomicBool>) -> Result<bool, SessionError> {
+pub fn run(cli: &Cli, stop: &Arc<AtomicBool>) -> Result<bool, TraceError> {
     if cli.heat {
         return heat::run(cli, stop).map(|()| false);
     }
@@ -108,25 +106,24 @@ pub fn run(cli: &Cli, stop: &Arc<AtomicBool>) -> Result<bool, SessionError> {
 type TopologyUpdates = Receiver<Vec<Replica>>;
 
 /// Reads the cluster's replicas from a node, and follows their changes. Skipped if only ports are given.
-pub fn cluster(cli: &Cli) -> Result<(Vec<Replica>, Option<TopologyUpdates>), SessionError> {
+pub fn cluster(cli: &Cli) -> Result<(Vec<Replica>, Option<TopologyUpdates>), TraceError> {
     let has_ports = !cli.ports.is_empty() || !cli.peer_ports.is_empty();
     if has_ports && cli.node.is_none() {
         return Ok((Vec::new(), None));
     }
-    let hint = |error| {
-        format!("{error}; pass a node's peer address with --node, or a client port with --port")
-    };
-    let (replicas, updates) = topology::follow(cli.node.as_deref()).map_err(hint)?;
+    let (replicas, updates) = topology::follow(cli.node.as_deref())?;
     Ok((replicas, Some(updates)))
 }
 
 /// The cgroup that the command line selects; `None` stands for all.
-pub fn traced_cgroup(cli: &Cli) -> Result<Option<PathBuf>, SessionError> {
+pub fn traced_cgroup(cli: &Cli) -> Result<Option<PathBuf>, TraceError> {
     let Some(uid) = &cli.pod else { return Ok(cli.cgroup.clone()) };
     let found = pods(cli).cgroup_of(uid);
-    found
-        .map(Some)
-        .ok_or_else(|| format!("no cgroup of the pod {uid} was found; does --cgroup contain it?"))
+    found.map(Some).ok_or_else(|| {
+        TraceError::Usage(format!(
+            "no cgroup of the pod {uid} was found; does --cgroup contain it?"
+        ))
+    })
 }
 
 fn pods(cli: &Cli) -> Pods {
@@ -135,7 +132,7 @@ fn pods(cli: &Cli) -> Pods {
 }
 
 impl Session {
-    fn start(cli: &Cli) -> Result<Session, SessionError> {
+    fn start(cli: &Cli) -> Result<Session, TraceError> {
         let options = Options {
             cgroup: traced_cgroup(cli)?,
             callers_too: cli.both_ends,
@@ -172,7 +169,7 @@ impl Session {
     }
 
     /// Takes the replicas' names, and traces their ports.
-    fn set_replicas(&mut self, replicas: &[Replica]) -> Result<(), SessionError> {
+    fn set_replicas(&mut self, replicas: &[Replica]) -> Result<(), TraceError> {
         for replica in replicas {
             for address in &replica.client {
                 self.capture.set_role(address.port(), Role::Client)?;
@@ -203,7 +200,7 @@ impl Session {
         })
     }
 
-    fn do_periodic_work(&mut self, now_ns: u64) -> Result<(), SessionError> {
+    fn do_periodic_work(&mut self, now_ns: u64) -> Result<(), TraceError> {
         if let Some(replicas) = self.updates.as_ref().and_then(|updates| updates.try_iter().last())
         {
             self.set_replicas(&replicas)?;
@@ -232,7 +229,7 @@ impl Session {
     }
 
     /// Reads the rest of the buffer and prints a summary; returns whether there was a violation.
-    fn finish(mut self) -> Result<bool, SessionError> {
+    fn finish(mut self) -> Result<bool, TraceError> {
         // Stop capturing first: a busy cluster would fill the buffer faster than it is read.
         self.capture.stop();
         while self.read() == SEGMENTS_AT_ONCE {}
@@ -244,7 +241,7 @@ impl Session {
         sink.do_periodic_work(now_ns, true, names);
         sink.flush();
         if let Some(error) = sink.failed.take() {
-            return Err(format!("cannot write the packets: {error}"));
+            return Err(TraceError::Io("cannot write the packets".into(), error));
         }
         let tally = wire.tally();
         if let Mode::Check(check) = &sink.mode {
@@ -275,7 +272,7 @@ impl Session {
 }
 
 impl Sink {
-    fn new(cli: &Cli, now_ns: u64) -> Result<Sink, SessionError> {
+    fn new(cli: &Cli, now_ns: u64) -> Result<Sink, TraceError> {
         let unix_ns = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
         let style = text::Style {
@@ -394,7 +391,7 @@ impl Sink {
     }
 }
 
-fn mode(view: &View, now_ns: u64) -> Result<Mode, SessionError> {
+fn mode(view: &View, now_ns: u64) -> Result<Mode, TraceError> {
     Ok(match view {
         View { json: true, .. } => Mode::Json,
         View { follow: true, .. } => Mode::Follow(Box::default()),
@@ -408,8 +405,8 @@ fn mode(view: &View, now_ns: u64) -> Result<Mode, SessionError> {
     })
 }
 
-fn create(path: &Path) -> Result<BufWriter<std::fs::File>, SessionError> {
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
+fn create(path: &Path) -> Result<BufWriter<std::fs::File>, TraceError> {
+    let failed = |error| TraceError::Io(path.display().to_string(), error);
     let mut options = std::fs::OpenOptions::new();
     // Packets may contain passwords.
     options.write(true).create(true).truncate(true).mode(0o600);

@@ -5,14 +5,16 @@ use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use tonic::Request;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 use crate::names::Replica;
 use proto::admin::{StatusRequest, StatusResponse};
+
+use crate::error::TraceError;
 
 /// Default peer addresses of nodes started by `ringfort up` and by `ringfort serve`.
 const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];
@@ -23,9 +25,10 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REFRESH: Duration = Duration::from_secs(3);
 
 /// Returns the replicas, and a channel that gets them again whenever they change.
-pub fn follow(node: Option<&str>) -> Result<(Vec<Replica>, Receiver<Vec<Replica>>), String> {
+pub fn follow(node: Option<&str>) -> Result<(Vec<Replica>, Receiver<Vec<Replica>>), TraceError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
+    let runtime =
+        runtime.map_err(|error| TraceError::Io("cannot start a runtime".into(), error))?;
     let candidates: Vec<String> = match node {
         Some(node) => vec![node.to_owned()],
         None => DEFAULT_NODES.map(str::to_owned).to_vec(),
@@ -54,28 +57,29 @@ async fn refresh(first: String, mut known: Vec<Replica>, sender: &Sender<Vec<Rep
     }
 }
 
-async fn request_from_any(candidates: &[String]) -> Result<(String, Vec<Replica>), String> {
+async fn request_from_any(candidates: &[String]) -> Result<(String, Vec<Replica>), TraceError> {
     let mut errors = BTreeSet::new();
     for candidate in candidates {
         match tokio::time::timeout(TIMEOUT, request_status(candidate)).await {
             Ok(Ok(status)) => return Ok((candidate.clone(), replicas(status).await)),
-            Ok(Err(error)) => errors.insert(format!("{candidate}: {error}")),
+            Ok(Err(status)) => errors.insert(format!("{candidate}: {}", status.message())),
             Err(_) => errors.insert(format!("{candidate}: no answer in time")),
         };
     }
-    let errors: Vec<String> = errors.into_iter().collect();
-    Err(format!("cannot read the cluster's topology from a node ({})", errors.join("; ")))
+    Err(TraceError::NoTopology(errors.into_iter().collect()))
 }
 
-async fn request_status(node: &str) -> Result<StatusResponse, String> {
-    let endpoint = Endpoint::from_shared(format!("http://{node}")).map_err(|e| e.to_string())?;
-    let channel: Channel = endpoint.connect().await.map_err(|_| "cannot connect".to_owned())?;
+async fn request_status(node: &str) -> Result<StatusResponse, Status> {
+    let unavailable = |error: tonic::transport::Error| Status::unavailable(error.to_string());
+    let endpoint = Endpoint::from_shared(format!("http://{node}")).map_err(unavailable)?;
+    let channel: Channel =
+        endpoint.connect().await.map_err(|_| Status::unavailable("cannot connect"))?;
     let mut grpc = Grpc::new(channel);
-    grpc.ready().await.map_err(|error| error.to_string())?;
+    grpc.ready().await.map_err(unavailable)?;
     let codec = ProstCodec::<StatusRequest, StatusResponse>::default();
     let path = PathAndQuery::from_static("/ringfort.admin.v1.Admin/Status");
     let answer = grpc.unary(Request::new(StatusRequest {}), path, codec).await;
-    answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+    answer.map(tonic::Response::into_inner)
 }
 
 async fn replicas(status: StatusResponse) -> Vec<Replica> {

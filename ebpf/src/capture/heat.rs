@@ -8,6 +8,7 @@ use aya::{Ebpf, EbpfLoader};
 
 use super::kernel::{attach, explain, open};
 use crate::client::{SLOTS, crc16, first_key_positions};
+use crate::error::TraceError;
 use crate::tcp::Role;
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../bpf/heat.o");
@@ -21,7 +22,7 @@ pub struct Heat {
 
 impl Heat {
     /// Loads and attaches the program; it counts nothing until [`Heat::add_port`].
-    pub fn start(cgroup: Option<&Path>) -> Result<Heat, String> {
+    pub fn start(cgroup: Option<&Path>) -> Result<Heat, TraceError> {
         let (path, cgroup) = open(cgroup)?;
         // The CRC's lookup table, so that the kernel needs one step per byte.
         let steps: [u16; 256] = std::array::from_fn(|byte| crc16(&[byte as u8]));
@@ -42,7 +43,7 @@ impl Heat {
     }
 
     /// Counts the commands that arrive on this port from now on.
-    pub fn add_port(&mut self, port: u16) -> Result<(), String> {
+    pub fn add_port(&mut self, port: u16) -> Result<(), TraceError> {
         self.roles.set(port.into(), Role::Client.number(), 0).map_err(explain)
     }
 

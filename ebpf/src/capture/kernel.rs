@@ -8,6 +8,7 @@ use aya::programs::{CgroupAttachMode, CgroupSkb, CgroupSkbAttachType};
 use aya::{Ebpf, EbpfLoader};
 
 use super::{Losses, Options};
+use crate::error::TraceError;
 use crate::tcp::{Role, Segment};
 
 /// Compiled from `bpf/capture.c` by `cargo xtask bpf`, and committed, so that building needs no
@@ -35,7 +36,7 @@ pub struct Capture {
 
 impl Capture {
     /// Loads and attaches the programs; nothing is captured until a port has a role.
-    pub fn start(options: &Options) -> Result<Capture, String> {
+    pub fn start(options: &Options) -> Result<Capture, TraceError> {
         let (path, cgroup) = open(options.cgroup.as_deref())?;
         let callers_too = u32::from(options.callers_too);
         let mut programs = EbpfLoader::new()
@@ -58,7 +59,7 @@ impl Capture {
     }
 
     /// Captures what crosses this port from now on.
-    pub fn set_role(&mut self, port: u16, role: Role) -> Result<(), String> {
+    pub fn set_role(&mut self, port: u16, role: Role) -> Result<(), TraceError> {
         self.roles.set(port.into(), role.number(), 0).map_err(explain)
     }
 
@@ -93,10 +94,13 @@ impl Capture {
 }
 
 /// Opens the cgroup whose sockets are traced; `None` stands for the whole machine or container.
-pub(super) fn open(cgroup: Option<&Path>) -> Result<(PathBuf, File), String> {
+pub(super) fn open(cgroup: Option<&Path>) -> Result<(PathBuf, File), TraceError> {
     let path = cgroup.map(Path::to_owned).or_else(super::cgroup_mount);
-    let path = path.ok_or("no cgroup2 is mounted: pass a cgroup with --cgroup")?;
-    let file = File::open(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let path = path.ok_or_else(|| {
+        TraceError::Usage("no cgroup2 is mounted: pass a cgroup with --cgroup".into())
+    })?;
+    let file =
+        File::open(&path).map_err(|error| TraceError::Io(path.display().to_string(), error))?;
     Ok((path, file))
 }
 
@@ -107,27 +111,27 @@ pub(super) fn attach(
     direction: CgroupSkbAttachType,
     cgroup: &File,
     path: &Path,
-) -> Result<(), String> {
+) -> Result<(), TraceError> {
     let program = programs.program_mut(name).expect("the object has it");
     let program: &mut CgroupSkb = program.try_into().map_err(explain)?;
     program.load().map_err(explain)?;
     // A link coexists with other programs on the cgroup, and takes no flags.
     let attached = program.attach(cgroup, direction, CgroupAttachMode::Single);
     let failed = |error| format!("cannot attach to {}: {}", path.display(), chain(&error));
-    attached.map(|_| ()).map_err(failed)
+    attached.map(|_| ()).map_err(failed).map_err(TraceError::Unsupported)
 }
 
-/// Turns an error into a sentence: the missing capabilities if there are any, else the kernel's reason.
-pub(super) fn explain(error: impl std::error::Error) -> String {
+/// Reports the missing capabilities if there are any, else the kernel's reason.
+pub(super) fn explain(error: impl std::error::Error) -> TraceError {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let missing = missing_capabilities(&status);
     if missing.is_empty() {
-        return format!("the kernel rejected the BPF program: {}", chain(&error));
+        return TraceError::Unsupported(format!(
+            "the kernel rejected the BPF program: {}",
+            chain(&error)
+        ));
     }
-    format!(
-        "ringfort-trace lacks {}: run it as root, or grant it these capabilities",
-        missing.join(", ")
-    )
+    TraceError::MissingCapabilities(missing)
 }
 
 /// An error with its causes. The verifier's log has some thousand lines, and the reason at its end.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::{Losses, Options};
+use crate::error::TraceError;
 use crate::tcp::{Role, Segment};
 
 const NO_BPF: &str = "ringfort-trace needs Linux 5.8 or newer: it captures packets with BPF";
@@ -15,12 +16,12 @@ pub enum Heat {}
 
 impl Heat {
     /// Always fails.
-    pub fn start(_: Option<&Path>) -> Result<Heat, String> {
-        Err(NO_BPF.to_owned())
+    pub fn start(_: Option<&Path>) -> Result<Heat, TraceError> {
+        Err(TraceError::Unsupported(NO_BPF.into()))
     }
 
     /// See `heat.rs`.
-    pub fn add_port(&mut self, _: u16) -> Result<(), String> {
+    pub fn add_port(&mut self, _: u16) -> Result<(), TraceError> {
         match *self {}
     }
 
@@ -32,12 +33,12 @@ impl Heat {
 
 impl Capture {
     /// Always fails.
-    pub fn start(_: &Options) -> Result<Capture, String> {
-        Err(NO_BPF.to_owned())
+    pub fn start(_: &Options) -> Result<Capture, TraceError> {
+        Err(TraceError::Unsupported(NO_BPF.into()))
     }
 
     /// See `kernel.rs`.
-    pub fn set_role(&mut self, _: u16, _: Role) -> Result<(), String> {
+    pub fn set_role(&mut self, _: u16, _: Role) -> Result<(), TraceError> {
         match *self {}
     }
 

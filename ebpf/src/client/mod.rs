@@ -10,8 +10,8 @@
 //! the count has returned to zero [`SYNC_TURNS_MIN`] times, or has stayed at zero for [`SYNC_IDLE_NS_MIN`]. Then
 //! they are emitted; if the pairing was wrong, they are dropped and counted.
 
+mod framing;
 mod keys;
-mod lines;
 mod multi;
 mod reply;
 mod request;

@@ -3,7 +3,7 @@
 //! Only a reply's kind, size and the beginning of its text are kept. `resp::ReplyDecoder` builds whole values,
 //! which would cost the tracer more than everything else it does; the tests compare with it.
 
-use super::lines::{Lines, ProtocolError, length};
+use super::framing::{Frame, Framer, ProtocolError, length};
 use crate::tcp::Piece;
 
 /// Bytes kept of a status, an error or a string: what fits a line.
@@ -49,16 +49,6 @@ pub struct Reply {
     pub bytes: u64,
 }
 
-#[derive(Debug)]
-enum ParserState {
-    /// Out of sync.
-    Lost,
-    /// In a line.
-    Line,
-    /// In a string, this many bytes before the end of its line.
-    Text(u64),
-}
-
 /// An array of which elements are still to come.
 #[derive(Debug)]
 struct Open {
@@ -70,8 +60,7 @@ struct Open {
 /// Reads a connection's replies.
 #[derive(Debug)]
 pub struct ReplyReader {
-    state: ParserState,
-    lines: Lines,
+    framer: Framer,
     /// Incomplete arrays, outermost first.
     open: Vec<Open>,
     /// Whether the reply's kind is known.
@@ -87,8 +76,7 @@ impl ReplyReader {
     /// Expects a reply next.
     pub fn from_start() -> ReplyReader {
         ReplyReader {
-            state: ParserState::Line,
-            lines: Lines::new(LINE_BYTES_MAX),
+            framer: Framer::new(LINE_BYTES_MAX),
             open: Vec::new(),
             started: false,
             first_follows: false,
@@ -99,7 +87,7 @@ impl ReplyReader {
 
     /// Out of sync: every read fails.
     pub fn lost() -> ReplyReader {
-        ReplyReader { state: ParserState::Lost, ..ReplyReader::from_start() }
+        ReplyReader { framer: Framer::lost(), ..ReplyReader::from_start() }
     }
 
     /// Takes the next piece, and emits the replies that it completes.
@@ -108,68 +96,29 @@ impl ReplyReader {
         piece: Piece<'_>,
         emit: &mut dyn FnMut(Reply),
     ) -> Result<(), ProtocolError> {
-        let done = match piece {
-            Piece::Bytes(bytes) => self.read_bytes(bytes, emit),
-            Piece::Missing(count) => self.skip(count, emit),
-        };
-        if done.is_err() {
-            *self = ReplyReader::lost();
-        }
-        done
+        self.read_frames(piece, emit).inspect_err(|_| *self = ReplyReader::lost())
     }
 
-    /// Missing bytes can be skipped up to the end of a string, since its length is known, but no further.
-    fn skip(&mut self, count: u64, emit: &mut dyn FnMut(Reply)) -> Result<(), ProtocolError> {
-        match self.state {
-            ParserState::Text(left) if count <= left => {
-                self.reply.bytes += count;
-                self.keeps = false;
-                self.advance_text(left - count, emit);
-                Ok(())
-            }
-            _ => Err(ProtocolError),
-        }
-    }
-
-    fn read_bytes(
+    fn read_frames(
         &mut self,
-        mut bytes: &[u8],
+        mut piece: Piece<'_>,
         emit: &mut dyn FnMut(Reply),
     ) -> Result<(), ProtocolError> {
-        while !bytes.is_empty() {
-            match self.state {
-                ParserState::Lost => return Err(ProtocolError),
-                ParserState::Line => {
-                    let before = bytes.len();
-                    let line = self.lines.take(&mut bytes)?;
-                    self.reply.bytes += (before - bytes.len()) as u64;
-                    if let Some(line) = line {
-                        self.read_line(&line, emit)?;
+        while let Some((frame, bytes)) = self.framer.next(&mut piece)? {
+            self.reply.bytes += bytes;
+            match frame {
+                Frame::PartialLine => {}
+                Frame::Line(line) => self.read_line(&line, emit)?,
+                Frame::String { content, is_last } => {
+                    self.keeps &= content.is_some();
+                    self.keep(content.unwrap_or_default());
+                    if is_last {
+                        self.end_value(emit);
                     }
-                }
-                ParserState::Text(left) => {
-                    let count = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
-                    let (part, rest) = bytes.split_at(count);
-                    bytes = rest;
-                    self.reply.bytes += count as u64;
-                    // The last two bytes are the line's end.
-                    let content = left.saturating_sub(2).min(count as u64) as usize;
-                    self.keep(&part[..content]);
-                    self.advance_text(left - count as u64, emit);
                 }
             }
         }
         Ok(())
-    }
-
-    /// `left` bytes are still to come of the current string.
-    fn advance_text(&mut self, left: u64, emit: &mut dyn FnMut(Reply)) {
-        if left > 0 {
-            self.state = ParserState::Text(left);
-            return;
-        }
-        self.state = ParserState::Line;
-        self.end_value(emit);
     }
 
     fn read_line(&mut self, line: &[u8], emit: &mut dyn FnMut(Reply)) -> Result<(), ProtocolError> {
@@ -218,7 +167,7 @@ impl ReplyReader {
         }
         match kind {
             Kind::Bulk | Kind::Error => {
-                self.state = ParserState::Text(size + 2);
+                self.framer.expect_string(size);
                 Ok(())
             }
             Kind::Map => self.open_aggregate(Open { missing: size * 2, attribute: false }, emit),

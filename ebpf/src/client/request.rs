@@ -7,7 +7,7 @@
 
 use resp::{Limits, Parser};
 
-use super::lines::{Lines, ProtocolError, length};
+use super::framing::{Frame, Framer, ProtocolError, length};
 use crate::fingerprint::Fingerprint;
 use crate::tcp::Piece;
 
@@ -60,21 +60,10 @@ impl Request {
     }
 }
 
-#[derive(Debug)]
-enum ParserState {
-    /// Out of sync.
-    Lost,
-    /// In a line.
-    Line,
-    /// In an argument, this many bytes before the end of its line.
-    Arg(u64),
-}
-
 /// Reads a connection's requests.
 #[derive(Debug)]
 pub struct RequestReader {
-    state: ParserState,
-    lines: Lines,
+    framer: Framer,
     /// Arguments of the current request that are still to come.
     args_missing: u64,
     /// The rest of the current argument is not kept: it is too long, or some bytes of it are missing.
@@ -86,8 +75,7 @@ impl RequestReader {
     /// Expects a request next.
     pub fn from_start() -> RequestReader {
         RequestReader {
-            state: ParserState::Line,
-            lines: Lines::new(LINE_BYTES_MAX),
+            framer: Framer::new(LINE_BYTES_MAX),
             args_missing: 0,
             truncated: false,
             request: empty_request(),
@@ -96,7 +84,7 @@ impl RequestReader {
 
     /// Out of sync: every read fails.
     pub fn lost() -> RequestReader {
-        RequestReader { state: ParserState::Lost, ..RequestReader::from_start() }
+        RequestReader { framer: Framer::lost(), ..RequestReader::from_start() }
     }
 
     /// Takes the next piece, and emits the requests that it completes.
@@ -105,51 +93,24 @@ impl RequestReader {
         piece: Piece<'_>,
         emit: &mut dyn FnMut(Request),
     ) -> Result<(), ProtocolError> {
-        let done = match piece {
-            Piece::Bytes(bytes) => self.read_bytes(bytes, emit),
-            Piece::Missing(count) => self.skip(count, emit),
-        };
-        if done.is_err() {
-            *self = RequestReader::lost();
-        }
-        done
+        self.read_frames(piece, emit).inspect_err(|_| *self = RequestReader::lost())
     }
 
-    /// Missing bytes can be skipped up to the end of an argument, since its length is known, but no further.
-    fn skip(&mut self, count: u64, emit: &mut dyn FnMut(Request)) -> Result<(), ProtocolError> {
-        match self.state {
-            ParserState::Arg(left) if count <= left => {
-                self.request.bytes += count;
-                self.request.fingerprint = None;
-                self.truncated = true;
-                self.advance_arg(left - count, emit);
-                Ok(())
-            }
-            _ => Err(ProtocolError),
-        }
-    }
-
-    fn read_bytes(
+    fn read_frames(
         &mut self,
-        mut bytes: &[u8],
+        mut piece: Piece<'_>,
         emit: &mut dyn FnMut(Request),
     ) -> Result<(), ProtocolError> {
-        while !bytes.is_empty() {
-            match self.state {
-                ParserState::Lost => return Err(ProtocolError),
-                ParserState::Line => {
-                    let before = bytes.len();
-                    let line = self.lines.take(&mut bytes)?;
-                    self.request.bytes += (before - bytes.len()) as u64;
-                    if let Some(line) = line {
-                        self.read_line(&line, emit)?;
+        while let Some((frame, bytes)) = self.framer.next(&mut piece)? {
+            self.request.bytes += bytes;
+            match frame {
+                Frame::PartialLine => {}
+                Frame::Line(line) => self.read_line(&line, emit)?,
+                Frame::String { content, is_last } => {
+                    self.read_arg(content);
+                    if is_last {
+                        self.finish_arg(emit);
                     }
-                }
-                ParserState::Arg(left) => {
-                    let count = usize::try_from(left).unwrap_or(usize::MAX).min(bytes.len());
-                    let (part, rest) = bytes.split_at(count);
-                    bytes = rest;
-                    self.read_arg(part, left, emit);
                 }
             }
         }
@@ -167,7 +128,7 @@ impl RequestReader {
             if let Some(fingerprint) = &mut self.request.fingerprint {
                 fingerprint.begin_arg(bytes);
             }
-            self.state = ParserState::Arg(bytes + 2);
+            self.framer.expect_string(bytes);
             return Ok(());
         }
         match text.strip_prefix(b"*") {
@@ -207,26 +168,19 @@ impl RequestReader {
         Ok(())
     }
 
-    /// Takes the next bytes of an argument whose line ends after `left` bytes.
-    fn read_arg(&mut self, part: &[u8], left: u64, emit: &mut dyn FnMut(Request)) {
-        self.request.bytes += part.len() as u64;
-        // The last two bytes are the line's end.
-        let content = left.saturating_sub(2).min(part.len() as u64) as usize;
-        if let Some(fingerprint) = &mut self.request.fingerprint {
-            fingerprint.add(&part[..content]);
+    /// Takes the next bytes of an argument; `None` if they were not captured.
+    fn read_arg(&mut self, content: Option<&[u8]>) {
+        match (content, &mut self.request.fingerprint) {
+            (Some(content), Some(fingerprint)) => fingerprint.add(content),
+            (_, fingerprint) => *fingerprint = None,
         }
-        self.truncated = self.truncated || !keep(&mut self.request, &part[..content]);
-        self.advance_arg(left - part.len() as u64, emit);
+        self.truncated =
+            self.truncated || !content.is_some_and(|content| keep(&mut self.request, content));
     }
 
-    /// `left` bytes are still to come of the current argument.
-    fn advance_arg(&mut self, left: u64, emit: &mut dyn FnMut(Request)) {
-        if left > 0 {
-            self.state = ParserState::Arg(left);
-            return;
-        }
+    fn finish_arg(&mut self, emit: &mut dyn FnMut(Request)) {
         end_arg(&mut self.request, !std::mem::take(&mut self.truncated));
-        self.state = ParserState::Line;
+
         self.args_missing -= 1;
         if self.args_missing == 0 {
             emit(std::mem::replace(&mut self.request, empty_request()));

@@ -7,7 +7,8 @@ use crate::grpc::{PeerMessage, commands, records_of};
 use proto::forward::Outcome;
 use proto::{migrate, raft};
 
-/// Commands whose arguments and replies may be secrets; their values are never shown. ONCE can contain any of the others.
+/// Commands whose arguments and replies may be secrets; their values are never shown. ONCE can contain any of the
+/// others.
 const SECRET: [&str; 6] = ["auth", "hello", "acl", "config", "migrate", "once"];
 
 /// Commands whose first argument is a subcommand.
