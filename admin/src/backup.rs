@@ -16,7 +16,6 @@ use super::names::NameList;
 use super::rdb_file::check;
 use super::survey;
 use crate::args::{AdminArgs, BackupArgs};
-
 use crate::error::{Error, Result};
 
 /// Longest wait for the next piece of a backup.

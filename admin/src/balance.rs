@@ -8,7 +8,6 @@ use cluster::survey::{Survey, Surveyed};
 
 use super::survey;
 use crate::args::AdminArgs;
-
 use crate::error::Result;
 
 /// Delay between two transfers, each of which delays one shard's writes for a moment.

@@ -12,7 +12,6 @@ use super::print_json;
 use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
-
 use crate::error::{Error, Result};
 
 /// Attempts before a shard counts as not comparable because of writes.

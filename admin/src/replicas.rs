@@ -11,10 +11,8 @@ use shard::base::settings::shared::is_shared;
 use tls::Wire;
 
 use super::survey;
-
 use crate::args::AdminArgs;
 use crate::control::{self, ClusterChange};
-
 use crate::error::{Error, Result};
 
 /// Interval at which to check whether a node was started.

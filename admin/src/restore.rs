@@ -15,7 +15,6 @@ use super::names::NameList;
 use super::rdb_file::{Content, Records, check};
 use super::survey;
 use crate::args::{AdminArgs, RestoreArgs};
-
 use crate::error::{Error, Result};
 
 /// Bytes of keys that are restored by one call, unless a single one has more.

@@ -13,7 +13,6 @@ use shard::base::clock::unix_ms;
 use super::print_json;
 use super::survey;
 use crate::args::AdminArgs;
-
 use crate::error::{Error, Result};
 
 /// Interval at which --wait checks the progress.

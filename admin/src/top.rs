@@ -15,7 +15,6 @@ use shard::base::clock::unix_ms;
 use super::table::aligned;
 use super::{first_answer, print_json, wire};
 use crate::args::AdminArgs;
-
 use crate::error::{Error, Result};
 
 /// Keys and commands in each list.

@@ -11,9 +11,8 @@ use super::print_json;
 use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
-use crate::legacy::has_levels;
-
 use crate::error::{Error, Result};
+use crate::legacy::has_levels;
 
 /// Time for every shard's leader to raise the level, elections included.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);

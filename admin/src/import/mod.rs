@@ -34,7 +34,6 @@ use self::master::{Import, Status, Until};
 use self::state::ImportState;
 use self::target::Target;
 use crate::args::{AdminArgs, Compared, Existing, ImportArgs};
-
 use crate::error::{Error, Result};
 
 /// Interval at which the cluster stores how far the import is.
