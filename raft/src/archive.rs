@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use crate::checkpoint::{self, Checkpoint, Stores};
 use crate::level::{self, LEVEL_MAX, Level};
 use crate::types::{Entry, LogId, Payload};
-use crate::{Committed, Group, GroupId, Machine, Trouble, UnitId, Unreadable};
+use crate::{Committed, Group, GroupId, Machine, StorageError, UnitId, Unreadable};
 
-/// How long the log is kept for an archive that is not heard of: it may move to another machine.
+/// How long the log is kept after an archiver's last request: the archiver may be moving to another machine.
 const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
 
-/// What a replica keeps at its start: all that it has, if an archive followed it before, until that asks again.
+/// The retention at a start: if an archiver followed this replica before, the whole log until its next request.
 pub(crate) fn kept_at_start(stores: &Stores, group: GroupId) -> Option<(u64, Instant)> {
     stores.is_archived(group).then(|| (0, Instant::now() + KEPT_FOR))
 }
@@ -37,7 +37,7 @@ pub struct Position {
 /// A committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedEntry {
-    /// Which one.
+    /// Its index and term.
     pub at: Position,
     /// What the machine gets; empty if it is Raft's own.
     pub payload: Bytes,
@@ -59,27 +59,27 @@ impl ArchivedCheckpoint {
     }
 
     /// Every unit with its bytes. Blocks on the disk.
-    pub fn units(&self) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), Trouble>> + '_ {
+    pub fn units(&self) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), StorageError>> + '_ {
         self.checkpoint.units()
     }
 }
 
 impl Group {
     /// The checkpoint that a restart would find; makes one if there is none.
-    pub async fn archived_checkpoint(&self) -> Result<ArchivedCheckpoint, Trouble> {
+    pub async fn archived_checkpoint(&self) -> Result<ArchivedCheckpoint, StorageError> {
         let current = || self.checkpoints().current();
         if current().is_none() {
             self.checkpoint_now().await?;
         }
-        let checkpoint =
-            current().ok_or_else(|| Trouble::Refused("the group has no entries yet".into()))?;
+        let checkpoint = current()
+            .ok_or_else(|| StorageError::Refused("the group has no entries yet".into()))?;
         let (at, level) = (position(checkpoint.manifest().last), checkpoint.manifest().level);
         Ok(ArchivedCheckpoint { at, level, checkpoint })
     }
 
     /// Keeps the log from this entry on for a while, as if a follower needed it: as long as it does not take too
     /// much of the disk. Called again and again while an archive follows the shard. Also counts for the next start.
-    pub async fn keep_log_for_archive(&self, from: u64) -> Result<(), Trouble> {
+    pub async fn keep_log_for_archive(&self, from: u64) -> Result<(), StorageError> {
         let before = self.kept_for_archive().replace((from, Instant::now() + KEPT_FOR));
         if before.is_none() { self.record_archive().await } else { Ok(()) }
     }
@@ -93,14 +93,14 @@ impl Group {
     pub(crate) async fn needed_by_archive(&self) -> Option<u64> {
         let gone = self.kept_for_archive().take_if(|(_, until)| Instant::now() >= *until);
         if gone.is_some()
-            && let Err(trouble) = self.record_archive().await
+            && let Err(error) = self.record_archive().await
         {
-            tracing::warn!("the next start keeps the log for an archive that is gone: {trouble}");
+            tracing::warn!("the next start keeps the log for an archive that is gone: {error}");
         }
         self.kept_for_archive().map(|(from, _)| from)
     }
 
-    async fn record_archive(&self) -> Result<(), Trouble> {
+    async fn record_archive(&self) -> Result<(), StorageError> {
         let group = self.clone();
         checkpoint::blocking(move || {
             let is_archived = || group.kept_for_archive().is_some();
@@ -109,16 +109,16 @@ impl Group {
         .await
     }
 
-    /// Some of the entries from this index on that this replica has applied: at least one if there is any, and
-    /// else not more than fit into a message. `None`: the log does not have the first one any more.
+    /// Reads applied entries from this index on: as many as fit into a message, and at least one if there is any.
+    /// `None`: the first one was purged.
     pub async fn archived_entries(
         &self,
         from: u64,
         upto: u64,
-    ) -> Result<Option<Vec<ArchivedEntry>>, Trouble> {
+    ) -> Result<Option<Vec<ArchivedEntry>>, StorageError> {
         let end = upto.min(self.applied()) + 1;
         let read = self.log_reader().read_committed(from, end).await;
-        let entries = read.map_err(|error| Trouble::Log(error.to_string()))?;
+        let entries = read.map_err(|error| StorageError::Log(error.to_string()))?;
         let is_gone = entries.first().is_some_and(|entry| entry.log_id.index != from);
         Ok((!is_gone).then(|| entries.into_iter().map(archived).collect()))
     }
@@ -153,12 +153,12 @@ impl Replay {
         at: Position,
         level: Level,
         units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
-    ) -> Result<Replay, Trouble> {
+    ) -> Result<Replay, StorageError> {
         let what = || format!("the checkpoint at entry {}", at.index);
         if level > LEVEL_MAX {
-            return Err(Trouble::newer(what()));
+            return Err(StorageError::newer(what()));
         }
-        machine.restore(units).map_err(|unreadable| trouble(unreadable, what))?;
+        machine.restore(units).map_err(|unreadable| storage_error(unreadable, what))?;
         machine.restored(at.index);
         machine.set_level(level);
         Ok(Replay { machine, at, level })
@@ -170,33 +170,37 @@ impl Replay {
     }
 
     /// Applies the next entry; refuses any other.
-    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), Trouble> {
+    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), StorageError> {
         let Position { index, term } = entry.at;
         let what = || format!("entry {index}");
         if index != self.at.index + 1 || term < self.at.term {
             let after = self.at.index;
-            return Err(Trouble::Refused(format!("entry {index} does not follow entry {after}")));
+            return Err(StorageError::Refused(format!(
+                "entry {index} does not follow entry {after}"
+            )));
         }
         if let Some(level) = level::raised_level(&entry.payload) {
             if level > LEVEL_MAX {
-                return Err(Trouble::newer(what()));
+                return Err(StorageError::newer(what()));
             }
             let from = self.level;
             self.level = from.max(level);
             self.machine.raise_level(from, self.level);
         } else if !entry.payload.is_empty() {
             let committed = Committed { index, term, payload: &entry.payload };
-            self.machine.apply(committed).map_err(|unreadable| trouble(unreadable, what))?;
+            self.machine.apply(committed).map_err(|unreadable| storage_error(unreadable, what))?;
         }
         self.at = entry.at;
         Ok(())
     }
 }
 
-fn trouble(unreadable: Unreadable, what: impl Fn() -> String) -> Trouble {
+fn storage_error(unreadable: Unreadable, what: impl Fn() -> String) -> StorageError {
     match unreadable {
-        Unreadable::Newer => Trouble::newer(what()),
-        Unreadable::Malformed(why) => Trouble::Refused(format!("{} is damaged: {why}", what())),
+        Unreadable::Newer => StorageError::newer(what()),
+        Unreadable::Malformed(why) => {
+            StorageError::Refused(format!("{} is damaged: {why}", what()))
+        }
     }
 }
 
@@ -261,9 +265,9 @@ mod tests {
         let machine = || Arc::<Told>::default();
         let begin =
             |level| Replay::begin(machine(), Position::default(), level, &mut std::iter::empty());
-        assert!(matches!(begin(LEVEL_MAX + 1), Err(Trouble::Newer { .. })));
+        assert!(matches!(begin(LEVEL_MAX + 1), Err(StorageError::Newer { .. })));
         let raise = ArchivedEntry { payload: level::raise_payload(LEVEL_MAX + 1), ..entry(1, b"") };
         let mut replay = begin(0).unwrap();
-        assert!(matches!(replay.apply(&raise), Err(Trouble::Newer { .. })));
+        assert!(matches!(replay.apply(&raise), Err(StorageError::Newer { .. })));
     }
 }

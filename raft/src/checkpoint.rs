@@ -4,9 +4,8 @@
 //! then made current in one step: a restart finds either the old checkpoint or the new one. Units that did
 //! not change since the last checkpoint are not written again.
 //!
-//! There are two kinds, by the group's feature level (decision 0022): [`records`] in sled at level 0, which
-//! version 0.1.0 can read, and [`packs`] from then on. The first checkpoint in packs contains all units.
-//! The group's records are unused from then on, and stay until the whole store is removed ([`stores`]).
+//! Checkpoints are stored in [`packs`]. Only a data folder of an earlier release has records in sled instead, until it
+//! is migrated (`legacy`).
 //!
 //! Invariants:
 //! - Every chunk the current manifest names exists and is whole; else the store is corrupt and
@@ -17,54 +16,40 @@
 
 mod file;
 mod manifest;
-mod move_progress;
 mod packs;
-mod records;
 mod stores;
 
-use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub(crate) use self::manifest::{Manifest, Unit};
-pub(crate) use self::move_progress::MoveProgress;
+pub(crate) use self::manifest::{CHUNK_BYTES, Manifest, Unit};
 pub(crate) use self::packs::FREE_BYTES_MIN;
 use self::packs::{Packed, Packs};
-use self::records::Records;
-pub(crate) use self::records::SledStore;
-pub use self::records::{Batch, CheckpointStore, MemoryStore};
-pub(crate) use self::stores::Stores;
+pub(crate) use self::stores::{NodeRecord, Stores};
+use crate::legacy::records::{self, Records};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};
-use crate::{Level, Trouble, UnitId};
+use crate::{GroupId, Level, StorageError, UnitId};
 
-/// From this feature level on checkpoints are in packs.
-const PACKS_LEVEL: Level = 1;
-
-/// Between attempts to move to packs while the disk has no room for it: each may write gigabytes before it
-/// fails.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
-
-/// Does blocking work on another thread than those of the async tasks.
+/// Runs blocking work off the runtime's threads.
 pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Trouble> + Send + 'static,
-) -> Result<T, Trouble> {
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, StorageError> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|ended| Err(Trouble::Stopped(ended.to_string())))
+    done.unwrap_or_else(|ended| Err(StorageError::Stopped(ended.to_string())))
 }
 
 /// The nice value of work that no client waits for: a tenth of the share of a thread that serves clients.
 #[cfg(target_os = "linux")]
 const BACKGROUND_NICE: i32 = 10;
 
-/// Does work that no client waits for. On Linux it leaves the processors to those that clients wait for.
+/// Does work that no client waits for. On Linux it runs at a low priority.
 pub(crate) async fn background<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Trouble> + Send + 'static,
-) -> Result<T, Trouble> {
+    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
+) -> Result<T, StorageError> {
     let lowered = move || {
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
@@ -76,9 +61,9 @@ pub(crate) async fn background<T: Send + 'static>(
     // nothing is written any more when the runtime has ended.
     blocking(move || {
         let started = thread::Builder::new().name("checkpoint".into()).spawn(lowered);
-        let started =
-            started.map_err(|error| Trouble::Stopped(format!("cannot start a thread: {error}")))?;
-        let ended = |_| Trouble::Stopped("the thread for the checkpoint panicked".into());
+        let started = started
+            .map_err(|error| StorageError::Stopped(format!("cannot start a thread: {error}")))?;
+        let ended = |_| StorageError::Stopped("the thread for the checkpoint panicked".into());
         started.join().map_err(ended)?
     })
     .await
@@ -87,13 +72,13 @@ pub(crate) async fn background<T: Send + 'static>(
 /// The checkpoints of one group: the current one, drafts, and old ones that are still read.
 pub(crate) struct Checkpoints {
     packs: Arc<Packs>,
-    /// `None`: not needed any more. Readers and writers of records hold a reference.
-    records: Mutex<Option<Arc<Records>>>,
+    /// The checkpoints of an earlier release, until they are migrated. Their readers and writers hold a reference.
+    pub(crate) records: Mutex<Option<Arc<Records>>>,
     level: Arc<GroupLevel>,
     /// Held while the current one changes.
     switch_lock: Mutex<()>,
     /// The last attempt to move to packs found the disk too full.
-    lacked_room: AtomicBool,
+    pub(crate) lacked_room: AtomicBool,
 }
 
 /// A handle on a stored checkpoint; keeps its chunks from being removed.
@@ -107,19 +92,6 @@ pub(crate) struct Checkpoint {
 enum Stored {
     Records(Arc<Records>, Arc<Manifest>),
     Packs(Arc<Packed>),
-}
-
-/// What the move of a group's checkpoints into packs needs next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PackMigration {
-    /// Nothing yet: the group's level does not allow the move.
-    NotYet,
-    /// A new checkpoint, which is written into packs.
-    Due,
-    /// The same, but the disk had no room for it.
-    LacksRoom,
-    /// Nothing more: all checkpoints are in packs.
-    Done,
 }
 
 impl Checkpoints {
@@ -176,50 +148,21 @@ impl Checkpoints {
         Draft { checkpoints: Arc::clone(self), kind }
     }
 
-    /// Where the records of a checkpoint of this level go; `None`: it goes into packs.
-    fn records_for(&self, level: Level) -> Option<Arc<Records>> {
-        let is_for_packs = level >= PACKS_LEVEL || self.packs.current().is_some();
-        if is_for_packs { None } else { self.records.lock().clone() }
+    /// Whether the current checkpoint is in packs.
+    pub(crate) fn has_packs(&self) -> bool {
+        self.packs.current().is_some()
     }
 
-    /// Whether the next checkpoint in packs replaces records.
-    pub(crate) fn is_moving(&self) -> bool {
-        matches!(self.stored(), Some(Stored::Records(..)))
-    }
-
-    /// What the move of this group's checkpoints into packs needs next.
-    pub(crate) fn pack_migration(&self) -> PackMigration {
-        if self.level.get() < PACKS_LEVEL {
-            PackMigration::NotYet
-        } else if !self.is_moving() {
-            PackMigration::Done
-        } else if self.lacked_room.load(Ordering::Relaxed) {
-            PackMigration::LacksRoom
-        } else {
-            PackMigration::Due
-        }
-    }
-
-    /// Allows another attempt after [`PackMigration::LacksRoom`].
-    pub(crate) fn allow_retry(&self) {
-        self.lacked_room.store(false, Ordering::Relaxed);
-    }
-
-    /// Drops the records if they are not needed any more. Returns whether there are none.
-    fn release_records(&self) -> bool {
-        let mut records = self.records.lock();
-        let Some(held) = &*records else { return true };
-        let is_moved = self.packs.current().is_some() || held.current().is_none();
-        let is_needed = self.level.get() < PACKS_LEVEL || !is_moved || Arc::strong_count(held) > 1;
-        if !is_needed {
-            *records = None;
-        }
-        !is_needed
+    pub(crate) fn group(&self) -> GroupId {
+        self.packs.group()
     }
 
     /// The checkpoint in this store: itself, or a copy if it belongs to another store, as one does that
     /// came over a transport within the process.
-    pub(crate) fn adopt(self: &Arc<Self>, checkpoint: Checkpoint) -> Result<Checkpoint, Trouble> {
+    pub(crate) fn adopt(
+        self: &Arc<Self>,
+        checkpoint: Checkpoint,
+    ) -> Result<Checkpoint, StorageError> {
         if Arc::ptr_eq(self, &checkpoint.checkpoints) {
             return Ok(checkpoint);
         }
@@ -234,7 +177,7 @@ impl Checkpoints {
 
     /// Makes a finished checkpoint the current one, durably; `false`: the current one is of a later entry,
     /// and stays.
-    pub(crate) fn make_current(self: &Arc<Self>, to: &Checkpoint) -> Result<bool, Trouble> {
+    pub(crate) fn make_current(self: &Arc<Self>, to: &Checkpoint) -> Result<bool, StorageError> {
         let _switching = self.switch_lock.lock();
         let current = self.current();
         if current.is_some_and(|current| current.manifest().last > to.manifest().last) {
@@ -244,20 +187,6 @@ impl Checkpoints {
             Stored::Records(records, manifest) => records.make_current(manifest),
             Stored::Packs(packed) => self.packs.make_current(packed).map(|()| true),
         }
-    }
-
-    /// Whether a checkpoint of this level failed only because the disk has no room for the move to packs:
-    /// then the old one stays, and the node continues.
-    pub(crate) fn can_postpone(&self, trouble: &Trouble, level: Level) -> bool {
-        let is_full = match trouble {
-            Trouble::Io { error, .. } => {
-                matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-            }
-            _ => false,
-        };
-        let can_postpone = is_full && level >= PACKS_LEVEL && self.is_moving();
-        self.lacked_room.fetch_or(can_postpone, Ordering::Relaxed);
-        can_postpone
     }
 }
 
@@ -276,7 +205,9 @@ impl Checkpoint {
     }
 
     /// Every unit with its bytes, ascending.
-    pub(crate) fn units(&self) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), Trouble>> + '_ {
+    pub(crate) fn units(
+        &self,
+    ) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), StorageError>> + '_ {
         let read = |id, unit| match &self.stored {
             Stored::Records(records, _) => records.unit(id, unit),
             Stored::Packs(packed) => packed.unit(id, unit),
@@ -285,7 +216,7 @@ impl Checkpoint {
     }
 
     /// One chunk.
-    pub(crate) fn chunk(&self, id: UnitId, number: u32) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn chunk(&self, id: UnitId, number: u32) -> Result<Vec<u8>, StorageError> {
         let unit = self.manifest().units.get(&id).filter(|unit| number < unit.chunks);
         let unit = unit.expect("chunks are asked for by the manifest");
         match &self.stored {
@@ -328,7 +259,7 @@ enum Kind {
 
 impl Draft {
     /// Writes a unit; without bytes: it became empty.
-    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
         match &mut self.kind {
             Kind::Records(draft) => draft.put_unit(id, bytes),
             Kind::Packs(draft) => draft.put_unit(id, bytes),
@@ -341,7 +272,7 @@ impl Draft {
         id: UnitId,
         number: u32,
         data: &[u8],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), StorageError> {
         match &mut self.kind {
             Kind::Records(draft) => draft.put_chunk(id, number, data),
             Kind::Packs(draft) => draft.put_chunk(id, number, data),
@@ -354,7 +285,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Checkpoint, Trouble> {
+    ) -> Result<Checkpoint, StorageError> {
         let stored = match self.kind {
             Kind::Records(draft) => {
                 let records = Arc::clone(draft.records());

@@ -20,7 +20,7 @@ pub const CLOCK_TOLERANCE_MS: u64 = 1_000;
 /// A reading is off by up to half the round trip, so a slower answer says nothing.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(CLOCK_TOLERANCE_MS / 2);
 
-/// Two readings that differ by less are of a clock that did not jump.
+/// A clock whose readings differ by less than this did not jump.
 const JITTER_MS: u64 = 100;
 
 /// Heartbeats that waited in the socket of a stopped process arrive at once, and show clocks that seem late. So a
@@ -33,7 +33,7 @@ const UNDECIDED: i64 = i64::MIN;
 /// A wall clock minus this machine's monotonic clock, in milliseconds.
 type Offset = i64;
 
-/// See the module's documentation.
+/// What a replica knows of the other replicas' wall clocks.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     own: NodeId,
@@ -103,7 +103,7 @@ impl Clocks {
         if agree(own, agreed) { own_ms } else { unix_ms(agreed, uptime_ms) }
     }
 
-    /// A node has answered with its clock a call that was made at this [`uptime`].
+    /// Records the clock in a node's answer to a call that was sent at this [`uptime`].
     pub(crate) fn answered(&self, node: NodeId, unix_ms: Option<u64>, asked_at: Duration) {
         let round_trip = uptime().saturating_sub(asked_at);
         let Some(unix_ms) = unix_ms.filter(|_| round_trip <= ROUND_TRIP_MAX) else { return };
@@ -149,8 +149,8 @@ impl Clocks {
     }
 }
 
-/// The middle clock. Of two middle ones, that which is closer to the time that was `confirmed` last. Without one, the
-/// earlier, since a key that has expired is lost; unless it is before the time of the `log`.
+/// The median clock. Of two middle clocks, the one closer to the last `confirmed` time wins. Without such a time the
+/// earlier one wins, since an expired key is lost for good, unless it is before the time of the `log`.
 fn median(mut clocks: Vec<Offset>, confirmed: Option<Offset>, log: Offset) -> Offset {
     clocks.sort_unstable();
     let (earlier, later) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);

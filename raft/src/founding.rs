@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::disk::state_file;
-use crate::{GroupId, Trouble};
+use crate::{GroupId, StorageError};
 
 const FILE: &str = "foundings";
 
-/// See the module's documentation.
+/// The random number that identifies one formation of a group.
 pub(crate) type Founding = u64;
 
 /// The founding of every group that was formed with a node from before 0.3.0.
@@ -44,7 +44,7 @@ struct State {
 }
 
 impl Foundings {
-    pub(crate) fn open(dir: &Path) -> Result<Foundings, Trouble> {
+    pub(crate) fn open(dir: &Path) -> Result<Foundings, StorageError> {
         let path = dir.join(FILE);
         let stored = state_file::read(&path)?.unwrap_or_default();
         let state = Mutex::new(State { stored, fixed: BTreeSet::new() });
@@ -56,13 +56,13 @@ impl Foundings {
         self.state.lock().stored.get(&group).copied().unwrap_or(UNDRAWN)
     }
 
-    /// The same, if the group has a committed entry here.
+    /// The founding of a group's log, if it has a committed entry here.
     pub(crate) fn fixed(&self, group: GroupId) -> Option<Founding> {
         let is_fixed = self.state.lock().fixed.contains(&group);
         is_fixed.then(|| self.of(group))
     }
 
-    /// The same for all groups.
+    /// The foundings of all groups with a committed entry.
     pub(crate) fn all_fixed(&self) -> BTreeMap<GroupId, Founding> {
         let groups = self.state.lock().fixed.clone();
         groups.into_iter().map(|group| (group, self.of(group))).collect()
@@ -74,7 +74,7 @@ impl Foundings {
     }
 
     /// Gives a group this founding, unless its own is fixed. Blocks until that is on disk.
-    pub(crate) fn adopt(&self, group: GroupId, founding: Founding) -> Result<(), Trouble> {
+    pub(crate) fn adopt(&self, group: GroupId, founding: Founding) -> Result<(), StorageError> {
         let _alone = self.writing.lock();
         if self.fixed(group).is_some() || self.of(group) == founding {
             return Ok(());

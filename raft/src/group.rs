@@ -4,20 +4,18 @@
 //! everything that it calls: every user of this crate would compile openraft again, for minutes.
 
 mod barrier;
-mod data_loss;
+mod condition;
 mod election_timer;
 mod forming;
 mod leader_silence;
 mod learner_progress;
 mod lease;
 mod members;
-mod packing;
 mod purging;
 mod quorum;
 mod sequencer;
 mod standalone;
 mod start;
-mod starting_over;
 mod transfer;
 mod vote_lease;
 mod withdrawal;
@@ -40,26 +38,29 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use self::barrier::Barrier;
-use self::leader_silence::LeaderSilence;
+use self::condition::Ballot;
+pub(crate) use self::condition::{Condition, Event, Refusal};
+use self::election_timer::ElectionTimer;
 use self::lease::{Clock, Lease};
 pub use self::members::{Member, MemberError};
 pub use self::quorum::uptime;
 use self::sequencer::Sequencer;
 pub(crate) use self::start::GroupRaft;
 pub(crate) use self::vote_lease::VoteLeases;
-use crate::checkpoint::{Checkpoints, PackMigration, Stores};
+use crate::checkpoint::{Checkpoints, Stores};
 use crate::clocks::Clocks;
+use crate::legacy::PackMigration;
 use crate::level::{self, GroupLevel};
 use crate::network::SnapshotTransfers;
 use crate::times::COMMITS;
 use crate::types::{LogId, Payload, TypeConfig};
-use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, Trouble};
+use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError};
 
 /// The largest entry; above the largest value a client may send, below what a log record and a
 /// message can hold.
 pub const PAYLOAD_BYTES_MAX: usize = 768 * 1024 * 1024;
-/// Between looks whether a requested checkpoint is there, or cannot be made.
-const CHECKPOINT_LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between checks whether a requested checkpoint is complete, or cannot be made.
+const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Stands for "no known leader"; no node has this id.
 const NO_LEADER: u64 = u64::MAX;
 
@@ -196,7 +197,7 @@ pub enum TransferError {
 }
 
 /// openraft's metrics, which a [`Sequencer`] publishes; they change with every entry.
-type Metrics = alias::WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
+pub(crate) type Metrics = alias::WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
 /// Its metrics of leader and members.
 type ServerMetrics = alias::WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 
@@ -217,7 +218,7 @@ struct Inner {
     term: AtomicU64,
     leads: AtomicBool,
     clock: Clock,
-    /// The lease is valid while [`Clock::boot_ns`] is below this. Changed only while `lease` is locked.
+    /// The lease is valid while [`Clock::boot_ns`] is below this; see [`Inner::set_lease_until`].
     lease_until_ns: AtomicU64,
     lease: Mutex<GroupLease>,
     /// The vote leases of the other replicas, which limit this node's lease.
@@ -233,32 +234,16 @@ struct Inner {
     barrier: Barrier,
     leadership: watch::Sender<Leadership>,
     failed: watch::Sender<Option<String>>,
-    stopping: AtomicBool,
     /// The wall clocks of the other replicas.
     clocks: Arc<Clocks>,
-    /// This replica led when its disk began to hang, and sends nothing.
-    is_withdrawn: Arc<AtomicBool>,
-    /// This replica must not become the leader any more.
-    abstains: AtomicBool,
-    /// This replica is about to discard its state and start over.
-    is_starting_over: AtomicBool,
-    /// This replica started over, and still lacks entries that it had acknowledged.
-    is_refilling: AtomicBool,
-    /// The data folder was lost, and the task that recovers from that is running.
-    is_recovering: AtomicBool,
-    /// The last of the entries that this replica lacks, once the leader has reported it.
-    missing_upto: Mutex<Option<LogId>>,
+    /// Shared with the network. Read through [`Inner::condition`], which takes the data folder into account.
+    condition: Arc<Mutex<Condition>>,
     /// The last node that contacted this replica as its leader while the data folder was lost.
     leader_contact: watch::Sender<Option<NodeId>>,
     /// This replica neither votes nor stands for election before this: it may have granted a lease before
     /// it restarted, and no longer knows.
     no_vote_until: Instant,
-    /// This replica does not stand for election before this: it heard from a leader, or from another
-    /// candidate.
-    no_candidacy_until: Mutex<Instant>,
-    /// When this replica last heard from a leader since it started.
-    leader_heard_at: Mutex<Option<Instant>>,
-    leader_silence: Mutex<LeaderSilence>,
+    election_timer: Mutex<ElectionTimer>,
     runtime: tokio::runtime::Handle,
     /// The first entry that an archive still needs, and until when it is kept.
     kept_for_archive: Mutex<Option<(u64, Instant)>>,
@@ -283,7 +268,7 @@ impl Group {
         storage: &'a Storage,
         machine: Arc<dyn Machine>,
         peers: &'a Peers,
-    ) -> BoxFuture<'a, Result<Group, Trouble>> {
+    ) -> BoxFuture<'a, Result<Group, StorageError>> {
         Box::pin(start::start(options, storage, machine, peers))
     }
 
@@ -352,7 +337,7 @@ impl Group {
             // What was acknowledged is applied.
             return if self.leads() { Ok(()) } else { Err(ReadError::NotLeader { leader: None }) };
         };
-        if self.inner.is_withdrawn.load(Ordering::SeqCst) {
+        if self.condition().is_withdrawn() {
             return Err(ReadError::NotLeader { leader: self.leader() });
         }
         let (answer, start) = self.inner.barrier.join();
@@ -386,8 +371,8 @@ impl Group {
         self.inner.term.load(Ordering::Acquire)
     }
 
-    /// The time on which the replicas' wall clocks agree, in Unix milliseconds. `own_ms` is what this node's clock shows
-    /// now. `log_ms`, the time of the last entry, helps to decide between two clocks.
+    /// The time on which the replicas' wall clocks agree, in Unix milliseconds. `own_ms` is what this node's clock
+    /// shows now. `log_ms`, the time of the last entry, helps to decide between two clocks.
     pub fn agreed_ms(&self, own_ms: u64, log_ms: u64) -> u64 {
         if self.inner.options.standalone {
             return own_ms;
@@ -427,7 +412,7 @@ impl Group {
 
     /// How long ago this replica heard from a leader; `None`: not since it started.
     pub fn leader_heard_ago(&self) -> Option<Duration> {
-        self.inner.leader_heard_at.lock().map(|heard| heard.elapsed())
+        self.inner.election_timer.lock().leader_heard_at.map(|heard| heard.elapsed())
     }
 
     /// A node that was heard from within this time counts as reachable.
@@ -448,7 +433,7 @@ impl Group {
             })
             .map(|(node, _)| node);
         // openraft does not notice that a withdrawn leader was replaced.
-        let Leadership { term, leader } = match self.inner.is_withdrawn.load(Ordering::SeqCst) {
+        let Leadership { term, leader } = match self.condition().is_withdrawn() {
             true => *self.inner.leadership.borrow(),
             false => Leadership { term: metrics.current_term, leader: metrics.current_leader },
         };
@@ -483,7 +468,7 @@ impl Group {
     }
 
     /// Waits until this node has applied the entry at `index`.
-    pub fn wait_applied(&self, index: u64) -> BoxFuture<'_, Result<(), Trouble>> {
+    pub fn wait_applied(&self, index: u64) -> BoxFuture<'_, Result<(), StorageError>> {
         Box::pin(async move {
             let mut metrics = self.inner.metrics.clone();
             while self.applied() < index {
@@ -498,33 +483,38 @@ impl Group {
     }
 
     /// Makes a checkpoint of everything applied, and waits until it is on disk.
-    pub fn checkpoint_now(&self) -> BoxFuture<'_, Result<(), Trouble>> {
+    pub fn checkpoint_now(&self) -> BoxFuture<'_, Result<(), StorageError>> {
         Box::pin(self.checkpoint())
     }
 
-    async fn checkpoint(&self) -> Result<(), Trouble> {
-        let (sequencer, checkpoints) = (&self.inner.sequencer, &self.inner.checkpoints);
+    async fn checkpoint(&self) -> Result<(), StorageError> {
+        let checkpoints = &self.inner.checkpoints;
         let Some(applied) = self.inner.metrics.borrow_watched().last_applied else {
             return Ok(());
         };
-        // Somebody may have made room.
+        // An operator may have freed disk space.
         checkpoints.allow_retry();
         let mut metrics = self.inner.metrics.clone();
         while metrics.borrow_watched().snapshot < Some(applied) {
             // Requested again until it is there: openraft makes one checkpoint at a time, and the one in
             // progress may have been pinned before the last applied entry.
-            sequencer.begin_checkpoint().await.map_err(|_| stopped())?;
+            self.begin_checkpoint().await?;
             // A checkpoint that is put off changes no metrics.
-            if let Ok(changed) = timeout(CHECKPOINT_LOOK_EVERY, metrics.changed()).await {
+            if let Ok(changed) = timeout(CHECKPOINT_CHECK_INTERVAL, metrics.changed()).await {
                 changed.map_err(|_| stopped())?;
             }
             if checkpoints.pack_migration() == PackMigration::LacksRoom {
                 let what =
                     "the disk has no room for a checkpoint in the new format; the old one stays";
-                return Err(Trouble::Refused(what.into()));
+                return Err(StorageError::Refused(what.into()));
             }
         }
         Ok(())
+    }
+
+    /// Begins a checkpoint of what is applied, unless one is being made.
+    pub(crate) async fn begin_checkpoint(&self) -> Result<(), StorageError> {
+        self.inner.sequencer.begin_checkpoint().await.map_err(|_| stopped())
     }
 
     /// Becomes `Some(reason)` when the replica had to stop: the machine cannot apply an entry, the disk
@@ -536,18 +526,32 @@ impl Group {
     /// From now on this replica neither stands for election nor accepts a leadership transfer. It still
     /// votes, and still leads if it does now.
     pub fn abstain(&self) {
-        self.inner.abstains.store(true, Ordering::SeqCst);
+        self.transition(Event::Abstained);
     }
 
-    pub(crate) fn abstains(&self) -> bool {
-        self.inner.abstains.load(Ordering::SeqCst)
+    /// Whether this replica has everything that it ever acknowledged. One that does not neither votes nor leads.
+    pub fn is_filled(&self) -> bool {
+        self.condition().is_complete()
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        *self.inner.condition()
+    }
+
+    /// Applies an event to the replica's condition. Returns whether it changed, which only one of several concurrent
+    /// callers sees.
+    pub(crate) fn transition(&self, event: Event) -> bool {
+        let mut condition = self.inner.condition();
+        let before = *condition;
+        *condition = before.after(event);
+        *condition != before
     }
 
     /// Stops the replica; nothing more is applied when this returns. A group that is merely dropped
     /// continues to run. The storage closes when the last handle on the group is gone.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.inner.stopping.store(true, Ordering::Relaxed);
+            self.transition(Event::Stopped);
             self.inner.sequencer.shutdown().await;
         })
     }
@@ -566,6 +570,24 @@ impl Group {
 
     pub(crate) fn kept_for_archive(&self) -> MutexGuard<'_, Option<(u64, Instant)>> {
         self.inner.kept_for_archive.lock()
+    }
+
+    pub(crate) fn storage(&self) -> &Storage {
+        &self.inner.storage
+    }
+
+    /// Changes with every entry.
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.inner.metrics
+    }
+
+    /// The runtime of the group's tasks.
+    pub(crate) fn runtime(&self) -> &tokio::runtime::Handle {
+        &self.inner.runtime
+    }
+
+    pub(crate) fn leader_contact(&self) -> &watch::Sender<Option<NodeId>> {
+        &self.inner.leader_contact
     }
 
     pub(crate) fn stores(&self) -> &Arc<Stores> {
@@ -591,22 +613,18 @@ impl Group {
         self.inner.heard_leader();
     }
 
-    /// Refuses to vote while this replica lacks entries that it had acknowledged. After a restart, also
-    /// refuses while a lease that this replica granted before may still be valid, unless the leader itself
-    /// requested the election.
-    pub(crate) fn may_vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Status> {
-        if !self.is_filled() {
-            return Err(Status::unavailable("this replica lacks entries that it had acknowledged"));
-        }
-        if self.disk_hangs() {
-            return Err(Status::unavailable("this node's disk hangs"));
-        }
-        if request.leadership_transfer || Instant::now() >= self.inner.no_vote_until {
-            return Ok(());
-        }
-        Err(Status::unavailable(
-            "this replica has just restarted, and a leader may rely on its lease",
-        ))
+    /// Whether this replica may answer a candidate now.
+    pub(crate) fn may_vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
+        self.condition().may_vote(Ballot {
+            disk_hangs: self.disk_hangs(),
+            may_owe_lease: Instant::now() < self.inner.no_vote_until,
+            is_transfer: request.leadership_transfer,
+        })
+    }
+
+    /// Whether it may stand for election now, or accept a leadership transfer.
+    pub(crate) fn may_lead(&self) -> bool {
+        self.condition().may_lead(self.disk_hangs())
     }
 
     /// Called after this replica voted, and before it replies. With its vote another node may be elected
@@ -614,16 +632,33 @@ impl Group {
     pub(crate) fn has_voted(&self, term: u64) {
         let mut lease = self.inner.lease.lock();
         lease.revoked_upto = lease.revoked_upto.max(term.saturating_sub(1));
-        self.inner.lease_until_ns.store(0, Ordering::Release);
+        self.inner.set_lease_until(&mut lease, 0);
     }
 
-    /// Stops the replica because of a disk failure that openraft did not see; see [`Group::failed`].
-    pub(crate) fn fail(&self, trouble: &Trouble) {
-        self.inner.fail(trouble.to_string());
+    /// Stops the replica because of a failure that openraft did not see; see [`Group::failed`].
+    pub(crate) fn fail(&self, reason: &dyn std::fmt::Display) {
+        tracing::error!(group = self.id(), "the replica stopped: {reason}");
+        self.inner.failed.send_replace(Some(reason.to_string()));
+    }
+}
+
+impl From<Refusal> for Status {
+    fn from(refusal: Refusal) -> Status {
+        Status::unavailable(refusal.to_string())
     }
 }
 
 impl Inner {
+    /// The replica's condition. The data folder is checked each time, and not by a task: the call that reveals a lost
+    /// folder may be a request for a vote.
+    fn condition(&self) -> MutexGuard<'_, Condition> {
+        let mut condition = self.condition.lock();
+        let is_lost = self.storage.folder().lacks(self.options.group);
+        *condition =
+            condition.after(if is_lost { Event::FolderLost } else { Event::FolderComplete });
+        condition
+    }
+
     fn publish(&self, now: Leadership) {
         let leads = now.leader == Some(self.options.node);
         self.leads.store(leads, Ordering::Release);
@@ -636,15 +671,13 @@ impl Inner {
         });
         if changed {
             // A lease of an earlier term says nothing about what this term's leader has applied.
-            let _lease = self.lease.lock();
-            self.lease_until_ns.store(0, Ordering::Release);
+            self.set_lease_until(&mut self.lease.lock(), 0);
         }
     }
 
-    /// Reports that the replica had to stop; see [`Group::failed`].
-    fn fail(&self, reason: String) {
-        tracing::error!(group = self.options.group, "the replica stopped: {reason}");
-        self.failed.send_replace(Some(reason));
+    /// Takes the locked lease, so that a renewal cannot overwrite a revocation.
+    fn set_lease_until(&self, _locked: &mut GroupLease, until_ns: u64) {
+        self.lease_until_ns.store(until_ns, Ordering::Release);
     }
 
     /// Extends the lease from the last message that a quorum answered.
@@ -670,7 +703,7 @@ impl Inner {
                 sent.and_then(|sent| lease.lease.until(now, sent, vote_lease))
             }
         };
-        self.lease_until_ns.store(until.unwrap_or(0), Ordering::Release);
+        self.set_lease_until(&mut lease, until.unwrap_or(0));
         until.is_some()
     }
 
@@ -695,8 +728,8 @@ impl Inner {
     }
 }
 
-fn stopped() -> Trouble {
-    Trouble::Stopped("the group stopped".into())
+pub(crate) fn stopped() -> StorageError {
+    StorageError::Stopped("the group stopped".into())
 }
 
 #[cfg(test)]

@@ -9,7 +9,11 @@
 //! | 0 | 0.1.0, whose nodes know nothing of levels |
 //! | 1 | 0.2.0: checkpoints in packs, the log's own formats |
 //! | 2 | 0.2.0: commands and options of Redis 7.4 and later |
-//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all; budgets of commands; a time that can go back; the cluster's settings |
+//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all; budgets of commands |
+//! | 3 | 0.3.0: a time that can go back; the cluster's settings |
+//!
+//! A new group is at level 0 until its leader knows the versions of all nodes. That restricts what its replicas send
+//! each other, but not their disks: a new data folder has the formats of level 1 from the start (`legacy`).
 //!
 //! Invariant: a level never falls.
 
@@ -18,7 +22,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 
-/// See the module's documentation.
+/// A feature level: higher ones allow more formats and commands.
 pub type Level = u32;
 
 /// The highest level that this version understands.

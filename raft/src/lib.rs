@@ -9,32 +9,34 @@ mod checkpoint;
 mod checksum;
 mod clocks;
 mod disk;
+mod error;
 mod founding;
 #[cfg(test)]
 mod fuzzed;
 mod group;
 mod large;
+mod legacy;
 mod level;
 mod log;
 mod machine;
-mod marks;
 mod network;
-mod refill;
+mod recovery;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod state_machine;
 mod storage;
 mod times;
-mod trouble;
 mod types;
 mod wire;
 
 #[cfg(any(test, feature = "sim"))]
 pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
+#[cfg(any(test, feature = "sim"))]
+pub use legacy::records::MemoryStore;
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
-pub use checkpoint::{Batch, CheckpointStore, MemoryStore};
 pub use clocks::{CLOCK_TOLERANCE_MS, own_unix_ms};
+pub use error::StorageError;
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,
     ProposeError, ReadError, Timing, TransferError, uptime,
@@ -43,10 +45,9 @@ pub use level::{LEVEL_MAX, Level};
 pub use log::Fsync;
 pub use machine::{Committed, Machine, Pinned, UnitId, Unreadable};
 pub use network::{Caller, Groups, Identity, Peers, peer_server, service};
-pub use refill::starts_over;
+pub use recovery::refill::starts_over;
 pub use storage::{Storage, StorageOptions};
 pub use times::Times;
-pub use trouble::Trouble;
 
 /// A replica's id, unique in its cluster and never reused after its disk is lost.
 pub type NodeId = u64;

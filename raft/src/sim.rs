@@ -10,18 +10,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::checkpoint::{SledStore, Stores};
+use crate::checkpoint::Stores;
 use crate::disk::{RealDisk, state_file};
+use crate::legacy::log_format::FORMAT_1;
+use crate::legacy::records::{CheckpointStore, SledStore};
 use crate::log::{Log, LogOptions};
-use crate::marks::Folder;
-use crate::refill::Refill;
+use crate::recovery::marks::Folder;
+use crate::recovery::refill::Refill;
 use crate::types::StoredMembership;
-use crate::{
-    CheckpointStore, GroupId, Level, MemoryStore, SimDisk, Storage, StorageOptions, Trouble, UnitId,
-};
+use crate::{GroupId, Level, MemoryStore, SimDisk, Storage, StorageError, StorageOptions, UnitId};
 
 /// So short that a few seconds of writes begin, free and recycle some.
-const SEGMENT_BYTES: u64 = 64 << 10;
+const FILE_BYTES_MAX: u64 = 64 << 10;
 /// So little that followers a little behind are served from the disk.
 const TAIL_BYTES_MAX: usize = 16 << 10;
 
@@ -55,7 +55,7 @@ pub fn time_checkpoint(
     dir: &Path,
     level: Level,
     units: impl Iterator<Item = (UnitId, Vec<u8>)>,
-) -> Result<(Duration, Duration), Trouble> {
+) -> Result<(Duration, Duration), StorageError> {
     let open = |is_new| {
         let packs = RealDisk::open(&dir.join("packs"));
         let packs =
@@ -82,26 +82,40 @@ pub fn time_checkpoint(
     Ok((written, begun.elapsed()))
 }
 
+/// Prepares empty disks as 0.1.0 does at its first start, so that [`Storage::simulated`] has something to migrate.
+pub fn create_legacy_storage(
+    disk: &SimDisk,
+    records: Arc<MemoryStore>,
+    options: &StorageOptions,
+) -> Result<(), StorageError> {
+    let log_options =
+        LogOptions { thread: false, new_log_format: FORMAT_1, ..LogOptions::default() };
+    let log = Log::open(Arc::new(disk.clone()), log_options)?;
+    let (packs, cluster) = (Arc::new(disk.clone()), &options.cluster);
+    Storage::from_parts(log, packs, Some(records), cluster, options.node).map(drop)
+}
+
 impl Storage {
-    /// The storage of a simulated node: `disk` has the log and the packs, `records` the checkpoints at
-    /// feature level 0, and the folder in `options` everything else. Must be called on the runtime that the
-    /// node runs on.
+    /// The storage of a simulated node: `disk` has the log and the packs, `records` stands for the sled store of an
+    /// earlier release unless it is empty, and the folder in `options` has everything else. Must be called on the
+    /// runtime that the node runs on.
     pub fn simulated(
         disk: &SimDisk,
         records: Arc<MemoryStore>,
         options: &StorageOptions,
-    ) -> Result<Storage, Trouble> {
+    ) -> Result<Storage, StorageError> {
         let log_options = LogOptions {
             fsync: options.fsync,
-            segment_bytes: SEGMENT_BYTES,
+            file_bytes_max: FILE_BYTES_MAX,
             tail_bytes_max: TAIL_BYTES_MAX,
-            thread: true,
+            ..LogOptions::default()
         };
         let refill = Refill::open(&options.dir)?;
         if refill.is_asked() {
             let before = LogOptions { thread: false, ..log_options };
-            refill
-                .record_promises(&Log::open(Arc::new(disk.clone()), before)?.persistent_states())?;
+            refill.record_lost_states(
+                &Log::open(Arc::new(disk.clone()), before)?.persistent_states(),
+            )?;
         }
         if refill.is_moving() {
             disk.format();
@@ -109,11 +123,10 @@ impl Storage {
             refill.moved()?;
         }
         let log = Log::simulated(disk, log_options)?;
-        let is_moved = Stores::is_all_in_packs(disk)?;
-        if is_moved {
+        if Stores::is_all_in_packs(disk)? {
             records.format();
         }
-        let records = (!is_moved).then_some(records as _);
+        let records = (!records.keys(b"")?.is_empty()).then_some(records as _);
         let packs = Arc::new(disk.clone());
         let storage = Storage::from_parts(log, packs, records, &options.cluster, options.node)?;
         Ok(storage.with(refill, Folder::open(&options.dir)?))

@@ -22,15 +22,13 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
-use crate::checkpoint::{
-    Checkpoint, Checkpoints, FREE_BYTES_MIN, MoveProgress, PackMigration, RETRY_INTERVAL,
-    background,
-};
+use crate::checkpoint::{Checkpoint, Checkpoints, FREE_BYTES_MIN, background};
 use crate::large::{is_large, off_thread};
+use crate::legacy::{MoveProgress, PackMigration, RETRY_INTERVAL};
 use crate::level::{self, GroupLevel};
 use crate::log::GroupLog;
 use crate::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
-use crate::{Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, Trouble, Unreadable};
+use crate::{Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, StorageError, Unreadable};
 
 /// openraft's description of a checkpoint.
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
@@ -49,7 +47,7 @@ pub(crate) struct StateMachine {
     /// The last checkpoint that this process made of this machine, with the epoch of its pin: the next one
     /// writes only what changed since. `None` after a restore, which restarts the epochs.
     last_made: Arc<Mutex<Option<(u64, Checkpoint)>>>,
-    trouble: Arc<OnceLock<String>>,
+    failure: Arc<OnceLock<String>>,
 }
 
 /// What an entry of the log costs besides its bytes, expressed in bytes: memory for its location, and time
@@ -149,8 +147,8 @@ impl StateMachine {
         machine: Arc<dyn Machine>,
         checkpoints: Arc<Checkpoints>,
         growth: Arc<LogGrowth>,
-        trouble: Arc<OnceLock<String>>,
-    ) -> Result<StateMachine, Trouble> {
+        failure: Arc<OnceLock<String>>,
+    ) -> Result<StateMachine, StorageError> {
         let level = Arc::clone(checkpoints.level());
         let mut state = StateMachine {
             group,
@@ -161,7 +159,7 @@ impl StateMachine {
             level,
             growth,
             last_made: Arc::default(),
-            trouble,
+            failure,
         };
         if let Some(checkpoint) = state.checkpoints.current() {
             restore(group, &*state.machine, &checkpoint)?;
@@ -212,7 +210,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// The same on this thread, for an entry that is not large.
+    /// Applies the next entry on this thread; it must not be large.
     pub(crate) fn apply_now(&mut self, entry: Entry) -> Result<(), io::Error> {
         let index = entry.log_id.index();
         let bytes = self.apply_here(entry)?;
@@ -220,20 +218,15 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Records the first failure, in our words, and returns it for openraft, which stops.
-    fn fail(&self, trouble: &Trouble) -> io::Error {
-        fail(&self.trouble, trouble)
-    }
-
-    /// The group's level, as of the last applied entry.
-    pub(crate) fn level(&self) -> &Arc<GroupLevel> {
-        &self.level
+    /// Records the first failure for the operator, and returns it for openraft, which stops.
+    fn fail(&self, error: &StorageError) -> io::Error {
+        fail(&self.failure, error)
     }
 
     fn raise(&self, to: Level) -> Result<(), io::Error> {
         if to > LEVEL_MAX {
             let what = format!("feature level {to} of group {}", self.group);
-            return Err(self.fail(&Trouble::newer(what)));
+            return Err(self.fail(&StorageError::newer(what)));
         }
         let from = self.level.get();
         self.level.raise_to(to);
@@ -243,7 +236,7 @@ impl StateMachine {
     }
 
     async fn apply_entry(&mut self, entry: Entry) -> Result<u64, io::Error> {
-        let id = entry.log_id;
+        let id = self.next_id(&entry);
         let payload = match entry.payload {
             EntryPayload::Normal(Payload(payload)) if is_large(payload.len()) => payload,
             payload => return self.apply_here(Entry { payload, ..entry }),
@@ -257,7 +250,7 @@ impl StateMachine {
     }
 
     fn apply_here(&mut self, entry: Entry) -> Result<u64, io::Error> {
-        let id = entry.log_id;
+        let id = self.next_id(&entry);
         let mut bytes = 0;
         match entry.payload {
             EntryPayload::Blank => {}
@@ -277,13 +270,19 @@ impl StateMachine {
         Ok(bytes)
     }
 
+    fn next_id(&self, entry: &Entry) -> LogId {
+        let is_new = self.applied.is_none_or(|last| last.index < entry.log_id.index);
+        assert!(is_new, "entries are applied in order, and once");
+        entry.log_id
+    }
+
     fn cannot_apply(&self, id: LogId, unreadable: Unreadable) -> io::Error {
         let (group, index, term) = (self.group, id.index(), id.committed_leader_id().term);
         self.fail(&match unreadable {
             Unreadable::Newer => {
-                Trouble::newer(format!("entry {index} of term {term} in group {group}"))
+                StorageError::newer(format!("entry {index} of term {term} in group {group}"))
             }
-            Unreadable::Malformed(what) => Trouble::Stopped(format!(
+            Unreadable::Malformed(what) => StorageError::Stopped(format!(
                 "group {group} cannot apply entry {index} of term {term}: {what}"
             )),
         })
@@ -294,7 +293,7 @@ fn apply(machine: &dyn Machine, id: LogId, payload: &Bytes) -> Result<(), Unread
     machine.apply(Committed { index: id.index(), term: id.committed_leader_id().term, payload })
 }
 
-/// Continues after the tasks that are ready. Other than tokio's `yield_now` it does not ask the system for events.
+/// Yields to the tasks that are ready. Unlike tokio's `yield_now`, it does not poll for I/O events.
 async fn let_ready_tasks_run() {
     let mut has_waited = false;
     poll_fn(|context| {
@@ -307,37 +306,37 @@ async fn let_ready_tasks_run() {
     .await;
 }
 
-fn fail(first: &OnceLock<String>, trouble: &Trouble) -> io::Error {
-    let message = trouble.to_string();
+fn fail(first: &OnceLock<String>, error: &StorageError) -> io::Error {
+    let message = error.to_string();
     // Only the first failure is the cause; later ones are its consequences.
     let _ = first.set(message.clone());
     io::Error::other(message)
 }
 
 /// Replaces the machine's state by a checkpoint's.
-fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> Result<(), Trouble> {
+fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> Result<(), StorageError> {
     let mut corrupt = None;
     let mut units = from.units().map(|unit| {
-        unit.map_err(|trouble| {
-            let message = trouble.to_string();
-            corrupt = Some(trouble);
+        unit.map_err(|error| {
+            let message = error.to_string();
+            corrupt = Some(error);
             message
         })
     });
     let restored = machine.restore(&mut units);
     drop(units);
     match (corrupt, restored) {
-        (Some(trouble), _) => Err(trouble),
+        (Some(error), _) => Err(error),
         (None, Ok(())) => {
             machine.restored(from.manifest().last.map_or(0, |id| id.index()));
             Ok(())
         }
         (None, Err(Unreadable::Newer)) => {
-            Err(Trouble::newer(format!("the checkpoint of group {group}")))
+            Err(StorageError::newer(format!("the checkpoint of group {group}")))
         }
-        (None, Err(Unreadable::Malformed(what))) => {
-            Err(Trouble::Corrupt(format!("group {group} cannot restore its checkpoint: {what}")))
-        }
+        (None, Err(Unreadable::Malformed(what))) => Err(StorageError::Corrupt(format!(
+            "group {group} cannot restore its checkpoint: {what}"
+        ))),
     }
 }
 
@@ -403,7 +402,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             level: self.level.get(),
             growth: Arc::clone(&self.growth),
             last_made: Arc::clone(&self.last_made),
-            trouble: Arc::clone(&self.trouble),
+            failure: Arc::clone(&self.failure),
         }
     }
 
@@ -420,12 +419,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if !checkpoint.is_current() && !checkpoints.make_current(&checkpoint)? {
                 let what =
                     format!("group {group}: the received checkpoint is older than the current one");
-                return Err(Trouble::Stopped(what));
+                return Err(StorageError::Stopped(what));
             }
             restore(group, &*machine, &checkpoint)
         });
         *self.last_made.lock() = None;
-        installed.await.map_err(io::Error::other)?.map_err(|trouble| self.fail(&trouble))?;
+        installed.await.map_err(io::Error::other)?.map_err(|error| self.fail(&error))?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.level.raise_to(level);
@@ -451,7 +450,7 @@ pub(crate) struct Builder {
     level: Level,
     growth: Arc<LogGrowth>,
     last_made: Arc<Mutex<Option<(u64, Checkpoint)>>>,
-    trouble: Arc<OnceLock<String>>,
+    failure: Arc<OnceLock<String>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
@@ -465,10 +464,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let built =
             background(move || build(&checkpoints, pinned, base, applied, group, &last_made));
         let built = match built.await {
-            Err(trouble) if self.checkpoints.can_postpone(&trouble, self.level) => {
-                self.postpone(&trouble)
+            Err(error) if self.checkpoints.can_postpone(&error, self.level) => {
+                self.postpone(&error)
             }
-            built => built.map_err(|trouble| fail(&self.trouble, &trouble))?,
+            built => built.map_err(|error| fail(&self.failure, &error))?,
         };
         Ok(snapshot(built))
     }
@@ -476,12 +475,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 impl Builder {
     /// Keeps the old checkpoint, and tells the operator what to do.
-    fn postpone(&self, trouble: &Trouble) -> Checkpoint {
+    fn postpone(&self, error: &StorageError) -> Checkpoint {
         let old = self.checkpoints.current().expect("there is one to be moved");
         tracing::warn!(
             "the disk has no room to move the checkpoints to their new format: free up to {} MiB, \
              or use a larger disk (the node keeps the old ones, and tries again in {} minutes): \
-             {trouble}",
+             {error}",
             (old.bytes() + FREE_BYTES_MIN) >> 20,
             RETRY_INTERVAL.as_secs() / 60,
         );
@@ -503,7 +502,7 @@ fn build(
     applied: Option<LogId>,
     (membership, level): (StoredMembership, Level),
     last_made: &Mutex<Option<(u64, Checkpoint)>>,
-) -> Result<Checkpoint, Trouble> {
+) -> Result<Checkpoint, StorageError> {
     let mut draft = checkpoints.draft(base, level);
     let mut progress = MoveProgress::new(checkpoints, level);
     while let Some((unit, bytes)) = pinned.next_unit() {

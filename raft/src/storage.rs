@@ -4,18 +4,18 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::checkpoint::{CheckpointStore, SledStore, Stores};
+use crate::checkpoint::Stores;
 use crate::disk::{Disk, RealDisk, state_file};
+use crate::legacy::records::CheckpointStore;
+use crate::legacy::{self, SLED_DIR};
 use crate::log::{GroupLog, Log, LogOptions, PersistentState};
-use crate::marks::Folder;
-use crate::refill::Refill;
-use crate::{Fsync, GroupId, NodeId, Trouble};
+use crate::recovery::marks::Folder;
+use crate::recovery::refill::Refill;
+use crate::{Fsync, GroupId, NodeId, StorageError};
 
 /// Where the log is, in the data directory.
 const LOG_DIR: &str = "log";
-/// Where the checkpoints of version 0.1.0 are, in the data directory.
-const CHECKPOINT_DIR: &str = "checkpoints";
-/// Where the checkpoints are from feature level 1 on, in the data directory.
+/// Where the checkpoints are, in the data directory.
 const PACKS_DIR: &str = "packs";
 
 /// Where a node keeps its data, and to which node and cluster the data belongs.
@@ -45,9 +45,9 @@ pub struct Storage {
 impl Storage {
     /// Opens or makes the storage; blocks on the disk. Refuses the directory of another cluster
     /// or node, and one it cannot read.
-    pub fn open(options: &StorageOptions) -> Result<Storage, Trouble> {
+    pub fn open(options: &StorageOptions) -> Result<Storage, StorageError> {
         let made = fs::create_dir_all(&options.dir);
-        made.map_err(|error| Trouble::Io {
+        made.map_err(|error| StorageError::Io {
             what: "make the data directory",
             path: options.dir.clone(),
             error,
@@ -58,11 +58,11 @@ impl Storage {
         let mut log = open_log()?;
         let refill = Refill::open(&options.dir)?;
         if refill.is_asked() {
-            refill.record_promises(&log.persistent_states())?;
+            refill.record_lost_states(&log.persistent_states())?;
         }
         if refill.is_moving() {
             drop(log);
-            refill.set_aside(&[LOG_DIR, CHECKPOINT_DIR, PACKS_DIR])?;
+            refill.set_aside(&[LOG_DIR, SLED_DIR, PACKS_DIR])?;
             log = open_log()?;
             refill.moved()?;
         }
@@ -70,13 +70,7 @@ impl Storage {
         let packs = RealDisk::open(&packs_dir)
             .map_err(|error| state_file::cannot("open", &packs_dir, error))?
             .without_sync_times();
-        let records_dir = options.dir.join(CHECKPOINT_DIR);
-        let records: Option<Arc<dyn CheckpointStore>> = if Stores::is_all_in_packs(&packs)? {
-            state_file::remove(&records_dir)?;
-            None
-        } else {
-            Some(Arc::new(SledStore::open(&records_dir)?))
-        };
+        let records = legacy::open_store(&options.dir, &packs)?;
         let (cluster, node) = (&options.cluster, options.node);
         let storage = Storage::from_parts(log, Arc::new(packs), records, cluster, node)?;
         Ok(storage.with(refill, Folder::open(&options.dir)?))
@@ -89,7 +83,7 @@ impl Storage {
         records: Option<Arc<dyn CheckpointStore>>,
         cluster: &str,
         node: NodeId,
-    ) -> Result<Storage, Trouble> {
+    ) -> Result<Storage, StorageError> {
         let began_empty = log.groups().is_empty();
         let stores = Stores::open(packs, records, cluster, node, began_empty)?;
         let stores = stores.with_level(log.level());
@@ -97,12 +91,12 @@ impl Storage {
             log: Arc::new(log),
             stores: Arc::new(stores),
             refill: Arc::default(),
-            folder: Arc::new(Folder::nowhere()),
+            folder: Arc::new(Folder::placeholder()),
             began_empty,
         })
     }
 
-    /// The same, with what is known of its data folder.
+    /// Adds the recovery state of its data folder.
     pub(crate) fn with(self, refill: Refill, folder: Folder) -> Storage {
         Storage { refill: Arc::new(refill), folder: Arc::new(folder), ..self }
     }

@@ -9,8 +9,7 @@ const BUCKETS: usize = 32;
 /// Counts durations by their length.
 #[derive(Debug)]
 pub(crate) struct Recorder {
-    /// The first counts durations below a microsecond, each other one those up to twice the limit of the
-    /// one before.
+    /// The first bucket counts durations below a microsecond; each further one doubles the limit.
     counts: [AtomicU64; BUCKETS],
     total_us: AtomicU64,
 }

@@ -16,9 +16,9 @@ use std::io;
 
 use crate::checksum::crc32c;
 use crate::disk::{Disk, File};
-use crate::{GroupId, Trouble};
+use crate::{GroupId, StorageError};
 
-/// See the module's documentation.
+/// The format that this version writes.
 const FORMAT: u32 = 1;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const VERSION_BYTES: usize = 32;
@@ -55,20 +55,27 @@ impl Label {
     }
 
     /// Checks the beginning of a file.
-    pub(super) fn check(&self, disk: &dyn Disk, name: &str, found: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn check(
+        &self,
+        disk: &dyn Disk,
+        name: &str,
+        found: &[u8],
+    ) -> Result<(), StorageError> {
         let shown = disk.path(name).display().to_string();
         let Some(header) = found.get(..HEADER_BYTES).filter(|header| has_valid_checksum(header))
         else {
-            return Err(Trouble::Corrupt(format!("{shown} is corrupt at offset 0: its header")));
+            return Err(StorageError::Corrupt(format!(
+                "{shown} is corrupt at offset 0: its header"
+            )));
         };
         let format = header[8..12].try_into().expect("four bytes");
         if header[..8] == self.magic && u32::from_le_bytes(format) > FORMAT {
-            return Err(Trouble::Newer { what: shown, version: version_of(header) });
+            return Err(StorageError::Newer { what: shown, version: version_of(header) });
         }
         // Any version may have written it; everything else must be as this version writes it.
         let ours = self.header();
         if header[..VERSION_AT] != ours[..VERSION_AT] {
-            return Err(Trouble::Corrupt(format!("{shown} has another file's content")));
+            return Err(StorageError::Corrupt(format!("{shown} has another file's content")));
         }
         Ok(())
     }
@@ -87,22 +94,22 @@ fn has_valid_checksum(bytes: &[u8]) -> bool {
 
 /// Replaces a small file, durably.
 ///
-/// After `Trouble::Io` the file is unchanged. After any other error a restart may find the old file or the
+/// After `StorageError::Io` the file is unchanged. After any other error a restart may find the old file or the
 /// new one, so the node has to stop.
 pub(super) fn replace(
     disk: &dyn Disk,
     name: &str,
     label: &Label,
     content: &[u8],
-) -> Result<(), Trouble> {
+) -> Result<(), StorageError> {
     let aside = format!("{name}{TEMPORARY_SUFFIX}");
     let mut bytes = label.header();
     bytes.extend_from_slice(content);
     bytes.extend(crc32c(&bytes).to_le_bytes());
     write_aside(disk, &aside, &bytes).map_err(|error| cannot("write", disk, &aside, error))?;
-    disk.rename(&aside, name).and_then(|()| disk.sync_dir()).map_err(|error| {
+    disk.rename_durably(&aside, name).map_err(|error| {
         let path = disk.path(name);
-        Trouble::Stopped(format!("cannot replace {}: {error}", path.display()))
+        StorageError::Stopped(format!("cannot replace {}: {error}", path.display()))
     })
 }
 
@@ -120,14 +127,18 @@ fn write_aside(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
 
 /// A small file as it was read.
 #[derive(Debug)]
-pub(super) struct Small {
+pub(super) struct SmallFile {
     pub(super) content: Vec<u8>,
     /// The version that wrote it.
     pub(super) version: String,
 }
 
 /// Reads and checks a small file; `None`: there is none.
-pub(super) fn read(disk: &dyn Disk, name: &str, label: &Label) -> Result<Option<Small>, Trouble> {
+pub(super) fn read(
+    disk: &dyn Disk,
+    name: &str,
+    label: &Label,
+) -> Result<Option<SmallFile>, StorageError> {
     let mut bytes = match disk.open(name).and_then(|file| read_all(&*file)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| cannot("read", disk, name, error))?,
@@ -135,11 +146,11 @@ pub(super) fn read(disk: &dyn Disk, name: &str, label: &Label) -> Result<Option<
     label.check(disk, name, &bytes)?;
     if bytes.len() < HEADER_BYTES + CHECKSUM_BYTES || !has_valid_checksum(&bytes) {
         let shown = disk.path(name).display().to_string();
-        return Err(Trouble::Corrupt(format!("{shown} is corrupt at offset {HEADER_BYTES}")));
+        return Err(StorageError::Corrupt(format!("{shown} is corrupt at offset {HEADER_BYTES}")));
     }
     bytes.truncate(bytes.len() - CHECKSUM_BYTES);
     let content = bytes.split_off(HEADER_BYTES);
-    Ok(Some(Small { content, version: version_of(&bytes) }))
+    Ok(Some(SmallFile { content, version: version_of(&bytes) }))
 }
 
 fn read_all(file: &dyn File) -> io::Result<Vec<u8>> {
@@ -148,8 +159,13 @@ fn read_all(file: &dyn File) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-pub(super) fn cannot(what: &'static str, disk: &dyn Disk, name: &str, error: io::Error) -> Trouble {
-    Trouble::Io { what, path: disk.path(name), error }
+pub(super) fn cannot(
+    what: &'static str,
+    disk: &dyn Disk,
+    name: &str,
+    error: io::Error,
+) -> StorageError {
+    StorageError::Io { what, path: disk.path(name), error }
 }
 
 #[cfg(test)]
@@ -172,7 +188,7 @@ mod tests {
         );
         // Whether it is newer can be told only if the header is whole.
         disk.flip("file", 8 * 8);
-        assert!(matches!(read(&disk, "file", &LABEL), Err(Trouble::Corrupt(_))));
+        assert!(matches!(read(&disk, "file", &LABEL), Err(StorageError::Corrupt(_))));
     }
 
     #[test]
@@ -185,11 +201,11 @@ mod tests {
         let bits = disk.open("file").unwrap().len().unwrap() * 8;
         for bit in 0..bits {
             disk.flip("file", bit);
-            let trouble = read(&disk, "file", &LABEL).unwrap_err();
-            assert!(trouble.to_string().starts_with("sim/file "), "bit {bit}: {trouble}");
+            let error = read(&disk, "file", &LABEL).unwrap_err();
+            assert!(error.to_string().starts_with("sim/file "), "bit {bit}: {error}");
             disk.flip("file", bit);
         }
         let other = Label { group: 4, ..LABEL };
-        assert!(matches!(read(&disk, "file", &other), Err(Trouble::Corrupt(_))));
+        assert!(matches!(read(&disk, "file", &other), Err(StorageError::Corrupt(_))));
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use crate::checksum::{crc32c, crc32c_append};
 use crate::types::{LogId, StoredMembership};
 use crate::wire::{self, Malformed};
-use crate::{Level, Trouble, UnitId, pb};
+use crate::{Level, StorageError, UnitId, pb};
 
 /// The size of every chunk but a unit's last. Version 0.1.0 accepts no other from a peer.
-pub(super) const CHUNK_BYTES: usize = 64 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Describes a checkpoint: its last entry, and where each unit is.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,19 +37,24 @@ pub(crate) struct Unit {
     /// crc32c of all its bytes.
     pub(crate) checksum: u32,
     /// Where in its pack it is; zeros outside of packs.
-    pub(super) range: ByteRange,
+    pub(crate) range: ByteRange,
 }
 
 /// A part of a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct ByteRange {
+pub(crate) struct ByteRange {
     pub(super) offset: u64,
     pub(super) bytes: u64,
 }
 
 impl Unit {
     /// Adds the unit's next chunk to its size and checksum.
-    pub(super) fn append(&mut self, id: UnitId, number: u32, data: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn append(
+        &mut self,
+        id: UnitId,
+        number: u32,
+        data: &[u8],
+    ) -> Result<(), StorageError> {
         let cut_short = !self.bytes.is_multiple_of(CHUNK_BYTES as u64);
         if number != self.chunks || cut_short || data.is_empty() || data.len() > CHUNK_BYTES {
             return Err(out_of_order(id, number));
@@ -62,10 +67,10 @@ impl Unit {
 
     /// Joins the unit from its chunks, each of which was checked; `None`: together they are not what this
     /// describes.
-    pub(super) fn join(
+    pub(crate) fn join(
         &self,
-        chunk: impl Fn(u32) -> Result<Vec<u8>, Trouble>,
-    ) -> Result<Option<Vec<u8>>, Trouble> {
+        chunk: impl Fn(u32) -> Result<Vec<u8>, StorageError>,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
         // The size is from a checked manifest, which says what we wrote.
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes).unwrap_or_default());
         for number in 0..self.chunks {
@@ -76,8 +81,8 @@ impl Unit {
     }
 }
 
-pub(super) fn out_of_order(id: UnitId, number: u32) -> Trouble {
-    Trouble::Refused(format!("chunk {number} of unit {id} came out of order"))
+pub(super) fn out_of_order(id: UnitId, number: u32) -> StorageError {
+    StorageError::Refused(format!("chunk {number} of unit {id} came out of order"))
 }
 
 impl Manifest {
@@ -131,7 +136,7 @@ impl Manifest {
     }
 
     /// Whether a chunk belongs to this checkpoint.
-    pub(super) fn names(&self, generation: u64, unit: UnitId, chunk: u32) -> bool {
+    pub(crate) fn names(&self, generation: u64, unit: UnitId, chunk: u32) -> bool {
         let found = self.units.get(&unit);
         found.is_some_and(|unit| unit.generation == generation && chunk < unit.chunks)
     }

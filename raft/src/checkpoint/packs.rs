@@ -29,11 +29,12 @@ use prost::Message;
 
 pub(crate) use self::pack::FREE_BYTES_MIN;
 use self::pack::{Pack, Writer};
-use super::file::{self, Label, Small, cannot};
+use super::file::{self, Label, SmallFile, cannot};
 use super::manifest::{ByteRange, CHUNK_BYTES, Manifest, Unit, out_of_order};
 use crate::disk::Disk;
 use crate::types::{LogId, StoredMembership};
-use crate::{GroupId, LEVEL_MAX, Level, Trouble, UnitId, pb};
+use crate::wire::Malformed;
+use crate::{GroupId, LEVEL_MAX, Level, StorageError, UnitId, pb};
 
 const MANIFEST_MAGIC: [u8; 8] = *b"rf-mani\n";
 const MANIFEST_SUFFIX: &str = ".manifest";
@@ -74,7 +75,7 @@ pub(super) fn manifest_name(group: GroupId) -> String {
 }
 
 /// Whether any group has a checkpoint here.
-pub(super) fn is_any(disk: &dyn Disk) -> Result<bool, Trouble> {
+pub(super) fn is_any(disk: &dyn Disk) -> Result<bool, StorageError> {
     let names = disk.list().map_err(|error| cannot("list", disk, "", error))?;
     Ok(names.iter().any(|name| name.ends_with(MANIFEST_SUFFIX)))
 }
@@ -85,7 +86,7 @@ fn label(group: GroupId) -> Label {
 
 impl Packs {
     /// Reads a group's manifest and removes what a crash left behind.
-    pub(super) fn open(disk: Arc<dyn Disk>, group: GroupId) -> Result<Arc<Packs>, Trouble> {
+    pub(super) fn open(disk: Arc<dyn Disk>, group: GroupId) -> Result<Arc<Packs>, StorageError> {
         let manifest_name = manifest_name(group);
         let manifest = match file::read(&*disk, &manifest_name, &label(group))? {
             None => None,
@@ -142,11 +143,11 @@ impl Packs {
     }
 
     /// Makes a finished checkpoint the current one, durably.
-    pub(super) fn make_current(&self, to: &Arc<Packed>) -> Result<(), Trouble> {
+    pub(super) fn make_current(&self, to: &Arc<Packed>) -> Result<(), StorageError> {
         let mut gc = self.gc.lock();
         let (name, content) = (manifest_name(self.group), encode(&to.manifest));
         let replaced = file::replace(&*self.disk, &name, &label(self.group), &content);
-        gc.is_unsure |= matches!(replaced, Err(Trouble::Stopped(_)));
+        gc.is_unsure |= matches!(replaced, Err(StorageError::Stopped(_)));
         replaced?;
         *self.current.write() = Some(Arc::clone(to));
         self.sweep(&mut gc);
@@ -179,11 +180,16 @@ impl Packed {
         self.packs.get(&unit.generation).expect("a manifest comes with all packs that it names")
     }
 
-    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, Trouble> {
+    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
         self.pack(unit).unit(id, unit)
     }
 
-    pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> Result<Vec<u8>, Trouble> {
+    pub(super) fn chunk(
+        &self,
+        id: UnitId,
+        unit: &Unit,
+        number: u32,
+    ) -> Result<Vec<u8>, StorageError> {
         self.pack(unit).chunk(id, unit, number)
     }
 }
@@ -201,17 +207,17 @@ fn encode(manifest: &Manifest) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Result<Manifest, String> {
-    let cut_off = || "it is cut off".to_owned();
-    let (message_bytes, rest) = bytes.split_first_chunk().ok_or_else(cut_off)?;
+fn decode(bytes: &[u8]) -> Result<Manifest, Malformed> {
+    let cut_off = Malformed("it is cut off");
+    let (message_bytes, rest) = bytes.split_first_chunk().ok_or(cut_off)?;
     let message_bytes = usize::try_from(u64::from_le_bytes(*message_bytes)).unwrap_or(usize::MAX);
-    let (message, ranges) = rest.split_at_checked(message_bytes).ok_or_else(cut_off)?;
-    let message = pb::Manifest::decode(message).map_err(|error| error.to_string())?;
-    let mut manifest = Manifest::decode(message).map_err(|error| error.to_string())?;
+    let (message, ranges) = rest.split_at_checked(message_bytes).ok_or(cut_off)?;
+    let message = pb::Manifest::decode(message).map_err(|_| Malformed("it is not a manifest"))?;
+    let mut manifest = Manifest::decode(message)?;
     let (ranges, rest) = ranges.as_chunks::<8>();
     let (ranges, odd) = ranges.as_chunks::<2>();
     if ranges.len() != manifest.units.len() || !rest.is_empty() || !odd.is_empty() {
-        return Err("it does not say where each unit is".to_owned());
+        return Err(Malformed("it does not say where each unit is"));
     }
     for (unit, [offset, bytes]) in manifest.units.values_mut().zip(ranges) {
         unit.range =
@@ -221,12 +227,13 @@ fn decode(bytes: &[u8]) -> Result<Manifest, String> {
 }
 
 /// The manifest in this file, if this version understands the group's data.
-fn checked(disk: &dyn Disk, name: &str, small: &Small) -> Result<Manifest, Trouble> {
+fn checked(disk: &dyn Disk, name: &str, small: &SmallFile) -> Result<Manifest, StorageError> {
     let shown = disk.path(name).display().to_string();
-    let manifest = decode(&small.content)
-        .map_err(|what| Trouble::Corrupt(format!("{shown} cannot be decoded: {what}")))?;
+    let manifest = decode(&small.content).map_err(|Malformed(what)| {
+        StorageError::Corrupt(format!("{shown} cannot be decoded: {what}"))
+    })?;
     if manifest.level > LEVEL_MAX {
-        return Err(Trouble::Newer { what: shown, version: small.version.clone() });
+        return Err(StorageError::Newer { what: shown, version: small.version.clone() });
     }
     Ok(manifest)
 }
@@ -246,7 +253,7 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Writes a unit; without bytes: it became empty.
-    pub(super) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
         self.end_unit();
         self.units.insert(id, self.empty_unit());
         for (number, chunk) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
@@ -261,7 +268,7 @@ impl Draft {
         id: UnitId,
         number: u32,
         data: &[u8],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), StorageError> {
         if self.writer.as_ref().and_then(Writer::unit) != Some(id) {
             self.end_unit();
             if number != 0 {
@@ -277,7 +284,7 @@ impl Draft {
         Unit { generation: self.number, ..Unit::default() }
     }
 
-    fn writer(&mut self) -> Result<&mut Writer, Trouble> {
+    fn writer(&mut self) -> Result<&mut Writer, StorageError> {
         if self.writer.is_none() {
             let Packs { disk, group, gc, .. } = &*self.packs;
             let writer = Writer::create(disk, *group, self.number, self.leaves_room)?;
@@ -299,7 +306,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Arc<Packed>, Trouble> {
+    ) -> Result<Arc<Packed>, StorageError> {
         self.end_unit();
         let mut units =
             self.base.as_ref().map_or_else(BTreeMap::new, |base| base.manifest.units.clone());
@@ -328,7 +335,10 @@ impl Draft {
     }
 
     /// Writes the live units of old packs again that are not worth keeping.
-    fn rewrite_live_units(&mut self, units: &mut BTreeMap<UnitId, Unit>) -> Result<(), Trouble> {
+    fn rewrite_live_units(
+        &mut self,
+        units: &mut BTreeMap<UnitId, Unit>,
+    ) -> Result<(), StorageError> {
         let Some(base) = self.base.clone() else { return Ok(()) };
         let mut used: BTreeMap<u64, u64> = base.packs.keys().map(|number| (*number, 0)).collect();
         for unit in units.values() {

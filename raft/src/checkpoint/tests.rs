@@ -2,9 +2,9 @@
 
 use proptest::prelude::*;
 
-use super::records::BATCH_BYTES_MAX;
 use super::*;
 use crate::SimDisk;
+use crate::legacy::records::{BATCH_BYTES_MAX, Batch, CheckpointStore, MemoryStore};
 use crate::types::{CommittedLeaderId, LogId, StoredMembership};
 
 fn last(index: u64) -> Option<LogId> {
@@ -16,7 +16,7 @@ fn write(
     base: Option<Checkpoint>,
     index: u64,
     units: &[(UnitId, Vec<u8>)],
-) -> Result<Checkpoint, Trouble> {
+) -> Result<Checkpoint, StorageError> {
     let mut draft = checkpoints.draft(base, 0);
     for (id, bytes) in units {
         draft.put_unit(*id, bytes)?;
@@ -34,7 +34,7 @@ fn reopened(store: &Arc<MemoryStore>) -> Arc<Checkpoints> {
     open(store).unwrap()
 }
 
-fn open(store: &Arc<MemoryStore>) -> Result<Arc<Checkpoints>, Trouble> {
+fn open(store: &Arc<MemoryStore>) -> Result<Arc<Checkpoints>, StorageError> {
     let records = Records::open(Arc::clone(store) as Arc<dyn CheckpointStore>, 7)?;
     let packs = Packs::open(Arc::new(SimDisk::default()), 7)?;
     Ok(Checkpoints::new(packs, Some(records), Arc::default()))
@@ -110,7 +110,7 @@ fn damage_is_noticed_wherever_it_is() {
             assert!(store.flip(&key, bit));
             let read = open(&store)
                 .and_then(|c| c.current().unwrap().units().collect::<Result<Vec<_>, _>>());
-            let Err(Trouble::Corrupt(what)) = read else { panic!("{key:?} {bit}: unnoticed") };
+            let Err(StorageError::Corrupt(what)) = read else { panic!("{key:?} {bit}: unnoticed") };
             assert!(what.contains("checkpoint"), "{what}");
         }
         let store = fresh();
@@ -129,7 +129,7 @@ fn a_disk_that_cannot_flush_stops_the_checkpoint() {
     let store = Arc::new(MemoryStore::default());
     let checkpoints = reopened(&store);
     store.break_disk();
-    assert!(matches!(write(&checkpoints, None, 1, &[(1, vec![1])]), Err(Trouble::Io { .. })));
+    assert!(matches!(write(&checkpoints, None, 1, &[(1, vec![1])]), Err(StorageError::Io { .. })));
     assert!(checkpoints.current().is_none());
 }
 

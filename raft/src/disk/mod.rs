@@ -36,6 +36,11 @@ pub(crate) trait Disk: Debug + Send + Sync + 'static {
     fn list(&self) -> io::Result<Vec<String>>;
     /// Makes creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
+    /// The last step of an atomic write: gives a synced file its name, durably.
+    fn rename_durably(&self, from: &str, to: &str) -> io::Result<()> {
+        self.rename(from, to)?;
+        self.sync_dir()
+    }
     /// Whether there is a file of this name, as far as can be told.
     fn has(&self, name: &str) -> bool {
         !matches!(self.open(name), Err(error) if error.kind() == io::ErrorKind::NotFound)

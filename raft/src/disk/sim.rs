@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fastrand::Rng;
 use parking_lot::Mutex;
 
 use super::{Disk, File};
@@ -72,7 +73,8 @@ struct State {
     free_bytes: Option<u64>,
     lie: SkippedSyncs,
     sync_time_max: Duration,
-    sync_times: Random,
+    /// `None`: syncs take no time.
+    sync_times: Option<Rng>,
     hang: Hang,
 }
 
@@ -147,7 +149,8 @@ impl SimDisk {
     /// Chooses by `seed` how long syncs take, where a task does them, and which syncs are only pretended.
     pub fn behave(&self, seed: u64, sync_time_max: Duration, lie: SkippedSyncs) {
         let mut state = self.state.lock();
-        (state.sync_times, state.sync_time_max, state.lie) = (Random(seed), sync_time_max, lie);
+        (state.sync_times, state.sync_time_max, state.lie) =
+            (Some(Rng::with_seed(seed)), sync_time_max, lie);
     }
 
     /// Lets the log's writes and syncs hang, or go on.
@@ -168,7 +171,9 @@ impl SimDisk {
     pub(crate) fn sync_time(&self) -> Duration {
         let mut state = self.state.lock();
         let micros_max = state.sync_time_max.as_micros() as usize;
-        Duration::from_micros(state.sync_times.below(micros_max + 1) as u64)
+        Duration::from_micros(
+            state.sync_times.as_mut().map_or(0, |random| random.usize(..=micros_max)) as u64,
+        )
     }
 
     /// Starts the process again on a machine that went on running: nothing is lost, and nothing
@@ -199,7 +204,7 @@ impl SimDisk {
     /// What a restarted machine finds.
     pub fn after_crash(&self, survival: Survival) -> SimDisk {
         let state = self.state.lock();
-        let mut random = Random(match survival {
+        let mut random = Rng::with_seed(match survival {
             Survival::Torn { seed } => seed,
             Survival::Lost | Survival::Kept => 0,
         });
@@ -207,7 +212,7 @@ impl SimDisk {
         let kept_changes = match survival {
             Survival::Lost => 0,
             Survival::Kept => state.unsynced_names.len(),
-            Survival::Torn { .. } => random.below(state.unsynced_names.len() + 1),
+            Survival::Torn { .. } => random.usize(..state.unsynced_names.len() + 1),
         };
         for change in &state.unsynced_names[..kept_changes] {
             apply_name_change(&mut names, change);
@@ -239,9 +244,11 @@ impl SimDisk {
             let synced = state.files[*file].durable.iter().enumerate();
             places.extend(synced.filter(|(_, byte)| **byte != 0).map(|(at, _)| (name, at)));
         }
-        let mut random = Random(seed);
-        let Some((name, at)) = places.get(random.below(places.len().max(1))) else { return false };
-        let (name, bit) = ((*name).clone(), *at as u64 * 8 + random.below(8) as u64);
+        let mut random = Rng::with_seed(seed);
+        let Some((name, at)) = places.get(random.usize(..places.len().max(1))) else {
+            return false;
+        };
+        let (name, bit) = ((*name).clone(), *at as u64 * 8 + random.usize(..8) as u64);
         drop(state);
         self.flip(&name, bit);
         true
@@ -260,7 +267,7 @@ impl SimDisk {
     }
 }
 
-fn survivors(contents: &Contents, survival: Survival, random: &mut Random) -> Vec<u8> {
+fn survivors(contents: &Contents, survival: Survival, random: &mut Rng) -> Vec<u8> {
     let mut bytes = contents.durable.clone();
     for (offset, data) in &contents.unsynced {
         match survival {
@@ -272,7 +279,7 @@ fn survivors(contents: &Contents, survival: Survival, random: &mut Random) -> Ve
                     // Up to the next boundary of a sector of the file.
                     let step = SECTOR_BYTES - (offset + at) % SECTOR_BYTES;
                     let end = data.len().min(at + step);
-                    if random.below(2) == 1 {
+                    if random.usize(..2) == 1 {
                         overwrite(&mut bytes, offset + at, &data[at..end]);
                     }
                     at = end;
@@ -303,20 +310,6 @@ fn apply_name_change(names: &mut BTreeMap<String, usize>, change: &NameChange) {
         NameChange::Remove(name) => {
             names.remove(name);
         }
-    }
-}
-
-/// A small generator (splitmix64); the quality of its numbers does not matter, their replay does.
-#[derive(Debug, Default)]
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
     }
 }
 

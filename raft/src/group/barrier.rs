@@ -53,6 +53,7 @@ impl Barrier {
 
     fn next(&self) -> Option<Vec<oneshot::Sender<Answer>>> {
         let mut state = self.state.lock();
+        assert!(state.running, "only the reader that `join` chose runs rounds");
         state.running = !state.waiting.is_empty();
         state.running.then(|| std::mem::take(&mut state.waiting))
     }

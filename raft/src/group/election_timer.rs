@@ -3,7 +3,7 @@
 //! A follower that heard from its leader grants no vote, not even its own, during its vote lease
 //! (`Timing`); see `lease`. When the lease expires it stands at once, since waiting longer would only
 //! prolong the outage. On a busy machine the leader's messages come late, and a replica may be late to notice
-//! them; then it waits longer (`leader_silence`). Followers take turns in the order of their ids: the random
+//! them; then it waits longer (`leader_silence`). Followers stand one by one, in the order of their ids: the random
 //! timeouts of the Raft paper would add a good part of the vote lease on average, and still split the votes
 //! now and then.
 //!
@@ -18,6 +18,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use tokio::time::{Instant, timeout_at};
 
+use super::leader_silence::LeaderSilence;
 use super::{Group, GroupRaft, Inner, Timing};
 use crate::NodeId;
 use crate::types::TypeConfig;
@@ -27,16 +28,16 @@ use crate::types::TypeConfig;
 const LEASE_EXPIRY_SPREAD_MAX: Duration = Duration::from_millis(10);
 
 /// The longest that a replica waits for a late leader, in vote leases.
-const PATIENCE_MAX: u32 = 4;
+const LEADER_WAIT_MAX: u32 = 4;
 
 /// A replica that is later than this for its candidacy got no processor time. What the leader sent meanwhile is
 /// still in the socket.
 const STALL_MIN: Duration = Duration::from_millis(20);
 
 impl Timing {
-    /// From one follower's turn to the next one's: many round trips, so that the next one has usually heard
-    /// of a candidate before its own turn, yet short compared with the vote lease.
-    fn turn_interval(&self) -> Duration {
+    /// The delay between two followers' candidacies: many round trips, so that the second has usually heard of the
+    /// first, yet short compared with the vote lease.
+    fn candidacy_stagger(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms) / 2
     }
 
@@ -51,19 +52,35 @@ impl Timing {
     }
 }
 
+/// What a replica has heard from leaders and candidates.
+pub(super) struct ElectionTimer {
+    /// The replica does not stand for election before this: it heard from a leader, or from another candidate.
+    no_candidacy_until: Instant,
+    /// When it last heard from a leader; `None`: not since it started.
+    pub(super) leader_heard_at: Option<Instant>,
+    leader_silence: LeaderSilence,
+}
+
+impl ElectionTimer {
+    pub(super) fn new(no_candidacy_until: Instant) -> ElectionTimer {
+        let leader_silence = LeaderSilence::new(Instant::now());
+        ElectionTimer { no_candidacy_until, leader_heard_at: None, leader_silence }
+    }
+}
+
 impl Inner {
     /// A leader's message was accepted.
     pub(super) fn heard_leader(&self) {
-        let (now, term) = (Instant::now(), self.term.load(Ordering::Relaxed));
-        *self.leader_heard_at.lock() = Some(now);
-        let silence_max = self.leader_silence.lock().heard(now, term);
-        let vote_lease = self.options.timing.vote_lease();
-        let patience = silence_max.clamp(vote_lease, vote_lease * PATIENCE_MAX);
-        self.postpone_candidacy(patience + LEASE_EXPIRY_SPREAD_MAX);
+        let mut timer = self.election_timer.lock();
+        let (now, vote_lease) = (Instant::now(), self.options.timing.vote_lease());
+        let silence_max = timer.leader_silence.heard(now, self.term.load(Ordering::Relaxed));
+        let wait = silence_max.clamp(vote_lease, vote_lease * LEADER_WAIT_MAX);
+        timer.leader_heard_at = Some(now);
+        timer.no_candidacy_until = now + wait + LEASE_EXPIRY_SPREAD_MAX;
     }
 
     fn postpone_candidacy(&self, time: Duration) {
-        *self.no_candidacy_until.lock() = Instant::now() + time;
+        self.election_timer.lock().no_candidacy_until = Instant::now() + time;
     }
 }
 
@@ -72,9 +89,9 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
     let inner = &group.inner;
     // A lease that this replica granted before it restarted may be valid until then.
     tokio::time::sleep_until(inner.no_vote_until).await;
-    if let Err(trouble) = inner.record_own_vote_lease().await {
+    if let Err(error) = inner.record_own_vote_lease().await {
         // The store has failed, and the next checkpoint, which would notice, may be hours away.
-        return group.fail(&trouble);
+        return group.fail(&error);
     }
     let timing = inner.options.timing;
     let mut server = raft.server_metrics();
@@ -84,9 +101,9 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
     // heard one since: at most once for each silence, and not at the start.
     let mut heard_before_stall = None;
     loop {
-        let (vote, turn) = {
+        let (vote, rank) = {
             let now = server.borrow_watched();
-            (now.vote, ElectionTurn::of(&now))
+            (now.vote, CandidacyRank::of(&now))
         };
         if vote != known {
             // There is a new leader or candidate, perhaps this replica.
@@ -97,22 +114,23 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
             });
             (known, asked) = (vote, None);
         }
-        let due = match turn {
-            _ if group.abstains() => None,
-            ElectionTurn::Leads | ElectionTurn::NotVoter => None,
+        let due = match rank {
+            _ if group.condition().abstains() => None,
+            CandidacyRank::Leads | CandidacyRank::NotVoter => None,
             // Checked again later: no event tells when the replica has what it lacked, or its disk answers.
-            _ if group.has_unknown_loss() || !group.is_filled() || group.disk_hangs() => {
+            _ if group.has_unknown_loss() || !group.may_lead() => {
                 Some(Instant::now() + timing.candidacy_timeout())
             }
-            ElectionTurn::OnlyVoter => {
+            CandidacyRank::OnlyVoter => {
                 Some(asked.map_or_else(Instant::now, |at| at + timing.candidacy_timeout()))
             }
-            ElectionTurn::Among { before, all } => {
-                let first = *inner.no_candidacy_until.lock() + timing.turn_interval() * before;
-                Some(asked.map_or(first, |at| first.max(at + timing.turn_interval() * all)))
+            CandidacyRank::Among { before, all } => {
+                let first = inner.election_timer.lock().no_candidacy_until
+                    + timing.candidacy_stagger() * before;
+                Some(asked.map_or(first, |at| first.max(at + timing.candidacy_stagger() * all)))
             }
         };
-        let heard = *inner.leader_heard_at.lock();
+        let heard = inner.election_timer.lock().leader_heard_at;
         let ended = match due {
             None => server.changed().await.is_err(),
             // Then everything is checked again: a leader may have been heard from meanwhile.
@@ -135,9 +153,9 @@ pub(super) async fn run_election_timer(group: Group, raft: GroupRaft) {
     }
 }
 
-/// A replica's turn among the voters that may succeed a leader.
+/// A replica's position in the order in which voters stand for election.
 #[derive(Debug, PartialEq, Eq)]
-enum ElectionTurn {
+enum CandidacyRank {
     Leads,
     NotVoter,
     /// It is the only voter.
@@ -149,25 +167,25 @@ enum ElectionTurn {
     },
 }
 
-impl ElectionTurn {
-    fn of(now: &RaftServerMetrics<TypeConfig>) -> ElectionTurn {
+impl CandidacyRank {
+    fn of(now: &RaftServerMetrics<TypeConfig>) -> CandidacyRank {
         if now.current_leader == Some(now.id) {
-            return ElectionTurn::Leads;
+            return CandidacyRank::Leads;
         }
         let voters: Vec<NodeId> = now.membership_config.membership().voter_ids().collect();
         // A voter that is being removed may have to complete the removal, as the only one that knows of it.
         let committed = now.committed_membership_config.membership();
         if !voters.contains(&now.id) && !committed.voter_ids().any(|id| id == now.id) {
-            return ElectionTurn::NotVoter;
+            return CandidacyRank::NotVoter;
         }
         if voters == [now.id] {
-            return ElectionTurn::OnlyVoter;
+            return CandidacyRank::OnlyVoter;
         }
-        // The last leader has no turn: it is gone, or it would still lead.
+        // The last leader has no rank: it is gone, or it would still lead.
         let gone = now.vote.committed.then_some(now.vote.leader_id.voted_for);
         let before = voters.iter().filter(|id| **id < now.id && Some(**id) != gone).count();
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
-        ElectionTurn::Among { before: count(before), all: count(voters.len()) }
+        CandidacyRank::Among { before: count(before), all: count(voters.len()) }
     }
 }
 
@@ -182,11 +200,11 @@ mod tests {
     use crate::types::{LeaderId, Membership, StoredMembership, Vote};
 
     /// What a voter knows after `voted_for` led, or only stood for election.
-    fn turn(id: NodeId, voters: &[NodeId], voted_for: NodeId, led: bool) -> ElectionTurn {
+    fn rank(id: NodeId, voters: &[NodeId], voted_for: NodeId, led: bool) -> CandidacyRank {
         let voters = vec![voters.iter().copied().collect()];
         let membership = Membership::new_with_defaults(voters, []);
         let membership = Arc::new(StoredMembership::new(None, membership));
-        ElectionTurn::of(&RaftServerMetrics {
+        CandidacyRank::of(&RaftServerMetrics {
             id,
             vote: Vote::from_leader_id(LeaderId::new(3, voted_for), led),
             state: ServerState::Follower,
@@ -197,15 +215,15 @@ mod tests {
     }
 
     #[test]
-    fn every_voter_has_its_own_turn_and_a_dead_leader_has_none() {
-        let before = |id, led| match turn(id, &[1, 2, 3], 1, led) {
-            ElectionTurn::Among { before, all: 3 } => before,
+    fn every_voter_has_its_own_rank_and_a_dead_leader_has_none() {
+        let before = |id, led| match rank(id, &[1, 2, 3], 1, led) {
+            CandidacyRank::Among { before, all: 3 } => before,
             other => panic!("{other:?}"),
         };
         assert_eq!([2, 3].map(|id| before(id, true)), [0, 1]);
         assert_eq!([1, 2, 3].map(|id| before(id, false)), [0, 1, 2]);
-        assert_eq!(turn(1, &[1, 2, 3], 1, true), ElectionTurn::Leads);
-        assert_eq!(turn(1, &[1], 1, false), ElectionTurn::OnlyVoter);
-        assert_eq!(turn(4, &[1, 2, 3], 1, true), ElectionTurn::NotVoter);
+        assert_eq!(rank(1, &[1, 2, 3], 1, true), CandidacyRank::Leads);
+        assert_eq!(rank(1, &[1], 1, false), CandidacyRank::OnlyVoter);
+        assert_eq!(rank(4, &[1, 2, 3], 1, true), CandidacyRank::NotVoter);
     }
 }

@@ -1,13 +1,14 @@
 //! Forms a group, and keeps its replica within its founding (`founding`). Decision 0033.
 //!
 //! An empty folder looks the same at the first start and when its volume is not mounted, and `bootstrap` stays in
-//! configuration files. So a node asks the others before it forms a group. If it formed one all the same, since
-//! everybody who knew better was down, its replicas stop when one of those returns.
+//! configuration files. So a node asks the others before it forms a group. It may still form a second one
+//! while all nodes with the earlier data are down; its replicas stop when one of those nodes returns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::Backoff;
 use futures::future::join_all;
 use openraft::BasicNode;
 use openraft::async_runtime::WatchReceiver;
@@ -16,9 +17,9 @@ use tonic::Status;
 
 use super::Group;
 use crate::founding::{Founding, UNDRAWN};
-use crate::marks::random_number;
 use crate::network::{Formation, ask_formation, of_another_founding};
-use crate::{NodeId, Trouble, checkpoint};
+use crate::{NodeId, StorageError, checkpoint};
+use base::random::random_u64;
 
 /// How long a member that does not answer is waited for, before a majority forms the group without it.
 const ABSENT_WAIT: Duration = Duration::from_secs(10);
@@ -57,12 +58,12 @@ impl Group {
     pub(crate) async fn adopt_founding(&self, leaders: Option<Founding>) -> Result<(), Status> {
         if !self.has_founding(leaders) {
             let stored = self.store_founding(leaders.unwrap_or(UNDRAWN)).await;
-            stored.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
+            stored.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         self.has_founding(leaders).then_some(()).ok_or_else(of_another_founding)
     }
 
-    async fn store_founding(&self, founding: Founding) -> Result<(), Trouble> {
+    async fn store_founding(&self, founding: Founding) -> Result<(), StorageError> {
         let (folder, id) = (Arc::clone(self.inner.storage.folder()), self.id());
         checkpoint::blocking(move || folder.foundings().adopt(id, founding)).await
     }
@@ -75,7 +76,7 @@ enum Decision {
     Form,
 }
 
-/// `others`: the answers of the other members. `has_waited`: for those that do not answer.
+/// Decides by the answers of the other members. `has_waited`: [`ABSENT_WAIT`] has passed.
 fn decide(others: &[Formation], has_waited: bool) -> Decision {
     let absent = others.iter().filter(|answer| **answer == Formation::Unknown).count();
     let is_majority = absent * 2 < others.len() + 1;
@@ -85,12 +86,12 @@ fn decide(others: &[Formation], has_waited: bool) -> Decision {
     }
 }
 
-/// Forms the group as soon as the other nodes' answers allow it. Ends when the replica has a log, from whomever.
+/// Forms the group as soon as the other nodes' answers allow it. Ends when any member has formed it.
 pub(super) async fn form_unless_formed(group: Group) {
     let (inner, begun) = (&group.inner, Instant::now());
     let Ok(raft) = group.raft() else { return };
     let is_member = |node: &NodeId| inner.options.members.iter().any(|(id, _)| id == node);
-    let (mut delay, mut has_said_why) = (ASK_DELAY_MIN, false);
+    let (mut backoff, mut has_warned) = (Backoff::new(ASK_DELAY_MIN, ASK_DELAY_MAX), false);
     while raft.is_initialized().await.is_ok_and(|is_initialized| !is_initialized) {
         let mut nodes = inner.peers.nodes();
         nodes.retain(|node| *node != group.node());
@@ -111,10 +112,10 @@ pub(super) async fn form_unless_formed(group: Group) {
                 );
             }
             let is_mixed = answers.contains(&Formation::OlderVersion);
-            let formed = form(&group, if is_mixed { UNDRAWN } else { random_number() }).await;
-            return formed.unwrap_or_else(|trouble| group.fail(&trouble));
+            let formed = form(&group, if is_mixed { UNDRAWN } else { random_u64() }).await;
+            return formed.unwrap_or_else(|error| group.fail(&error));
         }
-        if has_waited && !std::mem::replace(&mut has_said_why, true) {
+        if has_waited && !std::mem::replace(&mut has_warned, true) {
             let answers: BTreeMap<_, _> = members.into_iter().zip(answers).collect();
             tracing::warn!(
                 group = group.id(),
@@ -123,17 +124,16 @@ pub(super) async fn form_unless_formed(group: Group) {
                  may know of an earlier one"
             );
         }
-        tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(ASK_DELAY_MAX);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
 /// Forms the group with its configured members, unless another node has done so meanwhile.
-pub(super) async fn form(group: &Group, founding: Founding) -> Result<(), Trouble> {
+pub(super) async fn form(group: &Group, founding: Founding) -> Result<(), StorageError> {
     let members = group.inner.options.members.iter();
     let members: BTreeMap<u64, BasicNode> =
         members.map(|(node, address)| (*node, BasicNode::new(address))).collect();
-    let refused = |why: String| Trouble::Refused(format!("the group cannot be formed: {why}"));
+    let refused = |why: String| StorageError::Refused(format!("the group cannot be formed: {why}"));
     let raft = group.raft().map_err(|status| refused(status.message().into()))?;
     let is_formed = async || raft.is_initialized().await.unwrap_or(true);
     if is_formed().await {
@@ -186,7 +186,7 @@ async fn react_to_earlier_folder(group: &Group, node: NodeId) {
     let (inner, status) = (&group.inner, group.status());
     let was_member = inner.options.members.iter().any(|(id, _)| *id == node);
     if was_member && !status.voters.contains(&node) {
-        // Somebody has removed it, and so decided for this group.
+        // An operator has removed that node, and so chosen this group over the earlier one.
         return;
     }
     let folder = Arc::clone(inner.storage.folder());
@@ -198,12 +198,12 @@ async fn react_to_earlier_folder(group: &Group, node: NodeId) {
              Acknowledged writes are lost"
         );
         let replaced = checkpoint::blocking(move || folder.replace_other_founding()).await;
-        return replaced.map_or_else(|trouble| group.fail(&trouble), drop);
+        return replaced.map_or_else(|error| group.fail(&error), drop);
     }
     if group.is_alone() && knows_group == Formation::Unknown {
         return;
     }
-    inner.fail(format!(
+    group.fail(&format!(
         "this node's group was formed anew on empty data folders, but node {node} has data of the \
          earlier cluster. Start this node on its earlier folder; it has kept what it was sent \
          meanwhile. To go on without the earlier data, empty the folder of node {node}"

@@ -1,4 +1,4 @@
-//! How long a living leader is silent now and then.
+//! Tracks the longest gaps between a leader's messages, to adapt the election timeout.
 //!
 //! Heartbeats of a busy machine come late. A follower that expects the next one as soon as on an idle machine would
 //! depose its leader, and the next leader would be no faster.
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A longer silence is expected than the longest that was observed, by this factor.
+/// The expected gap is this many times the longest observed one.
 const RESERVE: u32 = 3;
 
 /// For how long a silence is remembered, at least; at most twice as long.

@@ -1,4 +1,4 @@
-//! Detects that a learner no longer catches up: it must get further than ever before, again and again.
+//! Detects that a learner no longer catches up: its lag must reach a new minimum before each deadline.
 //!
 //! Its log does not grow while it receives a snapshot, so receiving more of the snapshot is progress. A
 //! snapshot may be interrupted with its connection, but after a few of them another one is no progress:

@@ -194,7 +194,7 @@ async fn add_learner(inner: &Inner, node: NodeId, address: String) -> Result<(),
         }
     }
     let known = inner.peers.set(node, &address);
-    known.map_err(|trouble| MemberError::BadAddress(trouble.to_string()))?;
+    known.map_err(|error| MemberError::BadAddress(error.to_string()))?;
     let nodes = BTreeMap::from([(node, BasicNode::new(address))]);
     commit(inner, ChangeMembers::AddNodes(nodes)).await
 }

@@ -70,6 +70,7 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
             kept = wanted;
         }
     }
+    assert!(kept <= status.checkpoint + 1, "only entries in a checkpoint are purged");
     if kept > status.purged + 1 {
         group.inner.sequencer.purge(kept - 1).await.map_err(drop)?;
     }

@@ -22,7 +22,7 @@ impl Group {
         metrics.last_quorum_acked.as_ref().map(|sent| sent.elapsed())
     }
 
-    /// The same for one member.
+    /// How long ago this leader sent the last heartbeat that a member has answered.
     pub fn member_answered_ago(&self, node: NodeId) -> Option<Duration> {
         let metrics = self.inner.metrics.borrow_watched();
         Some(metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?.elapsed())

@@ -13,7 +13,7 @@ use super::{Metrics, ServerMetrics};
 use crate::ProposeError;
 use crate::types::Payload;
 
-/// See the module; cheap to clone.
+/// Orders and commits entries; cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Sequencer {
     /// A quorum of the group's replicas.

@@ -1,4 +1,4 @@
-//! Puts the entries of a node in order that never has other replicas.
+//! Orders and commits the entries of a standalone node, without Raft.
 //!
 //! An entry is committed when the log has written it. If nothing has to be waited for, it is applied at once,
 //! and otherwise by a task. The log looks as if Raft had written it with a quorum of one: each start begins a
@@ -29,7 +29,7 @@ use crate::state_machine::StateMachine;
 use crate::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, TypeConfig, Vote,
 };
-use crate::{ProposeError, Trouble};
+use crate::{ProposeError, StorageError};
 
 /// Entries that wait to be applied; the log limits their bytes.
 const WAITING_MAX: usize = 1024;
@@ -69,7 +69,7 @@ impl End {
     }
 }
 
-/// What has to wait for something.
+/// Work that cannot be done in the caller.
 enum Task {
     /// Applies an entry as soon as it is written.
     Apply {
@@ -92,15 +92,15 @@ impl Standalone {
         options: &GroupOptions,
         mut log: GroupLog,
         mut machine: StateMachine,
-        trouble: Arc<OnceLock<String>>,
-    ) -> Result<Standalone, Trouble> {
+        failure: Arc<OnceLock<String>>,
+    ) -> Result<Standalone, StorageError> {
         let cannot = |error: io::Error| {
-            Trouble::Stopped(trouble.get().cloned().unwrap_or_else(|| error.to_string()))
+            StorageError::Stopped(failure.get().cloned().unwrap_or_else(|| error.to_string()))
         };
         let (vote, first) = begin_term(options, &mut log, &machine).await.map_err(cannot)?;
         machine.catch_up(&mut log).await.map_err(cannot)?;
         if machine.applied() != Some(first) {
-            return Err(Trouble::Corrupt(format!(
+            return Err(StorageError::Corrupt(format!(
                 "the log of group {} begins after its checkpoint: entries between them are missing",
                 options.group
             )));
@@ -118,7 +118,7 @@ impl Standalone {
         };
         tokio::spawn(async move {
             if let Err(error) = applier.run(received).await {
-                let _ = trouble.set(error.to_string());
+                let _ = failure.set(error.to_string());
             }
             drop(ending);
         });
@@ -132,7 +132,7 @@ impl Standalone {
         &self,
         payload: Payload,
     ) -> Result<Option<oneshot::Receiver<()>>, ProposeError> {
-        let place = self.shared.tasks.reserve().await.map_err(|_| ProposeError::Stopped)?;
+        let permit = self.shared.tasks.reserve().await.map_err(|_| ProposeError::Stopped)?;
         let (applied, outcome) = oneshot::channel();
         let mut end = self.shared.end.lock();
         let log_id = end.id(end.next);
@@ -140,7 +140,7 @@ impl Standalone {
         let mut written = match append(&end.log, entry.clone()) {
             Ok(written) => written,
             Err(error) => {
-                place.send(Task::Fail(error));
+                permit.send(Task::Fail(error));
                 return Ok(Some(outcome));
             }
         };
@@ -152,10 +152,10 @@ impl Standalone {
             drop(end);
             match written.and_then(|()| self.shared.applied.apply_now(&mut machine, entry)) {
                 Ok(()) => return Ok(None),
-                Err(error) => place.send(Task::Fail(error)),
+                Err(error) => permit.send(Task::Fail(error)),
             }
         } else {
-            place.send(Task::Apply { index: log_id.index, written, applied });
+            permit.send(Task::Apply { index: log_id.index, written, applied });
         }
         Ok(Some(outcome))
     }
@@ -346,7 +346,7 @@ impl Applier {
             ended = match task {
                 Task::Apply { index, written, applied } => {
                     self.apply(index, written).await.map(|()| {
-                        // An error: nobody waits for it any more.
+                        // An error: the proposer was dropped.
                         let _ = applied.send(());
                     })
                 }

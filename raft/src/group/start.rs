@@ -1,9 +1,10 @@
 //! Starts a group and its background tasks.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use base::random::random_u64;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::{Config, Raft, SnapshotPolicy};
@@ -12,29 +13,27 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
-use super::election_timer::run_election_timer;
+use super::election_timer::{ElectionTimer, run_election_timer};
 use super::forming::{form, form_unless_formed, keep_founding};
-use super::leader_silence::LeaderSilence;
 use super::lease::{Clock, Lease};
-use super::packing::move_to_packs;
 use super::purging::purge_after_checkpoints;
 use super::sequencer::Sequencer;
 use super::standalone::Standalone;
-use super::starting_over::await_refill;
-use super::vote_lease::{self, VoteLeases};
+use super::vote_lease;
 use super::withdrawal::withdraw_while_disk_hangs;
-use super::{Group, GroupLease, GroupOptions, Inner, Leadership, NO_LEADER, Timing};
+use super::{Condition, Group, GroupLease, GroupOptions, Inner, Leadership, NO_LEADER, Timing};
 use crate::archive::kept_at_start;
-use crate::checkpoint;
+use crate::checkpoint::{self, Checkpoints};
 use crate::clocks::Clocks;
+use crate::legacy::move_to_packs;
 use crate::log::{GroupLog, GroupReader};
-use crate::marks::random_number;
 use crate::network::{Network, SnapshotTransfers, introduce};
-use crate::refill::LostState;
+use crate::recovery::await_refill;
+use crate::recovery::refill::LostState;
 use crate::state_machine::{LogGrowth, StateMachine};
 use crate::storage::Storage;
 use crate::types::TypeConfig;
-use crate::{Machine, Peers, Trouble};
+use crate::{Machine, Peers, StorageError};
 
 /// Entries in one append. Its bytes are bounded by the log reader; this only keeps a message of
 /// tiny entries decodable within a heartbeat.
@@ -55,9 +54,9 @@ impl Timing {
         Duration::from_millis(self.election_ms)
     }
 
-    fn check(&self) -> Result<(), Trouble> {
+    fn check(&self) -> Result<(), StorageError> {
         if self.heartbeat_ms == 0 || self.election_ms < self.heartbeat_ms * 2 + 2 {
-            return Err(Trouble::Refused(format!(
+            return Err(StorageError::Refused(format!(
                 "the election timeout must be longer than two heartbeat intervals, but heartbeats \
                  are sent every {} ms and the timeout is {} ms",
                 self.heartbeat_ms, self.election_ms
@@ -67,7 +66,7 @@ impl Timing {
     }
 }
 
-fn config(options: &GroupOptions) -> Result<Config, Trouble> {
+fn config(options: &GroupOptions) -> Result<Config, StorageError> {
     options.timing.check()?;
     let config = Config {
         cluster_name: format!("group {}", options.group),
@@ -92,131 +91,125 @@ fn config(options: &GroupOptions) -> Result<Config, Trouble> {
         backoff: BACKOFF.to_string(),
         ..Config::default()
     };
-    config.validate().map_err(|error| Trouble::Refused(error.to_string()))
+    config.validate().map_err(|error| StorageError::Refused(error.to_string()))
 }
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-#[expect(clippy::too_many_lines, reason = "it connects the parts of a group, in order")]
 pub(super) async fn start(
     options: GroupOptions,
     storage: &Storage,
     machine: Arc<dyn Machine>,
     peers: &Peers,
-) -> Result<Group, Trouble> {
+) -> Result<Group, StorageError> {
     let config = Arc::new(config(&options)?);
     for (node, address) in options.members.iter().filter(|(node, _)| *node != options.node) {
         peers.set(*node, address)?;
     }
     let growth = Arc::new(LogGrowth::new(options.checkpoint_entries, options.checkpoint_log_bytes));
-    let trouble = Arc::new(OnceLock::new());
-    let mut state_machine = restored(&options, storage, machine, &growth, &trouble).await?;
+    let failure = Arc::new(OnceLock::new());
+    let mut state_machine = restored(&options, storage, machine, &growth, &failure).await?;
     let checkpoints = Arc::clone(state_machine.checkpoints());
-    let level = Arc::clone(state_machine.level());
-
     let clock = Clock::new();
-    let vote_leases = Arc::new(VoteLeases::default());
-    let snapshot_transfers = Arc::new(SnapshotTransfers::default());
-    let (clocks, is_withdrawn) = (Arc::new(Clocks::new(options.node)), Arc::default());
     let lost_state = storage.refill().lost_state(options.group);
     let mut log = with_old_vote(storage.group_log(options.group), lost_state).await?;
     let caught_up = state_machine.catch_up(&mut log).await;
-    caught_up.map_err(|error| Trouble::Stopped(stop_reason(&trouble, &error)))?;
+    caught_up.map_err(|error| StorageError::Stopped(stop_reason(&failure, &error)))?;
     let has_commits = state_machine.applied().is_some_and(|id| id.index() > 0);
     if options.standalone {
         found_standalone(storage, options.group).await?;
     }
     exchange_marks(&options, storage, peers, has_commits || lost_state.is_some());
-    let reader = log.reader();
     let network = Network {
         group: options.group,
         peers: peers.clone(),
-        vote_leases: Arc::clone(&vote_leases),
-        snapshot_transfers: Arc::clone(&snapshot_transfers),
+        vote_leases: Arc::default(),
+        snapshot_transfers: Arc::default(),
         growth: Arc::clone(&growth),
-        log: reader.clone(),
-        clocks: Arc::clone(&clocks),
+        log: log.reader(),
+        clocks: Arc::new(Clocks::new(options.node)),
         reversions: Arc::default(),
-        is_withdrawn: Arc::clone(&is_withdrawn),
+        condition: Arc::new(Mutex::new(Condition::at_start(lost_state.is_some()))),
     };
+    let stopped = |fatal| StorageError::Stopped(stop_reason(&failure, &fatal));
     let (sequencer, pristine, may_have_voted) = if options.standalone {
-        let started = Standalone::start(&options, log, state_machine, Arc::clone(&trouble));
+        let started = Standalone::start(&options, log, state_machine, Arc::clone(&failure));
         (Sequencer::Standalone(started.await?), false, false)
     } else {
-        let raft = Raft::build(options.node, config, network, log, state_machine)
-            .await
-            .map_err(|fatal| Trouble::Stopped(stop_reason(&trouble, &fatal)))?;
+        let built = Raft::build(options.node, config, network.clone(), log, state_machine).await;
+        let raft = built.map_err(stopped)?;
         // `run_election_timer` triggers elections.
         raft.runtime_config().elect(false);
         raft.run();
-        let is_initialized = raft.is_initialized().await;
-        let stopped = |fatal| Trouble::Stopped(stop_reason(&trouble, &fatal));
-        let pristine = !is_initialized.map_err(stopped)?;
+        let pristine = !raft.is_initialized().await.map_err(stopped)?;
         let may_have_voted = !pristine && !raft.voter_ids().eq([options.node]);
         (Sequencer::Raft(raft), pristine, may_have_voted)
     };
-    let no_vote_until = silent_until(&options, storage, may_have_voted).await?;
-    let kept_for_archive = kept_at_start(storage.stores(), options.group);
-    let inner = Arc::new(Inner {
-        leader: AtomicU64::new(NO_LEADER),
-        term: AtomicU64::new(0),
-        leads: AtomicBool::new(false),
-        lease_until_ns: AtomicU64::new(0),
-        lease: Mutex::new(GroupLease { lease: Lease::new(clock.now()), revoked_upto: 0 }),
-        vote_leases,
-        snapshot_transfers,
-        transfer_lock: tokio::sync::Mutex::new(()),
-        membership_lock: tokio::sync::Mutex::new(()),
-        peers: peers.clone(),
-        clock,
-        metrics: sequencer.metrics(),
-        barrier: Barrier::default(),
-        leadership: watch::Sender::new(Leadership::default()),
-        failed: watch::Sender::new(None),
-        stopping: AtomicBool::new(false),
-        abstains: AtomicBool::new(false),
-        is_starting_over: AtomicBool::new(false),
-        is_refilling: AtomicBool::new(lost_state.is_some()),
-        is_recovering: AtomicBool::new(false),
-        missing_upto: Mutex::new(None),
-        leader_contact: watch::Sender::new(None),
-        no_vote_until,
-        no_candidacy_until: Mutex::new(no_vote_until),
-        leader_heard_at: Mutex::new(None),
-        leader_silence: Mutex::new(LeaderSilence::new(Instant::now())),
-        kept_for_archive: Mutex::new(kept_for_archive),
-        runtime: tokio::runtime::Handle::current(),
-        clocks,
-        is_withdrawn,
-        checkpoints,
-        level,
-        sequencer,
-        options,
-        storage: storage.clone(),
-    });
-    let group = Group { inner };
-    spawn_tasks(&group, reader, growth, trouble);
+    let no_vote_until = no_vote_until(&options, storage, may_have_voted).await?;
+    let group = assemble(options, storage, sequencer, &network, checkpoints, clock, no_vote_until);
+    spawn_tasks(&group, network.log, growth, failure);
     if let Some(lost_state) = lost_state {
         tokio::spawn(await_refill(group.clone(), lost_state));
     } else if pristine && group.inner.options.bootstrap {
         if group.inner.options.members.len() > 1 || group.has_unknown_loss() {
             tokio::spawn(form_unless_formed(group.clone()));
         } else {
-            form(&group, random_number()).await?;
+            form(&group, random_u64()).await?;
         }
     }
     Ok(group)
 }
 
-/// Nobody forms a standalone group, but its backup has to tell it from others.
-async fn found_standalone(storage: &Storage, group: crate::GroupId) -> Result<(), Trouble> {
+fn assemble(
+    options: GroupOptions,
+    storage: &Storage,
+    sequencer: Sequencer,
+    network: &Network,
+    checkpoints: Arc<Checkpoints>,
+    clock: Clock,
+    no_vote_until: Instant,
+) -> Group {
+    let inner = Inner {
+        leader: AtomicU64::new(NO_LEADER),
+        term: AtomicU64::new(0),
+        leads: AtomicBool::new(false),
+        lease_until_ns: AtomicU64::new(0),
+        lease: Mutex::new(GroupLease { lease: Lease::new(clock.now()), revoked_upto: 0 }),
+        vote_leases: Arc::clone(&network.vote_leases),
+        snapshot_transfers: Arc::clone(&network.snapshot_transfers),
+        transfer_lock: tokio::sync::Mutex::new(()),
+        membership_lock: tokio::sync::Mutex::new(()),
+        peers: network.peers.clone(),
+        clock,
+        metrics: sequencer.metrics(),
+        barrier: Barrier::default(),
+        leadership: watch::Sender::new(Leadership::default()),
+        failed: watch::Sender::new(None),
+        condition: Arc::clone(&network.condition),
+        leader_contact: watch::Sender::new(None),
+        no_vote_until,
+        election_timer: Mutex::new(ElectionTimer::new(no_vote_until)),
+        kept_for_archive: Mutex::new(kept_at_start(storage.stores(), options.group)),
+        runtime: tokio::runtime::Handle::current(),
+        clocks: Arc::clone(&network.clocks),
+        level: Arc::clone(checkpoints.level()),
+        checkpoints,
+        sequencer,
+        options,
+        storage: storage.clone(),
+    };
+    Group { inner: Arc::new(inner) }
+}
+
+/// Draws the founding of a standalone group, which is never formed. Backups need it to tell groups apart.
+async fn found_standalone(storage: &Storage, group: crate::GroupId) -> Result<(), StorageError> {
     let folder = Arc::clone(storage.folder());
     if folder.foundings().of(group) != crate::founding::UNDRAWN {
         return Ok(());
     }
-    checkpoint::blocking(move || folder.foundings().adopt(group, random_number())).await
+    checkpoint::blocking(move || folder.foundings().adopt(group, random_u64())).await
 }
 
 /// Starts the group's tasks. They end with it.
@@ -224,9 +217,9 @@ fn spawn_tasks(
     group: &Group,
     log: GroupReader,
     growth: Arc<LogGrowth>,
-    trouble: Arc<OnceLock<String>>,
+    failure: Arc<OnceLock<String>>,
 ) {
-    tokio::spawn(publish_leadership(group.clone(), trouble));
+    tokio::spawn(publish_leadership(group.clone(), failure));
     let (sequencer, leadership) = (group.inner.sequencer.clone(), group.watch_leader());
     let (weak, purging) = (Arc::downgrade(&group.inner), Arc::clone(&growth));
     tokio::spawn(purge_after_checkpoints(weak, log, purging, group.watch_leader()));
@@ -238,15 +231,18 @@ fn spawn_tasks(
     }
     tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
-    tokio::spawn(move_to_packs(Arc::downgrade(&group.inner)));
+    if group.stores().has_records() {
+        let weak = Arc::downgrade(&group.inner);
+        tokio::spawn(move_to_packs(move || weak.upgrade().map(|inner| Group { inner })));
+    }
 }
 
 /// Until when a restarted replica does not vote: another node may still rely on the vote lease that this one granted.
-async fn silent_until(
+async fn no_vote_until(
     options: &GroupOptions,
     storage: &Storage,
     may_have_voted: bool,
-) -> Result<Instant, Trouble> {
+) -> Result<Instant, StorageError> {
     let (group, vote_lease) = (options.group, options.timing.vote_lease());
     let stores = Arc::clone(storage.stores());
     let granted =
@@ -271,8 +267,8 @@ fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers, had_
 async fn with_old_vote(
     mut log: GroupLog,
     lost_state: Option<LostState>,
-) -> Result<GroupLog, Trouble> {
-    let cannot = |error: std::io::Error| Trouble::Log(error.to_string());
+) -> Result<GroupLog, StorageError> {
+    let cannot = |error: std::io::Error| StorageError::Log(error.to_string());
     if let Some(lost_state) = lost_state
         && log.reader().read_vote().await.map_err(cannot)?.is_none()
     {
@@ -286,24 +282,24 @@ async fn restored(
     storage: &Storage,
     machine: Arc<dyn Machine>,
     growth: &Arc<LogGrowth>,
-    trouble: &Arc<OnceLock<String>>,
-) -> Result<StateMachine, Trouble> {
+    failure: &Arc<OnceLock<String>>,
+) -> Result<StateMachine, StorageError> {
     let (group, stores) = (options.group, Arc::clone(storage.stores()));
-    let (growth, trouble) = (Arc::clone(growth), Arc::clone(trouble));
+    let (growth, failure) = (Arc::clone(growth), Arc::clone(failure));
     checkpoint::blocking(move || {
         let checkpoints = stores.checkpoints(group)?;
-        StateMachine::open(group, machine, checkpoints, growth, trouble)
+        StateMachine::open(group, machine, checkpoints, growth, failure)
     })
     .await
 }
 
 /// Why the group stopped: the first failure that this crate recorded, or else openraft's error.
-fn stop_reason(trouble: &OnceLock<String>, otherwise: &dyn std::fmt::Display) -> String {
-    trouble.get().cloned().unwrap_or_else(|| otherwise.to_string())
+fn stop_reason(failure: &OnceLock<String>, otherwise: &dyn std::fmt::Display) -> String {
+    failure.get().cloned().unwrap_or_else(|| otherwise.to_string())
 }
 
 /// Publishes term and leader, and reports the group's end.
-async fn publish_leadership(group: Group, trouble: Arc<OnceLock<String>>) {
+async fn publish_leadership(group: Group, failure: Arc<OnceLock<String>>) {
     let mut server = group.inner.sequencer.server_metrics();
     loop {
         let (term, leader) = {
@@ -318,14 +314,14 @@ async fn publish_leadership(group: Group, trouble: Arc<OnceLock<String>>) {
     let inner = &group.inner;
     let term = inner.leadership.borrow().term;
     inner.publish(Leadership { term, leader: None });
-    if inner.stopping.load(Ordering::Relaxed) {
+    if group.condition().is_stopped() {
         return;
     }
     let ended = match &inner.metrics.borrow_watched().running_state {
-        Err(fatal) => stop_reason(&trouble, fatal),
-        Ok(()) => stop_reason(&trouble, &"its task ended"),
+        Err(fatal) => stop_reason(&failure, fatal),
+        Ok(()) => stop_reason(&failure, &"its task ended"),
     };
-    inner.fail(ended);
+    group.fail(&ended);
 }
 
 /// Stops the replica when its files are deleted, or hidden by another mount: it would acknowledge writes
@@ -336,15 +332,14 @@ async fn watch_data_folder(group: Weak<Inner>) {
         checks.tick().await;
         let Some(storage) = group.upgrade().map(|inner| inner.storage.clone()) else { return };
         // On a blocking thread, since the disk may be slow.
-        let looked = checkpoint::blocking(move || Ok(storage.is_in_place())).await;
-        if !looked.unwrap_or(true)
-            && let Some(inner) = group.upgrade()
-            && !inner.stopping.load(Ordering::Relaxed)
+        let is_in_place = checkpoint::blocking(move || Ok(storage.is_in_place())).await;
+        if !is_in_place.unwrap_or(true)
+            && let Some(group) = group.upgrade().map(|inner| Group { inner })
+            && !group.condition().is_stopped()
         {
-            return inner.fail(
-                "the data folder was deleted or replaced while the node ran: the next start would \
-                 not find what is written now"
-                    .to_owned(),
+            return group.fail(
+                &"the data folder was deleted or replaced while the node ran: the next start would \
+                 not find what is written now",
             );
         }
     }

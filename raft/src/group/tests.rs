@@ -7,8 +7,8 @@ use std::time::Duration;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
 use super::*;
-use crate::checkpoint::MemoryStore;
 use crate::disk::sim::{SimDisk, Survival};
+use crate::legacy::records::{MemoryStore, SledStore};
 use crate::log::{Log, LogOptions};
 use crate::machine::tests::NoMachine;
 use crate::types::{CommittedLeaderId, LeaderId, Vote};
@@ -301,6 +301,8 @@ async fn raising_the_level_moves_the_checkpoints_and_removes_the_old_store() {
     let (old, new) = (dir.path().join("checkpoints"), dir.path().join("packs"));
     let (cluster, node) = ("c".to_owned(), 1);
     let options = StorageOptions { dir: dir.path().into(), fsync: Fsync::No, cluster, node };
+    // As an earlier release does at its first start.
+    drop(SledStore::open(&old).unwrap());
     let (group, _) = start_on(&Storage::open(&options).unwrap(), false).await;
     for n in 0..15 {
         propose(&group, n).await.unwrap();
@@ -320,7 +322,7 @@ async fn raising_the_level_moves_the_checkpoints_and_removes_the_old_store() {
     let storage = loop {
         match Storage::open(&options) {
             Ok(storage) => break storage,
-            Err(Trouble::Refused(what) | Trouble::Corrupt(what)) => panic!("{what}"),
+            Err(StorageError::Refused(what) | StorageError::Corrupt(what)) => panic!("{what}"),
             // The last tasks of the group still hold it.
             Err(_) => tokio::task::yield_now().await,
         }

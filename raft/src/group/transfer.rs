@@ -62,7 +62,7 @@ impl Inner {
     fn revoke_lease(&self, upto: u64) {
         let mut lease = self.lease.lock();
         lease.revoked_upto = upto.max(self.metrics.borrow_watched().current_term);
-        self.lease_until_ns.store(0, Ordering::Release);
+        self.set_lease_until(&mut lease, 0);
     }
 }
 

@@ -1,9 +1,9 @@
 //! A leader whose disk hangs gives up the lead.
 //!
-//! Its heartbeats need no disk, so nobody would replace it, and its shard would take no writes once the log's queue is
-//! full. It cannot hand over either: openraft waits for the disk at the next vote. So it *withdraws*: it sends nothing
-//! until the disk answers again, and the others elect a leader as if it were cut off. The rest of the node learns of
-//! that leader from its heartbeats, and sends clients there.
+//! Its heartbeats need no disk, so no follower would replace it, and its shard would take no writes once the log's
+//! queue is full. It cannot hand over either: openraft waits for the disk at the next vote. So it *withdraws*: it sends
+//! nothing until the disk answers again, and the others elect a leader as if it were cut off. The rest of the node
+//! learns of that leader from its heartbeats, and sends clients there.
 //!
 //! Safety does not depend on this module: Raft allows for a node that falls silent at any time.
 
@@ -15,12 +15,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::timeout;
-use tonic::Status;
 
-use super::{Group, GroupStatus, Inner, Leadership, ProposeError};
+use super::{Event, Group, GroupStatus, Inner, Leadership, ProposeError, Refusal};
 use crate::types::Vote;
 
-/// A hang counts when it is seen twice, so far apart: every wait looks overdue when a stopped process continues.
+/// Only a hang that two successive checks see counts: every wait looks overdue when a suspended process resumes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Group {
@@ -29,9 +28,9 @@ impl Group {
         self.inner.storage.disk_hangs()
     }
 
-    /// Waits until the log takes another entry, which that of a withdrawn replica would not do for long.
+    /// Waits until the log has room for another entry. Fails on a withdrawn replica, whose log does not drain.
     pub(super) async fn wait_for_room_unless_withdrawn(&self) -> Result<(), ProposeError> {
-        while !self.inner.is_withdrawn.load(Ordering::SeqCst) {
+        while !self.condition().is_withdrawn() {
             // The timer is made only if there is no room.
             let mut room = pin!(self.wait_for_room());
             if room.as_mut().now_or_never().is_some() || timeout(CHECK_INTERVAL, room).await.is_ok()
@@ -43,8 +42,8 @@ impl Group {
     }
 
     /// Refuses a leader's message while this replica is withdrawn, and notes who leads.
-    pub(crate) fn check_not_withdrawn(&self, leader: &Vote) -> Result<(), Status> {
-        if !self.inner.is_withdrawn.load(Ordering::SeqCst) {
+    pub(crate) fn check_not_withdrawn(&self, leader: &Vote) -> Result<(), Refusal> {
+        if !self.condition().is_withdrawn() {
             return Ok(());
         }
         let (term, node) = (leader.leader_id.term, leader.leader_id.voted_for);
@@ -52,7 +51,7 @@ impl Group {
             self.inner.publish(Leadership { term, leader: Some(node) });
             self.inner.heard_leader();
         }
-        Err(Status::unavailable("this node's disk hangs"))
+        Err(Refusal::DiskHangs)
     }
 
     /// The index up to which this replica's log is on disk.
@@ -66,13 +65,13 @@ impl Inner {
     /// Publishes what openraft knows, unless a withdrawn replica knows better.
     pub(super) fn publish_from_raft(&self, now: Leadership) {
         let is_behind = now.term < self.term.load(Ordering::Acquire);
-        if !is_behind && !self.is_withdrawn.load(Ordering::SeqCst) {
+        if !is_behind && !self.condition().is_withdrawn() {
             self.publish(now);
         }
     }
 }
 
-/// Withdraws and returns, until the group ends.
+/// Withdraws the leader while its disk hangs; ends with the group.
 pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
     let (mut hung_before, mut was_sure) = (false, false);
     loop {
@@ -87,9 +86,9 @@ pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
         was_sure = is_sure;
         if is_sure && group.leads() && others_can_continue(&group.status(), group.log_flushed()) {
             tracing::error!(group = group.id(), "the disk hangs: this node gives up the lead");
-            inner.is_withdrawn.store(true, Ordering::SeqCst);
+            group.transition(Event::Withdrew);
             inner.publish(Leadership { term: group.term(), leader: None });
-        } else if !hangs && inner.is_withdrawn.swap(false, Ordering::SeqCst) {
+        } else if !hangs && group.transition(Event::DiskAnswered) {
             tracing::info!(group = group.id(), "the disk answers again");
             let now = {
                 let metrics = inner.metrics.borrow_watched();

@@ -9,10 +9,10 @@ use crate::uptime;
 /// A sync takes milliseconds, and up to a second or two on a saturated disk.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A long write gets more time: as much as the slowest volumes of the clouds take.
+/// A long write gets extra time, by the throughput of the slowest cloud volumes.
 const BYTES_PER_MS_MIN: u64 = 20_000;
 
-/// When the work that the log's thread has begun is overdue, by [`uptime`].
+/// The deadline of the log thread's current write or sync, by [`uptime`].
 #[derive(Debug, Default)]
 pub(super) struct DiskWait(Mutex<Option<Duration>>);
 

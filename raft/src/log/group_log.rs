@@ -15,9 +15,9 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
+use super::log_file;
 use super::queue::Shared;
 use super::record::{self, HEADER_BYTES};
-use super::segment;
 use super::state::{Found, GroupState, RecordLocation};
 use super::writer::{Item, Op};
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -25,7 +25,7 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 /// A reader hands out no more than this at once, or one entry: four of them still fit into what
 /// tonic decodes by default (4 MiB), with room for a message's other fields.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
-/// An entry can move at most once per segment that is freed; more retries than this mean a bug.
+/// An entry can move at most once per file that is freed; more retries than this mean a bug.
 const READ_ATTEMPTS_MAX: usize = 8;
 
 /// One group's log: what openraft appends to.
@@ -233,7 +233,7 @@ impl GroupReader {
         self.load(found).await
     }
 
-    /// The same for the state machine, which reads each entry once.
+    /// Reads a range for the state machine, which reads each entry once.
     pub(crate) async fn read_to_apply(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         let tail_bytes_max = self.shared.options.tail_bytes_max;
         let found = self.state.inner.lock().take(from, to, READ_BYTES_MAX, tail_bytes_max);
@@ -267,7 +267,7 @@ impl GroupReader {
         let found = self.state.inner.lock().find(from, u64::MAX, usize::MAX);
         let entries = self.gather(found)?;
         let checksum = |entry: &Entry| {
-            let (kind, body) = record::entry_body(entry, segment::FORMAT_2);
+            let (kind, body) = record::entry_body(entry, log_file::FORMAT_2);
             let id = entry.log_id;
             (id.index, id.leader_id.term, crate::checksum::crc32c_append(kind as u32, &body))
         };
@@ -282,7 +282,7 @@ impl GroupReader {
                 Ok(entry) => return Ok(Some(entry)),
                 Err(error) => error,
             };
-            // The segment may have been freed meanwhile: the entry was purged, or moved.
+            // The file may have been freed meanwhile: the entry was purged, or moved.
             let now = self.state.inner.lock().find(index, index + 1, usize::MAX).pop();
             match now {
                 None => return Ok(None),
@@ -298,14 +298,14 @@ impl GroupReader {
     }
 
     fn fetch_at(&self, index: u64, location: RecordLocation) -> io::Result<Entry> {
-        let path = self.shared.disk.path(&segment::segment_name(location.sequence));
+        let path = self.shared.disk.path(&log_file::file_name(location.sequence));
         let damaged = |what: &str| {
             let text =
                 format!("{} is corrupt at offset {}: {what}", path.display(), location.offset);
             io::Error::new(io::ErrorKind::InvalidData, text)
         };
         let open = self.shared.files.read().get(&location.sequence).cloned();
-        let open = open.ok_or_else(|| damaged("the segment is gone"))?;
+        let open = open.ok_or_else(|| damaged("the log file is gone"))?;
         let mut data = vec![0; location.bytes as usize];
         open.file
             .read_at(&mut data, u64::from(location.offset))

@@ -2,13 +2,13 @@
 //! all groups of a node.
 //!
 //! ```text
-//! GroupLog --submit--> queue --one thread: write, fdatasync--> segments
+//! GroupLog --submit--> queue --one thread: write, fdatasync--> files
 //!    |                   |
 //!    +--- state: tail in memory, locations on disk ---- GroupReader
 //! ```
 //!
 //! Invariants:
-//! - A later write is never on the disk without an earlier one (one file at a time, and a segment
+//! - A later write is never on the disk without an earlier one (one file at a time, and a file
 //!   is synced before its successor is begun).
 //! - With [`Fsync::Always`] an entry's callback fires after the `fdatasync` that covers it. All waiting
 //!   entries share one.
@@ -28,22 +28,20 @@
 //! The commit index is a hint and waits for the next write or tick. Losing it delays a restarted node and
 //! harms nothing, because nothing is served before an entry of the new term is applied.
 //!
-//! Segments have one of two formats. Format 1 is that of 0.1.0, with memberships and the groups' states in
-//! openraft's JSON. Format 2 has them in messages of our own (`raft.proto`), and names the version
-//! that wrote it. It is used as soon as a group of the node is at feature level 1: a new segment begins
-//! then. Both will always be readable. What a newer version wrote is distinguished from damage, and never
-//! dropped.
+//! A new log has format 2: memberships and the groups' states are messages of our own (`raft.proto`), and each file
+//! names the version that wrote it. A log of 0.1.0 continues in format 1 (`legacy::log_format`) until a group of the
+//! node reaches feature level 1. What a newer version wrote is distinguished from damage, and never dropped.
 //!
 //! Left out: removing a group (its few entries are copied forward for ever), compression,
 //! encryption.
 
 mod disk_wait;
+mod file_gc;
 mod group_log;
+mod log_file;
 mod queue;
 mod record;
 mod recovery;
-mod segment;
-mod segment_gc;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -66,10 +64,10 @@ use crate::disk::{Disk, File, RealDisk};
 use crate::level::NodeLevel;
 use crate::types::{LogId, Vote};
 
-/// The length of a segment. Large enough that beginning one (three syncs) does not matter, small enough
+/// The length of a file. Large enough that beginning one (three syncs) does not matter, small enough
 /// that a purge frees space soon and recovery can hold one in memory.
-const SEGMENT_BYTES: u64 = 64 << 20;
-/// A new segment is zero-filled in steps of this; see `Writer::grow`.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// A new file is zero-filled in steps of this; see `Writer::grow`.
 const EXTENT_BYTES: u64 = 1 << 20;
 /// Each group's newest entries stay in memory up to this, for followers that are a little behind
 /// and for the state machine; older ones are read back from the disk.
@@ -111,22 +109,25 @@ impl Fsync {
 pub(crate) struct LogOptions {
     /// When callbacks fire.
     pub(crate) fsync: Fsync,
-    /// How long a segment is; at most 1 GiB, since offsets are 32 bits wide.
-    pub(crate) segment_bytes: u64,
+    /// How long a file is; at most 1 GiB, since offsets are 32 bits wide.
+    pub(crate) file_bytes_max: u64,
     /// How much of each group is kept in memory.
     pub(crate) tail_bytes_max: usize,
     /// Whether a thread writes. Without one everything happens in the caller, and ticks only when the
     /// caller requests them: for simulations that must not depend on the scheduler.
     pub(crate) thread: bool,
+    /// The format in which an empty log begins. Only tests choose that of an earlier release.
+    pub(crate) new_log_format: u32,
 }
 
 impl Default for LogOptions {
     fn default() -> Self {
         Self {
             fsync: Fsync::Always,
-            segment_bytes: SEGMENT_BYTES,
+            file_bytes_max: FILE_BYTES_MAX,
             tail_bytes_max: TAIL_BYTES_MAX,
             thread: true,
+            new_log_format: log_file::FORMAT_2,
         }
     }
 }
@@ -137,7 +138,7 @@ pub(crate) enum LogError {
     /// Data that was durable has changed.
     #[error("{} is corrupt at offset {offset}: {what}", path.display())]
     Corrupt {
-        /// The segment.
+        /// The file.
         path: PathBuf,
         /// Where the damaged record begins.
         offset: u64,
@@ -147,21 +148,21 @@ pub(crate) enum LogError {
     /// A newer version wrote this; nothing is wrong with it.
     #[error("{} was written by Ringfort {version}", path.display())]
     Newer {
-        /// The segment.
+        /// The file.
         path: PathBuf,
         /// The version that wrote it.
         version: String,
     },
-    /// A segment that is needed is not there.
+    /// A file that is needed is not there.
     #[error("{} is missing from the log", path.display())]
     Missing {
-        /// The segment.
+        /// The file.
         path: PathBuf,
     },
     /// The disk failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The segment or directory.
+        /// The file or directory.
         path: PathBuf,
         /// The failure.
         source: io::Error,
@@ -176,14 +177,14 @@ pub(crate) struct PersistentState {
     pub(crate) last: Option<LogId>,
 }
 
-/// A segment's open file and the salt of its records.
+/// An open file of the log, and the salt of its records.
 #[derive(Clone, Debug)]
-struct OpenSegment {
+struct LogFile {
     file: Arc<dyn File>,
     salt: u32,
 }
 
-type Files = Arc<RwLock<BTreeMap<u64, OpenSegment>>>;
+type Files = Arc<RwLock<BTreeMap<u64, LogFile>>>;
 type Groups = Arc<Mutex<BTreeMap<GroupId, Arc<GroupState>>>>;
 
 /// A node's log. Dropping it writes and syncs what is queued, and stops it.
@@ -208,7 +209,7 @@ impl Log {
         Ok(Self { shared, thread })
     }
 
-    /// The same on a simulated disk, with a task of this runtime in place of the thread.
+    /// Opens the log on a simulated disk, with a task of this runtime in place of the thread.
     #[cfg(feature = "sim")]
     pub(crate) fn simulated(disk: &crate::SimDisk, options: LogOptions) -> Result<Self, LogError> {
         let shared = Self::recover(Arc::new(disk.clone()), options)?;
@@ -218,13 +219,13 @@ impl Log {
 
     fn recover(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Arc<Shared>, LogError> {
         let files = Files::default();
-        let recovered = recovery::recover(&*disk, &files)?;
+        let recovered = recovery::recover(&*disk, &files, options.new_log_format)?;
         let groups = recovered.groups.into_iter().map(|(id, written)| {
             (id, Arc::new(GroupState { id, inner: Mutex::new(Inner::recovered(written)) }))
         });
         let groups: Groups = Arc::new(Mutex::new(groups.collect()));
         let sizes = Sizes {
-            segment_bytes: options.segment_bytes.min(record::RECORD_BYTES_MAX as u64),
+            file_bytes_max: options.file_bytes_max.min(record::RECORD_BYTES_MAX as u64),
             extent_bytes: (options.fsync == Fsync::Always).then_some(EXTENT_BYTES),
             tail_bytes_max: options.tail_bytes_max,
         };
@@ -279,11 +280,11 @@ impl Log {
     }
 
     /// Whether a start would find what is written: the directory was neither deleted nor replaced, and has
-    /// the segment that is being written.
+    /// the file that is being written.
     pub(crate) fn is_in_place(&self) -> bool {
         let newest = || self.shared.files.read().last_key_value().map(|(sequence, _)| *sequence);
-        let is_there = |sequence| self.shared.disk.has(&segment::segment_name(sequence));
-        // Between the two checks the segment may have got a successor, and have been freed.
+        let is_there = |sequence| self.shared.disk.has(&log_file::file_name(sequence));
+        // Between the two checks the file may have got a successor, and have been freed.
         self.shared.disk.is_in_place()
             && newest().is_none_or(|sequence| is_there(sequence) || newest() != Some(sequence))
     }

@@ -3,7 +3,7 @@
 //! With [`Fsync::Always`] one thread takes everything that is queued, writes it, syncs once, and fires the
 //! callbacks; what arrives meanwhile is the next batch. When nothing has to be synced, handing a batch to a
 //! thread costs several times the write itself. So the caller writes a short append that fits into the
-//! current segment. Anything else (a vote, an entry that is long or must be synced anyway, a new segment, a
+//! current file. Anything else (a vote, an entry that is long or must be synced anyway, a new file, a
 //! growing file) goes to the thread, and so does everything after it until the thread has caught up.
 //!
 //! Lock order: queue, writer, group. Callbacks fire outside all of them.
@@ -174,7 +174,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The work of each second.
+    /// Writes postponed records, and syncs if [`Fsync`] asks for it; called every second.
     pub(super) fn tick(&self) {
         let mut queue = self.queue.lock();
         queue.busy = true;
@@ -245,11 +245,11 @@ impl Shared {
         let mut writer = self.writer.lock();
         let finish = self.write(&mut writer, items, sync);
         drop(writer);
-        // Before segments are reclaimed, for which no caller waits.
+        // Before files are reclaimed, for which no caller waits.
         finish.fire();
         self.room.notify_waiters();
         if !self.is_poisoned() {
-            let reclaimed = self.writer.lock().reclaim_segments();
+            let reclaimed = self.writer.lock().reclaim_files();
             if let Err(error) = reclaimed {
                 self.fail(error);
             }

@@ -3,8 +3,8 @@
 //! ```text
 //!  0 checksum u32   crc32c of everything after it, padding included, seeded with the salt
 //!  4 body     u32   bytes of body, padding excluded
-//!  8 sequence u64   the segment's number
-//! 16 synced   u32   the segment was known durable up to here when this record was written
+//!  8 sequence u64   the file's number
+//! 16 synced   u32   the file was known durable up to here when this record was written
 //! 20 group    u32
 //! 24 kind     u8
 //! 25 flags    u8
@@ -15,10 +15,10 @@
 //! 56 body, then zeros up to a multiple of 8
 //! ```
 //!
-//! The sequence keeps a recycled segment's old records from being taken for new ones. `synced` is
+//! The sequence keeps a recycled file's old records from being taken for new ones. `synced` is
 //! the evidence by which recovery tells a torn tail from damage: a record that can be read proves
 //! that everything before its `synced` was on the disk once. The salt, chosen at random for each
-//! segment and known to nobody outside, keeps a client from storing a value that looks like a
+//! file and known to nobody outside, keeps a client from storing a value that looks like a
 //! record.
 
 use std::borrow::Cow;
@@ -27,8 +27,8 @@ use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use prost::Message;
 
-use super::segment::FORMAT_1;
 use crate::checksum::crc32c_append;
+use crate::legacy::log_format::{self, FORMAT_1};
 use crate::types::{CommittedLeaderId, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::{GroupId, pb, wire};
 
@@ -43,7 +43,7 @@ pub(super) const RECORD_BYTES_MAX: usize = 1 << 30;
 const FLAG_NONE: u8 = 1;
 /// The vote is committed: a quorum granted it.
 const FLAG_COMMITTED_VOTE: u8 = 2;
-/// An entry that was copied here from an old segment, so that the old one could be freed.
+/// An entry that was copied here from an old file, so that the old one could be freed.
 const FLAG_MOVED: u8 = 4;
 
 /// The kinds of records.
@@ -64,15 +64,15 @@ pub(super) enum Kind {
     Truncate = 6,
     /// Entries up to this log id were purged.
     Purge = 7,
-    /// A group's state where a segment begins; the body is openraft's JSON. Only in format 1.
+    /// A group's state where a file begins; the body is openraft's JSON. Only in format 1.
     StateJson = 8,
-    /// Segments below this index are no longer needed.
+    /// Files below this index are no longer needed.
     Release = 9,
     /// Without content; written for its `synced`.
     Mark = 10,
     /// An entry that changes the membership; the body is a [`pb::Membership`].
     Membership = 11,
-    /// A group's state where a segment begins; the body is a [`pb::LogState`].
+    /// A group's state where a file begins; the body is a [`pb::LogState`].
     State = 12,
     /// A kind that only a newer version knows; never written.
     Newer = u8::MAX,
@@ -88,7 +88,7 @@ impl Kind {
     }
 }
 
-/// What a segment adds to the header of each record.
+/// What a file adds to the header of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     pub(super) sequence: u64,
@@ -177,7 +177,7 @@ pub(super) fn padding(body_bytes: usize) -> &'static [u8] {
 /// A record's header as stored before its body.
 pub(super) fn head(stamp: &Stamp, header: &Header, body: &[u8]) -> [u8; HEADER_BYTES] {
     assert!(record_bytes(body.len()) <= RECORD_BYTES_MAX, "the caller refuses longer records");
-    let synced = u32::try_from(stamp.synced).expect("segments are shorter than 4 GiB");
+    let synced = u32::try_from(stamp.synced).expect("log files are shorter than 4 GiB");
     let mut fixed = [0; HEADER_BYTES];
     fixed[4..8].copy_from_slice(&(body.len() as u32).to_le_bytes());
     fixed[8..16].copy_from_slice(&stamp.sequence.to_le_bytes());
@@ -194,7 +194,7 @@ pub(super) fn head(stamp: &Stamp, header: &Header, body: &[u8]) -> [u8; HEADER_B
     fixed
 }
 
-/// The record at the beginning of `data`, if there is one of this segment and it is whole.
+/// The record at the beginning of `data`, if there is one of this file and it is whole.
 pub(super) fn decode(data: &[u8], sequence: u64, salt: u32) -> Option<Record<'_>> {
     if !claims_sequence(data, sequence) {
         return None;
@@ -217,7 +217,7 @@ pub(super) fn decode(data: &[u8], sequence: u64, salt: u32) -> Option<Record<'_>
     Some(Record { header, synced: u64::from(u32_at(data, 16)), body, bytes })
 }
 
-/// Whether there is a header here that says it belongs to this segment, whole or not.
+/// Whether there is a header here that says it belongs to this file, whole or not.
 pub(super) fn claims_sequence(data: &[u8], sequence: u64) -> bool {
     data.len() >= HEADER_BYTES && u64_at(data, 8) == sequence
 }
@@ -239,7 +239,7 @@ pub(super) fn u64_at(data: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(data[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// How an entry is stored in a segment of this format: its kind and its body; a payload's bytes are not
+/// How an entry is stored in a file of this format: its kind and its body; a payload's bytes are not
 /// copied.
 pub(super) fn entry_body(entry: &Entry, format: u32) -> (Kind, Cow<'_, [u8]>) {
     use openraft::EntryPayload::{Blank, Membership, Normal};
@@ -247,8 +247,7 @@ pub(super) fn entry_body(entry: &Entry, format: u32) -> (Kind, Cow<'_, [u8]>) {
         Blank => (Kind::Blank, Cow::Borrowed(&[])),
         Normal(payload) => (Kind::Normal, Cow::Borrowed(&payload.0)),
         Membership(membership) if format == FORMAT_1 => {
-            let json = serde_json::to_vec(membership).expect("a membership is plain data");
-            (Kind::MembershipJson, Cow::Owned(json))
+            (Kind::MembershipJson, Cow::Owned(log_format::encode(membership)))
         }
         Membership(membership) => {
             (Kind::Membership, Cow::Owned(wire::membership(membership).encode_to_vec()))
@@ -256,12 +255,12 @@ pub(super) fn entry_body(entry: &Entry, format: u32) -> (Kind, Cow<'_, [u8]>) {
     }
 }
 
-/// How an entry that was read is stored when it is copied into a segment of this format.
+/// How an entry that was read is stored when it is copied into a file of this format.
 pub(super) fn copied_body(kind: Kind, body: &[u8], format: u32) -> Option<(Kind, Cow<'_, [u8]>)> {
     if kind != Kind::MembershipJson || format == FORMAT_1 {
         return Some((kind, Cow::Borrowed(body)));
     }
-    let membership: Membership = serde_json::from_slice(body).ok()?;
+    let membership: Membership = log_format::decode(body)?;
     Some((Kind::Membership, Cow::Owned(wire::membership(&membership).encode_to_vec())))
 }
 
@@ -271,7 +270,7 @@ pub(super) fn entry_from(id: LogId, kind: Kind, body: bytes::Bytes) -> Option<En
     let payload = match kind {
         Kind::Blank if body.is_empty() => Stored::Blank,
         Kind::Normal => Stored::Normal(Payload(body)),
-        Kind::MembershipJson => Stored::Membership(serde_json::from_slice(&body).ok()?),
+        Kind::MembershipJson => Stored::Membership(log_format::decode(&body)?),
         Kind::Membership => {
             let message = pb::Membership::decode(body).ok()?;
             Stored::Membership(wire::read_membership(Some(message)).ok()?)

@@ -1,18 +1,18 @@
 //! Reads the log at a start.
 //!
-//! Segments are replayed in order. A torn tail of the last one is normal after a crash: it stays where it
-//! is, a warning is logged, and the log continues in a new segment, so that nothing of the torn write can
+//! Files are replayed in order. A torn tail of the last one is normal after a crash: it stays where it
+//! is, a warning is logged, and the log continues in a new file, so that nothing of the torn write can
 //! ever be taken for a record. Everything else that is missing or damaged is an error that names file and
 //! offset; nothing is skipped.
 
 use std::collections::BTreeMap;
 use std::io;
 
+use super::log_file::{self, FileHeader, Scanned};
 use super::record::{Kind, Record};
-use super::segment::{self, Scanned, SegmentHeader};
 use super::state::{RecordLocation, Summary, WrittenState};
 use super::writer::Start;
-use super::{Files, LogError, OpenSegment};
+use super::{Files, LogError, LogFile};
 use crate::GroupId;
 use crate::disk::Disk;
 
@@ -20,25 +20,29 @@ use crate::disk::Disk;
 pub(super) struct Recovered {
     pub(super) groups: BTreeMap<GroupId, WrittenState>,
     pub(super) start: Start,
-    /// Segments that are not needed and were not recycled before the crash.
+    /// Files that are not needed and were not recycled before the crash.
     pub(super) leftovers: Vec<u64>,
 }
 
-/// Stands for the location of an entry that a segment's beginning lists and whose copy was not read yet.
+/// Stands for the location of an entry that a file's beginning lists and whose copy was not read yet.
 const NOT_READ_YET: RecordLocation = RecordLocation { sequence: 0, offset: 0, bytes: 0 };
 
-/// Reads everything, and opens the files of the segments that are needed.
-pub(super) fn recover(disk: &dyn Disk, files: &Files) -> Result<Recovered, LogError> {
+/// Reads everything, and opens the files that are needed.
+pub(super) fn recover(
+    disk: &dyn Disk,
+    files: &Files,
+    new_log_format: u32,
+) -> Result<Recovered, LogError> {
     let names = disk.list().map_err(|source| LogError::Io { path: disk.path(""), source })?;
-    let spares = names.iter().filter(|name| segment::is_spare(name)).cloned().collect();
+    let spares = names.iter().filter(|name| log_file::is_spare(name)).cloned().collect();
     let mut sequences: Vec<u64> =
-        names.iter().filter_map(|name| segment::sequence_of(name)).collect();
+        names.iter().filter_map(|name| log_file::sequence_of(name)).collect();
     sequences.sort_unstable();
     let Some(&last) = sequences.last() else {
         let start = Start {
             live: BTreeMap::new(),
             spares,
-            format: segment::FORMAT_1,
+            format: new_log_format,
             resume: None,
             previous: (0, 0),
         };
@@ -46,24 +50,24 @@ pub(super) fn recover(disk: &dyn Disk, files: &Files) -> Result<Recovered, LogEr
     };
     // The names that were found must be durable too before anything is built on them.
     disk.sync_dir().map_err(|source| LogError::Io { path: disk.path(""), source })?;
-    let tail = segment::scan(disk, last, None)?;
+    let tail = log_file::scan(disk, last, None)?;
     let oldest = oldest_needed(&tail);
     let missing = (oldest..last).find(|sequence| sequences.binary_search(sequence).is_err());
     if let Some(sequence) = missing {
-        return Err(LogError::Missing { path: disk.path(&segment::segment_name(sequence)) });
+        return Err(LogError::Missing { path: disk.path(&log_file::file_name(sequence)) });
     }
     let mut replay = Replay { disk, groups: BTreeMap::new() };
     for sequence in oldest..last {
-        let end = segment_header(disk, sequence + 1)?.previous_end;
-        let scanned = segment::scan(disk, sequence, Some(end))?;
-        replay.segment(&scanned, sequence == oldest)?;
+        let end = file_header(disk, sequence + 1)?.previous_end;
+        let scanned = log_file::scan(disk, sequence, Some(end))?;
+        replay.file(&scanned, sequence == oldest)?;
         open(disk, files, &scanned.header)?;
     }
-    replay.segment(&tail, last == oldest)?;
+    replay.file(&tail, last == oldest)?;
     open(disk, files, &tail.header)?;
     let groups = replay.finish(&tail)?;
     if tail.torn {
-        let path = disk.path(&segment::segment_name(last));
+        let path = disk.path(&log_file::file_name(last));
         tracing::warn!(
             path = %path.display(),
             offset = tail.end,
@@ -82,7 +86,7 @@ pub(super) fn recover(disk: &dyn Disk, files: &Files) -> Result<Recovered, LogEr
     Ok(Recovered { groups, start, leftovers: sequences })
 }
 
-/// The oldest segment that is needed, as the last segment says.
+/// The oldest file that is needed, as the last file says.
 fn oldest_needed(tail: &Scanned) -> u64 {
     tail.records()
         .filter(|(_, record)| record.header.kind == Kind::Release)
@@ -90,24 +94,24 @@ fn oldest_needed(tail: &Scanned) -> u64 {
         .fold(tail.header.oldest, u64::max)
 }
 
-fn segment_header(disk: &dyn Disk, sequence: u64) -> Result<SegmentHeader, LogError> {
-    let name = segment::segment_name(sequence);
+fn file_header(disk: &dyn Disk, sequence: u64) -> Result<FileHeader, LogError> {
+    let name = log_file::file_name(sequence);
     let read = || {
         let file = disk.open(&name)?;
-        let mut data = vec![0; segment::SEGMENT_HEADER_BYTES.min(file.len()? as usize)];
+        let mut data = vec![0; log_file::FILE_HEADER_BYTES.min(file.len()? as usize)];
         file.read_at(&mut data, 0)?;
         Ok(data)
     };
     let data =
         read().map_err(|source: io::Error| LogError::Io { path: disk.path(&name), source })?;
-    SegmentHeader::decode(disk, &data, sequence)
+    FileHeader::decode(disk, &data, sequence)
 }
 
-fn open(disk: &dyn Disk, files: &Files, header: &SegmentHeader) -> Result<(), LogError> {
-    let name = segment::segment_name(header.sequence);
+fn open(disk: &dyn Disk, files: &Files, header: &FileHeader) -> Result<(), LogError> {
+    let name = log_file::file_name(header.sequence);
     let file =
         disk.open(&name).map_err(|source| LogError::Io { path: disk.path(&name), source })?;
-    files.write().insert(header.sequence, OpenSegment { file, salt: header.salt });
+    files.write().insert(header.sequence, LogFile { file, salt: header.salt });
     Ok(())
 }
 
@@ -128,13 +132,13 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    fn segment(&mut self, scanned: &Scanned, is_first: bool) -> Result<(), LogError> {
+    fn file(&mut self, scanned: &Scanned, is_first: bool) -> Result<(), LogError> {
         let sequence = scanned.header.sequence;
         for (offset, record) in scanned.records() {
             let location =
                 RecordLocation { sequence, offset: offset as u32, bytes: record.bytes as u32 };
             self.record(&record, location, is_first).map_err(|what| LogError::Corrupt {
-                path: self.disk.path(&segment::segment_name(sequence)),
+                path: self.disk.path(&log_file::file_name(sequence)),
                 offset: offset as u64,
                 what: what.to_owned(),
             })?;
@@ -180,16 +184,16 @@ impl Replay<'_> {
                 if is_first {
                     *written = stub(summary);
                 } else if written.summary() != summary {
-                    return Err("a group's state contradicts the earlier segments");
+                    return Err("a group's state contradicts the earlier log files");
                 }
             }
             Kind::Release | Kind::Mark => {}
-            Kind::Newer => unreachable!("the scan has refused the segment"),
+            Kind::Newer => unreachable!("the scan has refused the log file"),
         }
         Ok(())
     }
 
-    /// Checks that every entry was found that a segment's beginning listed.
+    /// Checks that every entry was found that a file's beginning listed.
     fn finish(self, tail: &Scanned) -> Result<BTreeMap<GroupId, WrittenState>, LogError> {
         for (group, written) in &self.groups {
             let lost = (written.first..)
@@ -197,9 +201,9 @@ impl Replay<'_> {
                 .find(|(_, location)| **location == NOT_READ_YET);
             if let Some((index, _)) = lost {
                 return Err(LogError::Corrupt {
-                    path: self.disk.path(&segment::segment_name(tail.header.sequence)),
+                    path: self.disk.path(&log_file::file_name(tail.header.sequence)),
                     offset: tail.end as u64,
-                    what: format!("entry {index} of group {group} is in no segment"),
+                    what: format!("entry {index} of group {group} is in no log file"),
                 });
             }
         }

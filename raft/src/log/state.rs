@@ -15,7 +15,7 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use super::record::Kind;
-use super::segment::FORMAT_1;
+use crate::legacy::log_format::{self, FORMAT_1};
 use crate::types::{Entry, LogId, Vote};
 use crate::{GroupId, pb, wire};
 
@@ -35,7 +35,7 @@ pub(super) struct GroupState {
     pub(super) inner: Mutex<Inner>,
 }
 
-/// See the module.
+/// A group's log: what is written, and the tail in memory.
 #[derive(Debug, Default)]
 pub(super) struct Inner {
     pub(super) purged: Option<LogId>,
@@ -62,7 +62,7 @@ pub(super) struct WrittenState {
     pub(super) locations: VecDeque<RecordLocation>,
 }
 
-/// A group's state, as recorded where each segment begins.
+/// A group's state, as recorded where each file begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Summary {
     pub(super) vote: Option<Vote>,
@@ -74,10 +74,10 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// How it is stored in a segment of this format.
+    /// How it is stored in a file of this format.
     pub(super) fn encode(&self, format: u32) -> (Kind, Vec<u8>) {
         if format == FORMAT_1 {
-            return (Kind::StateJson, serde_json::to_vec(self).expect("a summary is plain data"));
+            return (Kind::StateJson, log_format::encode(self));
         }
         let id = |id: &Option<LogId>| id.as_ref().map(wire::log_id);
         let message = pb::LogState {
@@ -94,7 +94,7 @@ impl Summary {
     /// The inverse of [`Summary::encode`].
     pub(super) fn decode(kind: Kind, body: &[u8]) -> Option<Summary> {
         if kind == Kind::StateJson {
-            return serde_json::from_slice(body).ok();
+            return log_format::decode(body);
         }
         let message = pb::LogState::decode(body).ok()?;
         let vote = message.vote.map(|vote| wire::read_vote(Some(vote)));
@@ -319,8 +319,8 @@ impl WrittenState {
         self.locations.iter().skip(before).map(|location| u64::from(location.bytes)).sum()
     }
 
-    /// The entries in this segment, with their locations.
-    pub(super) fn in_segment(&self, sequence: u64) -> Vec<(u64, RecordLocation)> {
+    /// The entries in this file, with their locations.
+    pub(super) fn in_file(&self, sequence: u64) -> Vec<(u64, RecordLocation)> {
         let indexed = (self.first..).zip(self.locations.iter().copied());
         indexed.filter(|(_, location)| location.sequence == sequence).collect()
     }

@@ -1,6 +1,6 @@
 //! Writes records to the disk, in one order for all groups.
 //!
-//! Invariants: records are written in the order in which they were submitted. A segment is synced before
+//! Invariants: records are written in the order in which they were submitted. A file is synced before
 //! the next one is begun. A group's state changes ([`Effect`]) only when its records have been written, and
 //! a callback reports success only when they are as durable as requested. After any error nothing more is
 //! written: the caller poisons the log.
@@ -13,10 +13,10 @@ use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
 
+use super::log_file::{self, FILE_HEADER_BYTES, FileHeader};
 use super::record::{self, Header, Kind, Stamp};
-use super::segment::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::state::{GroupState, RecordLocation};
-use super::{Files, Groups, OpenSegment};
+use super::{Files, Groups, LogFile};
 use crate::disk::{Disk, File};
 use crate::level::NodeLevel;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -63,7 +63,7 @@ pub(super) enum Effect {
 /// The sizes a writer works with.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sizes {
-    pub(super) segment_bytes: u64,
+    pub(super) file_bytes_max: u64,
     /// Files grow by this much ahead of the writes; `None`: they grow with the writes, since no caller
     /// waits for a sync.
     pub(super) extent_bytes: Option<u64>,
@@ -76,9 +76,9 @@ pub(super) struct Writer {
     pub(super) sizes: Sizes,
     pub(super) files: Files,
     pub(super) groups: Groups,
-    /// Says in which format the next segment is written.
+    /// Says in which format the next file is written.
     pub(super) level: Arc<NodeLevel>,
-    /// Bytes of live entries in each segment; every segment of the log is here.
+    /// Bytes of live entries in each file; every file of the log is here.
     pub(super) live: BTreeMap<u64, u64>,
     pub(super) spares: Vec<String>,
     current: Current,
@@ -87,13 +87,13 @@ pub(super) struct Writer {
     done: Vec<IOFlushed<TypeConfig>>,
     /// Entries that were evicted from memory; empty between two calls.
     evicted: Vec<Entry>,
-    /// Entries were dropped or a segment was begun: there may be something to free.
+    /// Entries were dropped or a file was begun: there may be something to free.
     pub(super) reclaim_due: bool,
 }
 
-/// The segment being written.
+/// The file being written.
 struct Current {
-    header: SegmentHeader,
+    header: FileHeader,
     file: Arc<dyn File>,
     /// Where the next write goes; the buffer's first byte belongs here.
     position: u64,
@@ -115,11 +115,11 @@ struct Current {
 pub(super) struct Start {
     pub(super) live: BTreeMap<u64, u64>,
     pub(super) spares: Vec<String>,
-    /// The last segment's format; a later segment never has an older one.
+    /// The last file's format; a later file never has an older one.
     pub(super) format: u32,
-    /// The segment to continue and its end, or `None` to begin one after `previous`.
-    pub(super) resume: Option<(SegmentHeader, u64)>,
-    /// The last segment's number and end; 0 and 0 in a new log.
+    /// The file to continue and its end, or `None` to begin one after `previous`.
+    pub(super) resume: Option<(FileHeader, u64)>,
+    /// The last file's number and end; 0 and 0 in a new log.
     pub(super) previous: (u64, u64),
 }
 
@@ -140,19 +140,19 @@ impl Writer {
     ) -> io::Result<Self> {
         let Start { mut live, mut spares, format, resume, previous } = start;
         let current = match resume {
-            Some((header, end)) => resume_segment(&*disk, &files, header, end)?,
+            Some((header, end)) => resume_file(&*disk, &files, header, end)?,
             None => {
                 let sequence = previous.0 + 1;
                 live.insert(sequence, 0);
                 let oldest = *live.keys().next().expect("the new one is there");
-                let header = SegmentHeader {
+                let header = FileHeader {
                     format,
                     sequence,
                     oldest,
-                    salt: segment::fresh_salt(),
+                    salt: log_file::fresh_salt(),
                     previous_end: previous.1,
                 };
-                begin_segment(&*disk, &files, &groups, header, spares.pop())?
+                begin_file(&*disk, &files, &groups, header, spares.pop())?
             }
         };
         Ok(Self {
@@ -176,7 +176,7 @@ impl Writer {
     /// reached are still in `items`.
     pub(super) fn process(&mut self, items: &mut VecDeque<Item>, sync: bool) -> io::Result<()> {
         if self.is_outdated() {
-            self.rotate(segment::format_at(self.level.get()))?;
+            self.rotate(log_file::format_at(self.level.get()))?;
         }
         while let Some(item) = items.pop_front() {
             // Known before anything can fail, so that a failure reaches the callback.
@@ -208,24 +208,24 @@ impl Writer {
         failed.collect()
     }
 
-    /// Whether this many bytes can be added to the current segment by a write alone.
+    /// Whether this many bytes can be added to the current file by a write alone.
     pub(super) fn fits(&self, bytes: u64) -> bool {
         let end = self.current.position + self.buffer.len() as u64 + bytes;
         let is_ready = end <= self.current.file_bytes || self.sizes.extent_bytes.is_none();
-        is_ready && end <= self.sizes.segment_bytes && !self.is_outdated()
+        is_ready && end <= self.sizes.file_bytes_max && !self.is_outdated()
     }
 
-    /// The format of the segment being written.
+    /// The format of the file being written.
     pub(super) fn format(&self) -> u32 {
         self.current.header.format
     }
 
-    /// Whether the node's level has risen, and calls for a segment of a newer format.
+    /// Whether the node's level has risen, and calls for a file of a newer format.
     fn is_outdated(&self) -> bool {
-        segment::format_at(self.level.get()) > self.format()
+        log_file::format_at(self.level.get()) > self.format()
     }
 
-    /// The number of the segment being written.
+    /// The number of the file being written.
     pub(super) fn sequence(&self) -> u64 {
         self.current.header.sequence
     }
@@ -247,7 +247,7 @@ impl Writer {
         self.current.recorded_synced < self.current.synced || (sync && self.current.unsynced)
     }
 
-    /// Whether so much was written that it should be synced now: at the segment's end, all requests would
+    /// Whether so much was written that it should be synced now: at the file's end, all requests would
     /// wait for it.
     pub(super) fn is_sync_due(&self) -> bool {
         let Current { position, synced, sync_begun, .. } = self.current;
@@ -313,12 +313,12 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a record to the buffer, in a new segment if it does not fit into this one.
+    /// Adds a record to the buffer, in a new file if it does not fit into this one.
     pub(super) fn encode(&mut self, header: &Header, body: &[u8]) -> io::Result<RecordLocation> {
         let bytes = record::record_bytes(body.len()) as u64;
         let mut offset = self.current.position + self.buffer.len() as u64;
-        // A record longer than a segment gets one to itself, however long that becomes.
-        let fits = offset + bytes <= self.sizes.segment_bytes;
+        // A record longer than a file gets one to itself, however long that becomes.
+        let fits = offset + bytes <= self.sizes.file_bytes_max;
         if !fits && offset > self.current.opening_end {
             // What is being written is already encoded for this format.
             self.rotate(self.format())?;
@@ -337,7 +337,7 @@ impl Writer {
         self.current.unsynced = true;
         let location = RecordLocation {
             sequence: stamp.sequence,
-            offset: u32::try_from(offset).expect("records are limited, so segments are"),
+            offset: u32::try_from(offset).expect("records are limited, so log files are"),
             bytes: bytes as u32,
         };
         if self.buffer.len() >= WRITE_BYTES_MAX {
@@ -369,7 +369,7 @@ impl Writer {
     }
 
     /// Writes zeros after the log's end, once that has reached the file's. In steps of a mebibyte and not a whole
-    /// segment at once: nine nodes that start on one laptop should not write half a gigabyte before their first
+    /// file at once: nine nodes that start on one laptop should not write half a gigabyte before their first
     /// entry. They become durable in the sync that the write before them needs anyway.
     fn grow(&mut self) -> io::Result<()> {
         let Some(extent_bytes) = self.sizes.extent_bytes else { return Ok(()) };
@@ -378,29 +378,29 @@ impl Writer {
             return Ok(());
         }
         let extents = end.next_multiple_of(extent_bytes) + extent_bytes;
-        let to = extents.min(self.sizes.segment_bytes).max(end);
+        let to = extents.min(self.sizes.file_bytes_max).max(end);
         let result = self.current.file.write_zeros(end, to);
         self.add_context_at("grow", result)?;
         self.current.file_bytes = to;
         Ok(())
     }
 
-    /// Ends this segment and begins the next, in this format. Everything so far becomes durable on the way: a
-    /// segment with a successor never has a torn tail.
+    /// Ends this file and begins the next, in this format. Everything so far becomes durable on the way: a
+    /// file with a successor never has a torn tail.
     fn rotate(&mut self, format: u32) -> io::Result<()> {
         self.write()?;
         self.sync()?;
         self.complete();
         let sequence = self.current.header.sequence + 1;
-        let header = SegmentHeader {
+        let header = FileHeader {
             format,
             sequence,
-            oldest: *self.live.keys().next().expect("the current segment is there"),
-            salt: segment::fresh_salt(),
+            oldest: *self.live.keys().next().expect("the current log file is there"),
+            salt: log_file::fresh_salt(),
             previous_end: self.current.position,
         };
         let spare = self.spares.pop();
-        self.current = begin_segment(&*self.disk, &self.files, &self.groups, header, spare)?;
+        self.current = begin_file(&*self.disk, &self.files, &self.groups, header, spare)?;
         self.live.insert(sequence, 0);
         self.reclaim_due = true;
         Ok(())
@@ -442,7 +442,7 @@ impl Writer {
             };
             self.reclaim_due |= !dropped.is_empty();
             for location in dropped {
-                let bytes = live.get_mut(&location.sequence).expect("live entries keep a segment");
+                let bytes = live.get_mut(&location.sequence).expect("live entries keep a log file");
                 *bytes -= u64::from(location.bytes);
             }
         }
@@ -452,7 +452,7 @@ impl Writer {
     fn add_context_at(&self, verb: &str, result: io::Result<()>) -> io::Result<()> {
         result.map_err(|error| {
             let Current { header, position, .. } = &self.current;
-            let path = self.disk.path(&segment::segment_name(header.sequence));
+            let path = self.disk.path(&log_file::file_name(header.sequence));
             let text = format!("cannot {verb} {} at {position}: {error}", path.display());
             io::Error::new(error.kind(), text)
         })
@@ -461,26 +461,24 @@ impl Writer {
 
 impl Current {
     fn stamp(&self) -> Stamp {
-        let SegmentHeader { sequence, salt, .. } = self.header;
+        let FileHeader { sequence, salt, .. } = self.header;
         Stamp { sequence, salt, synced: self.synced }
     }
 }
 
-/// Continues after the last valid record of a segment without a torn tail. Recovery has synced it.
-fn resume_segment(
+/// Continues after the last valid record of a file without a torn tail. Recovery has synced it.
+fn resume_file(
     disk: &dyn Disk,
     files: &Files,
-    header: SegmentHeader,
+    header: FileHeader,
     end: u64,
 ) -> io::Result<Current> {
-    let file = disk.open(&segment::segment_name(header.sequence))?;
-    files
-        .write()
-        .insert(header.sequence, OpenSegment { file: Arc::clone(&file), salt: header.salt });
+    let file = disk.open(&log_file::file_name(header.sequence))?;
+    files.write().insert(header.sequence, LogFile { file: Arc::clone(&file), salt: header.salt });
     Ok(Current {
         header,
         position: end,
-        opening_end: SEGMENT_HEADER_BYTES as u64,
+        opening_end: FILE_HEADER_BYTES as u64,
         file_bytes: file.len()?,
         file,
         synced: end,
@@ -490,23 +488,23 @@ fn resume_segment(
     })
 }
 
-/// Writes a segment under another name, with every group's state at its beginning, and then gives it its
+/// Writes a file under another name, with every group's state at its beginning, and then gives it its
 /// own.
-fn begin_segment(
+fn begin_file(
     disk: &dyn Disk,
     files: &Files,
     groups: &Groups,
-    header: SegmentHeader,
+    header: FileHeader,
     spare: Option<String>,
 ) -> io::Result<Current> {
-    let SegmentHeader { format, sequence, salt, .. } = header;
+    let FileHeader { format, sequence, salt, .. } = header;
     let stamp = Stamp { sequence, salt, synced: 0 };
     let mut bytes = header.encode().to_vec();
     for group in groups.lock().values() {
         let (kind, state) = group.inner.lock().written.summary().encode(format);
         record::encode(&mut bytes, &stamp, &Header::plain(group.id, kind, 0), &state);
     }
-    let name = segment::segment_name(sequence);
+    let name = log_file::file_name(sequence);
     let add_context = |error: io::Error| {
         let text = format!("cannot begin {}: {error}", disk.path(&name).display());
         io::Error::new(error.kind(), text)
@@ -518,20 +516,19 @@ fn begin_segment(
                 (spare, file)
             }
             None => {
-                let aside = segment::spare_name(sequence);
+                let aside = log_file::spare_name(sequence);
                 let file = disk.create(&aside)?;
                 (aside, file)
             }
         };
         file.write_at(&bytes, 0)?;
         file.sync_data()?;
-        disk.rename(&aside, &name)?;
-        disk.sync_dir()?;
+        disk.rename_durably(&aside, &name)?;
         let file_bytes = file.len()?;
         Ok((file, file_bytes))
     };
     let (file, file_bytes) = make().map_err(add_context)?;
-    files.write().insert(sequence, OpenSegment { file: Arc::clone(&file), salt });
+    files.write().insert(sequence, LogFile { file: Arc::clone(&file), salt });
     let end = bytes.len() as u64;
     Ok(Current {
         header,

@@ -3,7 +3,6 @@
 //! openraft itself gives up heartbeats and votes that are not answered in time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, OptionalSend, StorageError};
+use openraft::{BasicNode, OptionalSend};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -39,21 +38,21 @@ use super::{Peers, Reversions, SnapshotTransfers};
 use crate::checkpoint::{self, Checkpoint, Unit};
 use crate::checksum::crc32c;
 use crate::clocks::Clocks;
-use crate::group::VoteLeases;
+use crate::group::{Condition, VoteLeases};
 use crate::large::off_thread;
 use crate::log::GroupReader;
 use crate::pb::raft_client::RaftClient;
 use crate::state_machine::{LogGrowth, Snapshot};
 use crate::types::{TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{GroupId, NodeId, Trouble, UnitId, pb, uptime};
+use crate::{GroupId, NodeId, StorageError, UnitId, pb, uptime};
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Interval between checks whether a peer still answers, and keeps up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Makes the links of one group, and has what they share.
+/// Creates the links of one group, and holds their shared state.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) group: GroupId,
@@ -64,8 +63,8 @@ pub(crate) struct Network {
     pub(crate) log: GroupReader,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) reversions: Arc<Reversions>,
-    /// Nothing is sent while this is set; see `group::withdrawal`.
-    pub(crate) is_withdrawn: Arc<AtomicBool>,
+    /// Nothing is sent while the replica is withdrawn; see `group::withdrawal`.
+    pub(crate) condition: Arc<Mutex<Condition>>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -85,9 +84,9 @@ impl Network {
         // The address book is more up to date than the membership, which keeps the address that a member
         // joined with.
         if self.peers.address(target).is_none()
-            && let Err(trouble) = self.peers.set(target, &node.addr)
+            && let Err(error) = self.peers.set(target, &node.addr)
         {
-            tracing::error!(group = self.group, node = target, "{trouble}");
+            tracing::error!(group = self.group, node = target, "{error}");
         }
         Link { network: self.clone(), target, heartbeat }
     }
@@ -119,7 +118,7 @@ impl Link {
     }
 
     fn check_not_withdrawn(&self) -> RpcResult<()> {
-        match self.network.is_withdrawn.load(Ordering::Relaxed) {
+        match self.network.condition.lock().is_withdrawn() {
             true => Err(unreachable("this node's disk hangs")),
             false => Ok(()),
         }
@@ -201,10 +200,10 @@ impl Link {
         let answers = Arc::new(Mutex::new(InFlight::default()));
         let in_flight = Arc::clone(&answers);
         let mut piggyback = CommitPiggyback::new(self.network.log.clone());
-        let is_withdrawn = Arc::clone(&self.network.is_withdrawn);
+        let condition = Arc::clone(&self.network.condition);
         let has_reverted = self.network.reversions.since_now(to);
         let requests = stream::poll_fn(move |context| {
-            if is_withdrawn.load(Ordering::Relaxed) {
+            if condition.lock().is_withdrawn() {
                 return Poll::Ready(None);
             }
             // Locked while openraft makes the request, since openraft counts it as in flight from then on.
@@ -416,9 +415,9 @@ impl NetSnapshot<TypeConfig> for Link {
             reply = call => reply,
         };
         // A checkpoint that cannot be read ends the stream early; the reader knows why.
-        if let Ok(Err(trouble)) = reader.await {
-            let source = BoxedErrorSource::from_string(trouble);
-            return Err(StorageError::read_snapshot(None, source).into());
+        if let Ok(Err(error)) = reader.await {
+            let source = BoxedErrorSource::from_string(error);
+            return Err(openraft::StorageError::read_snapshot(None, source).into());
         }
         let reply = if has_reverted() { Err(reverted()) } else { reply };
         let reply = reply.map_err(|status| failed(&status))?.into_inner();
@@ -435,7 +434,7 @@ async fn send_parts(
     vote: Vote,
     checkpoint: Checkpoint,
     parts: mpsc::Sender<pb::SnapshotPart>,
-) -> Result<(), Trouble> {
+) -> Result<(), StorageError> {
     use pb::snapshot_part::Part;
     let part = |part| pb::SnapshotPart { part: Some(part) };
     let manifest = checkpoint.manifest();
@@ -461,7 +460,10 @@ async fn send_parts(
     Ok(())
 }
 
-fn read_chunks(from: &Checkpoint, chunk_ids: &[(UnitId, u32)]) -> Result<Vec<pb::Chunk>, Trouble> {
+fn read_chunks(
+    from: &Checkpoint,
+    chunk_ids: &[(UnitId, u32)],
+) -> Result<Vec<pb::Chunk>, StorageError> {
     let read = |&(unit, number): &(UnitId, u32)| {
         let data = from.chunk(unit, number)?;
         let checksum = crc32c(&data);

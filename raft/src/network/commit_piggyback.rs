@@ -25,7 +25,7 @@ const DELAY_MAX: Duration = Duration::from_millis(5);
 /// ones are made, and one more message does not matter.
 const ENTRIES_BYTES_MAX: usize = 32 * 1024;
 
-/// See the module's documentation.
+/// Delays a message that has only a commit index, so that the next entry can carry it.
 pub(super) struct CommitPiggyback {
     log: GroupReader,
     /// The last entry that was sent.

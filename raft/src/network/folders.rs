@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::Backoff;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
@@ -12,10 +13,10 @@ use tonic::{Code, Request, Response, Status};
 use super::identity::Caller;
 use super::{Groups, Peers};
 use crate::log::PersistentState;
-use crate::marks::{Folder, HeardMark, MARK_INTERVAL, Mark, Marks, Relation};
 use crate::pb::folders_client::FoldersClient;
 use crate::pb::folders_server::Folders;
 use crate::pb::raft_client::RaftClient;
+use crate::recovery::marks::{Folder, MARK_INTERVAL, Mark, Marks, ReceivedMark, Relation};
 use crate::types::LogId;
 use crate::{GroupId, NodeId, checkpoint, pb, wire};
 
@@ -26,10 +27,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The longest such delay: a node that was down sends its own marks when it is back.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
-/// The same for a node of an old version, which does not know the call: it will be upgraded one day.
+/// Delay before a node of 0.1.0, which lacks the call, is asked again: it may have been upgraded.
 const OLD_VERSION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// An answer takes the sync of a small file at most.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The service that answers for this node.
 pub(super) struct FoldersService {
     pub(super) groups: Groups,
@@ -71,14 +73,14 @@ impl Folders for FoldersService {
 /// its own, this node needs the saved mark.
 async fn save_received_marks(folder: Arc<Folder>) {
     let now = Instant::now();
-    if let Err(trouble) = checkpoint::blocking(move || folder.save_received_marks(now)).await {
-        tracing::warn!("cannot save the marks of other nodes' data folders: {trouble}");
+    if let Err(error) = checkpoint::blocking(move || folder.save_received_marks(now)).await {
+        tracing::warn!("cannot save the marks of other nodes' data folders: {error}");
     }
 }
 
 fn introduction(folder: &Folder, to: NodeId) -> pb::Introduction {
     let marks = folder.marks();
-    let message = |mark: Mark| pb::Mark { number: mark.number, chance: mark.chance };
+    let message = |mark: Mark| pb::Mark { number: mark.number, chance: mark.nonce };
     let heard = folder.received_mark(to);
     let foundings = pb::Foundings {
         of_groups: folder.foundings().all_fixed().into_iter().collect(),
@@ -95,14 +97,14 @@ fn introduction(folder: &Folder, to: NodeId) -> pb::Introduction {
 }
 
 fn process_introduction(folder: &Folder, node: NodeId, introduction: pb::Introduction) -> Relation {
-    let read = |mark: pb::Mark| Mark { number: mark.number, chance: mark.chance };
+    let read = |mark: pb::Mark| Mark { number: mark.number, nonce: mark.chance };
     let foundings = introduction.foundings.unwrap_or_default();
     if let Some(mark) = introduction.heard.map(read) {
-        match folder.check_returned_mark(node, HeardMark { mark, founding: foundings.heard }) {
+        match folder.check_returned_mark(node, ReceivedMark { mark, founding: foundings.heard }) {
             Ok(Relation::Peer) => {}
             Ok(Relation::Stranger) => return Relation::Stranger,
-            Err(trouble) => {
-                tracing::error!("cannot record that the data folder was lost: {trouble}")
+            Err(error) => {
+                tracing::error!("cannot record that the data folder was lost: {error}")
             }
         }
     }
@@ -148,9 +150,9 @@ pub(crate) async fn introduce(
             }
             folder.save_received_marks(checked_at)
         });
-        if let Err(trouble) = written.await {
+        if let Err(error) = written.await {
             // The log is on the same disk, and ends the node if that fails.
-            tracing::warn!("cannot save the marks of data folders: {trouble}");
+            tracing::warn!("cannot save the marks of data folders: {error}");
         }
     }
     tasks.into_values().for_each(|task| task.abort());
@@ -159,13 +161,13 @@ pub(crate) async fn introduce(
 /// Sends every new mark to one node.
 async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
     let Some(mut marks) = folder.upgrade().map(|folder| folder.watch()) else { return };
-    let mut pause = RETRY_DELAY_MIN;
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     loop {
         marks.mark_unchanged();
         let asked = introduce_once(node, &folder, &peers);
         match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
             Ok(Ok((Relation::Peer, _))) => {
-                pause = RETRY_DELAY_MIN;
+                backoff.reset();
                 if marks.changed().await.is_err() {
                     return;
                 }
@@ -174,8 +176,7 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
                 tokio::time::sleep(OLD_VERSION_RETRY_DELAY).await;
             }
             Ok(Ok((Relation::Stranger, _)) | Err(_)) | Err(_) => {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_DELAY_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
@@ -225,7 +226,7 @@ pub(crate) async fn ask_formation(
         }
         Ok(Ok((_, Some(_)))) => Formation::Unformed,
         Ok(Ok((_, None))) => Formation::OlderVersion,
-        // A node that waits for its place does not know the call either.
+        // A node that waits for its assignment to a shard lacks the call too.
         Ok(Err(status))
             if status.code() == Code::Unimplemented && is_member(node, group, peers).await =>
         {
@@ -251,12 +252,13 @@ pub(crate) async fn last_entry(
     peers: &Peers,
     leader: NodeId,
     group: GroupId,
-) -> Result<Option<LogId>, String> {
-    let channel = peers.urgent_channel(leader).ok_or("its address is not known")?;
+) -> Result<Option<LogId>, Status> {
+    let channel = peers.urgent_channel(leader);
+    let channel = channel.ok_or_else(|| Status::unavailable("its address is not known"))?;
     let mut request = Request::new(pb::LastEntryRequest {});
     peers.identity().stamp(request.metadata_mut(), leader, Some(group));
     let mut client = FoldersClient::new(channel);
     let asked = tokio::time::timeout(ANSWER_TIMEOUT, client.last_entry(request)).await;
-    let answer = asked.map_err(|_| "it does not answer")?.map_err(|status| status.to_string())?;
+    let answer = asked.map_err(|_| Status::deadline_exceeded("it does not answer"))??;
     Ok(answer.into_inner().last.map(wire::read_log_id))
 }

@@ -13,7 +13,7 @@ use crate::state_machine::LogGrowth;
 /// snapshot, since the next checkpoint is postponed for it until the log justifies three.
 const CHECKPOINTS_MAX: u64 = 4;
 
-/// What was written after a former end of the log, which the follower has not reached yet.
+/// Measures the log's growth since an earlier end of the log that the follower has not reached yet.
 pub(super) struct FollowerBacklog {
     growth: Arc<LogGrowth>,
     index: u64,

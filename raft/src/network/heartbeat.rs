@@ -37,7 +37,7 @@ pub(super) async fn append(
 async fn follows(raft: &GroupRaft, vote: Vote, matched: Option<LogId>) -> bool {
     let (sender, receiver) = oneshot::channel();
     let asked = raft.external_request(move |state| {
-        // Nobody waits any more if openraft has answered the heartbeat itself.
+        // The receiver is dropped if openraft has answered the heartbeat itself.
         let _ = sender.send(*state.vote_ref() == vote);
     });
     let is_same = asked.await.is_ok() && receiver.await.unwrap_or(false);

@@ -19,16 +19,16 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
 use crate::founding::Founding;
-use crate::marks::{Folder, HeardMark, Mark, Relation};
-use crate::{GroupId, NodeId, Trouble};
+use crate::recovery::marks::{Folder, Mark, ReceivedMark, Relation};
+use crate::{GroupId, NodeId, StorageError};
 
 const CLUSTER_KEY: &str = "ringfort-cluster";
 const GROUP_KEY: &str = "ringfort-group";
 const FROM_KEY: &str = "ringfort-from";
 const TO_KEY: &str = "ringfort-to";
 /// Identifies the sender's process.
-const LIFE_KEY: &str = "ringfort-life";
-/// The last mark that the sender received from the receiver, as NUMBER-CHANCE.
+const INCARNATION_KEY: &str = "ringfort-life";
+/// The last mark that the sender received from the receiver, as NUMBER-NONCE.
 const HEARD_KEY: &str = "ringfort-heard";
 /// The founding of the receiver's folder at that mark.
 const HEARD_FOUNDING_KEY: &str = "ringfort-heard-founding";
@@ -73,11 +73,29 @@ pub struct Caller {
     pub(crate) founding: Option<Founding>,
 }
 
+/// Why a call is not admitted. Its connection is closed.
+#[derive(Debug, thiserror::Error)]
+enum BadCaller {
+    #[error("a call that names no {0}")]
+    Unnamed(&'static str),
+    /// The caller's text is quoted, so that it cannot forge log lines.
+    #[error("node {from} belongs to cluster {theirs:?}, this node to {ours:?}")]
+    OtherCluster { from: NodeId, theirs: String, ours: String },
+    #[error("node {from} called node {to}, but this is node {own}")]
+    OtherReceiver { from: NodeId, to: NodeId, own: NodeId },
+    #[error("another process runs under the id of this node, {0}")]
+    OwnId(NodeId),
+    #[error("the caller says that it is node {0}, but its certificate does not")]
+    OtherCertificate(NodeId),
+    #[error("a call with a malformed group")]
+    BadGroup,
+}
+
 impl Identity {
     /// The node `node` of `cluster`, whose name must be printable ASCII.
-    pub fn new(cluster: &str, node: NodeId) -> Result<Identity, Trouble> {
+    pub fn new(cluster: &str, node: NodeId) -> Result<Identity, StorageError> {
         let cluster_value = sensitive(cluster).ok_or_else(|| {
-            Trouble::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
+            StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
         })?;
         let shared = Shared {
             cluster: cluster.to_string(),
@@ -118,12 +136,12 @@ impl Identity {
             metadata.insert(GROUP_KEY, number(u64::from(group)));
         }
         let Some(folder) = self.folder() else { return };
-        metadata.insert(LIFE_KEY, number(folder.incarnation()));
+        metadata.insert(INCARNATION_KEY, number(folder.incarnation()));
         if let Some(group) = group {
             metadata.insert(FOUNDING_KEY, number(folder.foundings().of(group)));
         }
-        let Some(HeardMark { mark, founding }) = folder.received_mark(to) else { return };
-        if let Some(heard) = sensitive(&format!("{}-{}", mark.number, mark.chance)) {
+        let Some(ReceivedMark { mark, founding }) = folder.received_mark(to) else { return };
+        if let Some(heard) = sensitive(&format!("{}-{}", mark.number, mark.nonce)) {
             metadata.insert(HEARD_KEY, heard);
         }
         if let Some(founding) = founding {
@@ -135,7 +153,8 @@ impl Identity {
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let peer = request.extensions().get::<tls::Peer>();
         let certificate = peer.and_then(|peer| peer.certificate.as_ref());
-        let caller = self.check(request.metadata(), certificate).map_err(|what| {
+        let caller = self.check(request.metadata(), certificate).map_err(|refused| {
+            let what = refused.to_string();
             self.log_refusal(&what);
             peer.inspect(|peer| peer.hangup.request());
             Status::permission_denied(what)
@@ -145,7 +164,7 @@ impl Identity {
         {
             let relation = folder
                 .check_returned_mark(caller.node, mark)
-                .map_err(|trouble| Status::unavailable(format!("its data folder: {trouble}")))?;
+                .map_err(|error| Status::unavailable(format!("its data folder: {error}")))?;
             if relation == Relation::Stranger {
                 return Err(of_another_founding());
             }
@@ -157,38 +176,32 @@ impl Identity {
         &self,
         metadata: &MetadataMap,
         certificate: Option<&Certificate>,
-    ) -> Result<Caller, String> {
+    ) -> Result<Caller, BadCaller> {
         let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
         let read = |key| text(key).and_then(|value| value.parse::<u64>().ok());
-        let cluster = text(CLUSTER_KEY).ok_or("a call that names no cluster")?;
-        let from = read(FROM_KEY).ok_or("a call that names no sender")?;
-        if cluster != self.shared.cluster {
-            // The stranger's bytes are quoted: they must not forge log lines.
-            let ours = &self.shared.cluster;
-            return Err(format!(
-                "node {from} belongs to cluster {cluster:?}, this node to {ours:?}"
-            ));
+        let cluster = text(CLUSTER_KEY).ok_or(BadCaller::Unnamed("cluster"))?;
+        let from = read(FROM_KEY).ok_or(BadCaller::Unnamed("sender"))?;
+        if cluster != self.cluster() {
+            let (theirs, ours) = (cluster.to_owned(), self.cluster().to_owned());
+            return Err(BadCaller::OtherCluster { from, theirs, ours });
         }
-        let to = read(TO_KEY).ok_or("a call that names no receiver")?;
-        if to != self.shared.node {
-            return Err(format!(
-                "node {from} called node {to}, but this is node {}",
-                self.shared.node
-            ));
+        let to = read(TO_KEY).ok_or(BadCaller::Unnamed("receiver"))?;
+        if to != self.node() {
+            return Err(BadCaller::OtherReceiver { from, to, own: self.node() });
         }
-        if from == self.shared.node {
-            return Err(format!("another process runs under the id of this node, {from}"));
+        if from == self.node() {
+            return Err(BadCaller::OwnId(from));
         }
         if certificate.is_some_and(|shown| !shown.is_node(cluster, from)) {
-            return Err(format!(
-                "the caller says that it is node {from}, but its certificate does not"
-            ));
+            return Err(BadCaller::OtherCertificate(from));
         }
-        let group = match text(GROUP_KEY) {
-            None => None,
-            Some(group) => Some(group.parse().map_err(|_| "a call with a malformed group")?),
-        };
-        Ok(Caller { node: from, group, incarnation: read(LIFE_KEY), founding: read(FOUNDING_KEY) })
+        let group = text(GROUP_KEY).map(str::parse).transpose().map_err(|_| BadCaller::BadGroup)?;
+        Ok(Caller {
+            node: from,
+            group,
+            incarnation: read(INCARNATION_KEY),
+            founding: read(FOUNDING_KEY),
+        })
     }
 
     fn log_refusal(&self, what: &str) {
@@ -204,11 +217,14 @@ impl Identity {
 }
 
 /// The last mark that a caller received from this node.
-fn returned_mark(metadata: &MetadataMap) -> Option<HeardMark> {
+fn returned_mark(metadata: &MetadataMap) -> Option<ReceivedMark> {
     let text = |key| metadata.get(key)?.to_str().ok();
-    let (number, chance) = text(HEARD_KEY)?.split_once('-')?;
-    let mark = Mark { number: number.parse().ok()?, chance: chance.parse().ok()? };
-    Some(HeardMark { mark, founding: text(HEARD_FOUNDING_KEY).and_then(|text| text.parse().ok()) })
+    let (number, nonce) = text(HEARD_KEY)?.split_once('-')?;
+    let mark = Mark { number: number.parse().ok()?, nonce: nonce.parse().ok()? };
+    Some(ReceivedMark {
+        mark,
+        founding: text(HEARD_FOUNDING_KEY).and_then(|text| text.parse().ok()),
+    })
 }
 
 /// The refusal of a stranger.

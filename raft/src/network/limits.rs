@@ -26,8 +26,8 @@ pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// All streams of a connection; more than two streams' worth, so that one stuck stream does not
 /// hold up the others.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// The longest HTTP/2 frame that a node receives. Each takes a system call on both sides, so the default of 16 KiB would
-/// cost a large entry a hundred of them. The tracer has the same limit.
+/// The longest HTTP/2 frame that a node receives. Each takes a system call on both sides, so the default of 16 KiB
+/// would cost a large entry a hundred of them. The tracer has the same limit.
 pub(super) const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// Streams on one connection: a few for each group, and unary calls.
 pub(super) const STREAMS_MAX: u32 = 1024;

@@ -27,7 +27,7 @@ use crate::pb::snapshot_part::Part;
 use crate::state_machine::{Snapshot, SnapshotMeta};
 use crate::types::{LogId, TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{Group, GroupId, NodeId, Trouble, own_unix_ms, pb};
+use crate::{Group, GroupId, NodeId, StorageError, own_unix_ms, pb};
 
 /// The groups a node hosts, by id; cheap to clone.
 #[derive(Clone)]
@@ -93,9 +93,7 @@ impl Receiver {
         // A node that starts serves its peers before its groups are restored.
         let group =
             group.ok_or_else(|| Status::unavailable(format!("group {id} does not run here")))?;
-        if group.is_starting_over() {
-            return Err(Status::unavailable("this replica is about to start over"));
-        }
+        group.condition().may_answer()?;
         group.check_founding(caller.founding)?;
         Ok((caller, group))
     }
@@ -114,8 +112,8 @@ impl Receiver {
         }
         let mut request = wire::read_vote_request(request.into_inner()).map_err(malformed)?;
         check_sender(&request.vote, node).map_err(malformed)?;
-        // Only the leader that this replica follows can release it from its lease, and its successor stands for the next
-        // term. openraft 0.10.0-alpha.37 takes the word of any candidate.
+        // Only the leader that this replica follows can release it from its lease, and its successor stands for the
+        // next term. openraft 0.10.0-alpha.37 trusts the flag from any candidate.
         request.leadership_transfer &= request.vote.leader_id.term == group.term() + 1;
         group.may_vote(&request)?;
         Ok((request, group))
@@ -158,7 +156,7 @@ async fn check_history(
     let Some(reason) = group.contradiction(vote, ids) else { return Ok(()) };
     match group.resolve_contradiction(&reason).await {
         Ok(()) => Err(Status::unavailable(reason)),
-        Err(trouble) => Err(Status::unavailable(format!("{reason}; {trouble}"))),
+        Err(error) => Err(Status::unavailable(format!("{reason}; {error}"))),
     }
 }
 
@@ -247,8 +245,7 @@ impl Raft for Receiver {
         let request = request.into_inner();
         let vote = wire::read_vote(request.from).map_err(malformed)?;
         check_sender(&vote, from).map_err(malformed)?;
-        let is_unfit = group.abstains() || !group.is_filled() || group.disk_hangs();
-        if request.to == group.node() && is_unfit {
+        if request.to == group.node() && !group.may_lead() {
             let refusal = format!(
                 "node {} is about to stop or to be removed, lacks entries, or its disk hangs",
                 group.node()
@@ -366,17 +363,17 @@ async fn receive_snapshot(
     }
     drop(sender);
     let stored = writer.await.map_err(|error| Status::internal(error.to_string()))?;
-    let checkpoint = stored.map_err(|trouble| {
-        match trouble {
+    let checkpoint = stored.map_err(|error| {
+        match error {
             // This node's own store has failed.
-            Trouble::Io { .. } | Trouble::Corrupt(_)
-                if !group.checkpoints().can_postpone(&trouble, level) =>
+            StorageError::Io { .. } | StorageError::Corrupt(_)
+                if !group.checkpoints().can_postpone(&error, level) =>
             {
-                group.fail(&trouble);
+                group.fail(&error);
             }
-            _ => tracing::warn!(group = group.id(), from, "refused a snapshot: {trouble}"),
+            _ => tracing::warn!(group = group.id(), from, "refused a snapshot: {error}"),
         }
-        Status::aborted(trouble.to_string())
+        Status::aborted(error.to_string())
     })?;
     let meta = SnapshotMeta {
         last_log_id: checkpoint.manifest().last,
@@ -414,7 +411,7 @@ async fn store_snapshot(
     checkpoints: Arc<Checkpoints>,
     expected: Manifest,
     mut chunks: mpsc::Receiver<pb::Chunk>,
-) -> Result<Checkpoint, Trouble> {
+) -> Result<Checkpoint, StorageError> {
     let level = expected.level;
     let mut draft = checkpoint::blocking(move || Ok(checkpoints.draft(None, level))).await?;
     let mut batch = Vec::new();
@@ -424,18 +421,18 @@ async fn store_snapshot(
     }
     checkpoint::blocking(move || {
         if !is_complete(&draft, &expected) {
-            return Err(Trouble::Refused("the snapshot is incomplete".to_string()));
+            return Err(StorageError::Refused("the snapshot is incomplete".to_string()));
         }
         draft.finish(expected.last, expected.membership, expected.level)
     })
     .await
 }
 
-fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> Result<Draft, Trouble> {
+fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> Result<Draft, StorageError> {
     for chunk in chunks {
         if crc32c(&chunk.data) != chunk.checksum {
             let what = format!("chunk {} of unit {} is damaged", chunk.number, chunk.unit);
-            return Err(Trouble::Refused(what));
+            return Err(StorageError::Refused(what));
         }
         draft.put_chunk(chunk.unit, chunk.number, &chunk.data)?;
     }

@@ -423,7 +423,7 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
         log,
         clocks: Arc::new(crate::clocks::Clocks::new(1)),
         reversions: Arc::default(),
-        is_withdrawn: Arc::default(),
+        condition: Arc::new(crate::group::Condition::at_start(false).into()),
     };
     let mut link = network.new_client(2, &openraft::BasicNode::new(address)).await;
     let option = RPCOption::new(Duration::from_secs(1));

@@ -8,7 +8,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::SimDisk;
-use crate::checkpoint::{CheckpointStore, MemoryStore, Stores};
+use crate::checkpoint::Stores;
+use crate::legacy::records::{CheckpointStore, MemoryStore};
 use crate::log::{GroupLog, Log, LogOptions};
 use crate::machine::tests::NoMachine;
 use crate::types::LeaderId;
@@ -28,14 +29,14 @@ impl StoreBuilder<TypeConfig, GroupLog, StateMachine, (TempDir, Log)> for Builde
 }
 
 fn open(store: Arc<MemoryStore>) -> (StateMachine, Arc<OnceLock<String>>) {
-    let trouble = Arc::new(OnceLock::new());
+    let error = Arc::new(OnceLock::new());
     let growth = Arc::new(LogGrowth::new(1000, 1 << 30));
     let is_new = store.keys(b"").unwrap().is_empty();
     let stores = Stores::open(Arc::new(SimDisk::default()), Some(store), "c", 1, is_new).unwrap();
     let checkpoints = stores.checkpoints(1).unwrap();
     let machine = Arc::new(NoMachine);
-    let open = StateMachine::open(1, machine, checkpoints, growth, Arc::clone(&trouble));
-    (open.unwrap(), trouble)
+    let open = StateMachine::open(1, machine, checkpoints, growth, Arc::clone(&error));
+    (open.unwrap(), error)
 }
 
 #[test]
@@ -88,10 +89,10 @@ async fn waiting_tasks_run_between_long_entries() {
 #[tokio::test]
 async fn a_disk_that_cannot_flush_stops_the_replica_with_its_reason() {
     let store = Arc::new(MemoryStore::default());
-    let (mut state, trouble) = open(Arc::clone(&store));
+    let (mut state, error) = open(Arc::clone(&store));
     apply(&mut state, 0..5).await;
     store.break_disk();
     let mut builder = state.get_snapshot_builder().await;
     assert!(builder.build_snapshot().await.is_err());
-    assert_eq!(trouble.get().unwrap(), "cannot flush memory: the disk is broken");
+    assert_eq!(error.get().unwrap(), "cannot flush memory: the disk is broken");
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{
     Fsync, Group, GroupOptions, Groups, Identity, MemberError, NodeId, Peers, ProposeError,
-    Storage, StorageOptions, Timing, Trouble,
+    Storage, StorageError, StorageOptions, Timing,
 };
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -130,7 +130,11 @@ impl TestCluster {
         }
     }
 
-    async fn boot(&mut self, index: usize, listener: std::net::TcpListener) -> Result<(), Trouble> {
+    async fn boot(
+        &mut self,
+        index: usize,
+        listener: std::net::TcpListener,
+    ) -> Result<(), StorageError> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).enable_all().build().unwrap();
         let options = self.options(index);
@@ -147,9 +151,9 @@ impl TestCluster {
                 self.nodes[index] = Some(Node { group, machine, runtime: Some(runtime) });
                 Ok(())
             }
-            Err(trouble) => {
+            Err(error) => {
                 end(runtime).await;
-                Err(trouble)
+                Err(error)
             }
         }
     }
@@ -186,7 +190,7 @@ impl TestCluster {
         self.try_restart(index).await.unwrap();
     }
 
-    pub(crate) async fn try_restart(&mut self, index: usize) -> Result<(), Trouble> {
+    pub(crate) async fn try_restart(&mut self, index: usize) -> Result<(), StorageError> {
         let listener = std::net::TcpListener::bind(self.addresses[index]).unwrap();
         self.boot(index, listener).await
     }
@@ -282,7 +286,7 @@ async fn start_node(
     storage: StorageOptions,
     machine: Arc<KvMachine>,
     listener: std::net::TcpListener,
-) -> Result<Group, Trouble> {
+) -> Result<Group, StorageError> {
     let storage = spawn_blocking(move || Storage::open(&storage)).await.unwrap()?;
     let identity = Identity::new(CLUSTER, options.node)?;
     let groups = Groups::new(identity.clone());

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft::{Fsync, Group, Identity, Peers, Storage, StorageOptions, Trouble};
+use raft::{Fsync, Group, Identity, Peers, Storage, StorageError, StorageOptions};
 use tempfile::TempDir;
 
 use crate::harness::{CLUSTER, Settings, TestCluster, eventually, within};
@@ -43,6 +43,25 @@ async fn a_whole_group_restarts_again_and_again() {
         let state = cluster.converged().await;
         assert_eq!(state.len(), (round + 1) * 60 + 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_never_has_a_sled_store() {
+    let mut cluster = TestCluster::start(3).await;
+    for level in [0, raft::LEVEL_MAX] {
+        if level > 0 {
+            while cluster.group(cluster.leader().await).raise_level(level).await.is_err() {}
+        }
+        cluster.put(&format!("at level {level}"), "v").await;
+        for index in 0..3 {
+            within(cluster.group(index).checkpoint_now()).await.unwrap();
+            cluster.kill(index).await;
+            assert!(cluster.dir(index).join("packs/identity").exists(), "level {level}");
+            assert!(!cluster.dir(index).join("checkpoints").exists(), "level {level}");
+            cluster.restart(index).await;
+        }
+    }
+    assert_eq!(cluster.converged().await.len(), 3);
 }
 
 /// A folder as it is now.
@@ -163,13 +182,13 @@ async fn an_entry_that_cannot_be_applied_stops_the_replica() {
 
     // It is in the log, so the next start meets it again.
     cluster.kill(0).await;
-    let trouble = cluster.try_restart(0).await;
-    if let Ok(()) = trouble {
+    let error = cluster.try_restart(0).await;
+    if let Ok(()) = error {
         // The commit was not yet known on disk; then it stops as soon as it is elected.
         let mut failed = cluster.group(0).failed();
         within(failed.wait_for(Option::is_some)).await.unwrap();
     } else {
-        let sentence = trouble.unwrap_err().to_string();
+        let sentence = error.unwrap_err().to_string();
         assert!(sentence.contains("cannot apply entry"), "{sentence}");
     }
 }
@@ -189,8 +208,8 @@ async fn a_directory_of_another_node_or_cluster_is_refused() {
         tokio::task::spawn_blocking(move || Storage::open(&options).map(drop))
     };
     for (name, node) in [(CLUSTER, 2), ("other", 1)] {
-        let trouble = open(name, node).await.unwrap().unwrap_err();
-        let Trouble::Refused(sentence) = &trouble else { panic!("{trouble}") };
+        let error = open(name, node).await.unwrap().unwrap_err();
+        let StorageError::Refused(sentence) = &error else { panic!("{error}") };
         assert!(sentence.contains("belongs to node 1 of cluster \"test-cluster\""), "{sentence}");
     }
     open(CLUSTER, 1).await.unwrap().unwrap();
@@ -201,10 +220,10 @@ async fn a_lost_checkpoint_store_is_not_taken_for_an_empty_one() {
     let mut cluster = TestCluster::start(1).await;
     cluster.put("k", "v").await;
     cluster.kill(0).await;
-    std::fs::remove_dir_all(cluster.dir(0).join("checkpoints")).unwrap();
-    let trouble = cluster.try_restart(0).await.unwrap_err();
-    assert!(matches!(trouble, Trouble::Corrupt(_)), "{trouble}");
-    assert!(trouble.to_string().contains("replace this node with a new node"), "{trouble}");
+    std::fs::remove_dir_all(cluster.dir(0).join("packs")).unwrap();
+    let error = cluster.try_restart(0).await.unwrap_err();
+    assert!(matches!(error, StorageError::Corrupt(_)), "{error}");
+    assert!(error.to_string().contains("replace this node with a new node"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -216,8 +235,8 @@ async fn a_lost_log_is_not_taken_for_an_empty_one() {
     std::fs::remove_dir_all(cluster.dir(0).join("log")).unwrap();
     // The log that the first attempt begins changes nothing.
     for _ in 0..2 {
-        let trouble = cluster.try_restart(0).await.unwrap_err();
-        assert!(matches!(trouble, Trouble::Corrupt(_)), "{trouble}");
+        let error = cluster.try_restart(0).await.unwrap_err();
+        assert!(matches!(error, StorageError::Corrupt(_)), "{error}");
     }
 }
 

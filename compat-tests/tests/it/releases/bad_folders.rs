@@ -14,7 +14,7 @@ use compat_tests::standalone::{Standalone, admin, program};
 use compat_tests::trials::upgrade::finish_upgrade;
 use compat_tests::{ports, wait};
 
-/// Offsets in the header of a log segment. The checksum covers everything after it.
+/// Offsets in the header of a log file. The checksum covers everything after it.
 const CHECKSUM_AT: u64 = 8;
 const FORMAT_AT: u64 = 12;
 const VERSION_AT: u64 = 48;
@@ -25,8 +25,7 @@ const LEFT_BYTES: u64 = 100 << 20;
 /// A stopped node with a checkpoint, and a later write in its log.
 fn written_folder() -> Standalone {
     let mut node = Standalone::start(&[]);
-    let old_store = node.data_dir().join("checkpoints");
-    wait::until_true("checkpoints in packs", Duration::from_secs(30), || !old_store.exists());
+    assert!(!node.data_dir().join("checkpoints").exists(), "a new node has no sled store");
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "old", "1"]).text(), "OK");
     let (made, said) = admin(node.port, &["checkpoint"]);

@@ -16,7 +16,7 @@ const SAMPLE_BYTES_MIN: usize = 4 * 1024;
 /// Chunks that are skipped in a row: at most a mebibyte that might have shrunk.
 const SKIPPED_MAX: u32 = 16;
 
-/// See the module's documentation.
+/// Compresses chunks, and backs off while that saves too little.
 pub(super) struct Compressor {
     zstd: zstd::bulk::Compressor<'static>,
     /// Chunks to skip after the next one that shrinks too little; it doubles each time.

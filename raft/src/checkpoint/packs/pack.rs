@@ -17,7 +17,7 @@ use super::super::manifest::{ByteRange, CHUNK_BYTES, Unit};
 use super::compression::{Compressor, decompress};
 use crate::checksum::{crc32c, crc32c_append};
 use crate::disk::{Disk, File};
-use crate::{GroupId, Trouble, UnitId};
+use crate::{GroupId, StorageError, UnitId};
 
 const MAGIC: [u8; 8] = *b"rf-pack\n";
 const SUFFIX: &str = ".pack";
@@ -56,12 +56,19 @@ fn label(group: GroupId, number: u64) -> Label {
 
 impl Pack {
     /// Opens a pack that a manifest names.
-    pub(super) fn open(disk: &Arc<dyn Disk>, group: GroupId, number: u64) -> Result<Pack, Trouble> {
+    pub(super) fn open(
+        disk: &Arc<dyn Disk>,
+        group: GroupId,
+        number: u64,
+    ) -> Result<Pack, StorageError> {
         let name = name(group, number);
         let missing = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => {
                 let path = disk.path(&name);
-                Trouble::Corrupt(format!("the checkpoint's file {} is missing", path.display()))
+                StorageError::Corrupt(format!(
+                    "the checkpoint's file {} is missing",
+                    path.display()
+                ))
             }
             _ => cannot("open", &**disk, &name, error),
         };
@@ -82,14 +89,19 @@ impl Pack {
     }
 
     /// How many bytes its units have.
-    pub(super) fn bytes(&self) -> Result<u64, Trouble> {
+    pub(super) fn bytes(&self) -> Result<u64, StorageError> {
         let bytes = self.file.len();
         let bytes = bytes.map_err(|error| cannot("read", &*self.disk, &self.name(), error))?;
         Ok(bytes.saturating_sub(HEADER_BYTES as u64))
     }
 
     /// A chunk's bytes, checked.
-    pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> Result<Vec<u8>, Trouble> {
+    pub(super) fn chunk(
+        &self,
+        id: UnitId,
+        unit: &Unit,
+        number: u32,
+    ) -> Result<Vec<u8>, StorageError> {
         let which = || format!("chunk {number} of unit {id}");
         let damaged = || self.damaged(unit.range.offset, &which());
         let mut entry = [0; ENTRY_BYTES];
@@ -117,7 +129,7 @@ impl Pack {
     }
 
     /// A unit's bytes, checked chunk by chunk and as a whole.
-    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, Trouble> {
+    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
         let joined = unit.join(|number| self.chunk(id, unit, number))?;
         joined.ok_or_else(|| self.damaged(unit.range.offset, &format!("unit {id}")))
     }
@@ -126,8 +138,8 @@ impl Pack {
         &self,
         buffer: &mut [u8],
         offset: u64,
-        damaged: impl Fn() -> Trouble,
-    ) -> Result<(), Trouble> {
+        damaged: impl Fn() -> StorageError,
+    ) -> Result<(), StorageError> {
         self.file.read_at(buffer, offset).map_err(|error| match error.kind() {
             // After the end: the file was cut off, or the offset is damaged.
             io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput => damaged(),
@@ -135,10 +147,12 @@ impl Pack {
         })
     }
 
-    fn damaged(&self, offset: u64, which: &str) -> Trouble {
+    fn damaged(&self, offset: u64, which: &str) -> StorageError {
         let path = self.disk.path(&self.name());
         let path = path.display();
-        Trouble::Corrupt(format!("the checkpoint's {path} is corrupt at offset {offset}: {which}"))
+        StorageError::Corrupt(format!(
+            "the checkpoint's {path} is corrupt at offset {offset}: {which}"
+        ))
     }
 }
 
@@ -200,7 +214,7 @@ impl Writer {
         group: GroupId,
         number: u64,
         leaves_room: bool,
-    ) -> Result<Writer, Trouble> {
+    ) -> Result<Writer, StorageError> {
         let name = name(group, number);
         let cannot = |error| cannot("make", &**disk, &name, error);
         let compressor = Compressor::new().map_err(cannot)?;
@@ -227,7 +241,7 @@ impl Writer {
     }
 
     /// Writes the next chunk of a unit. All chunks of a unit follow each other.
-    pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> Result<(), StorageError> {
         let offset = self.offset + self.buffer.len() as u64;
         self.unit.get_or_insert((id, offset));
         let stored = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
@@ -251,7 +265,7 @@ impl Writer {
         Some((id, ByteRange { offset, bytes: end - offset }))
     }
 
-    fn write(&mut self) -> Result<(), Trouble> {
+    fn write(&mut self) -> Result<(), StorageError> {
         let written = self.pack.file.write_at(&self.buffer, self.offset);
         written.map_err(|error| self.cannot(error))?;
         self.offset += self.buffer.len() as u64;
@@ -266,14 +280,14 @@ impl Writer {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), Trouble> {
+    fn sync(&mut self) -> Result<(), StorageError> {
         self.pack.file.sync_data().map_err(|error| self.cannot(error))?;
         self.synced = self.offset;
         Ok(())
     }
 
     /// Makes everything durable. Later reads come from the disk.
-    pub(super) fn finish(mut self) -> Result<Arc<Pack>, Trouble> {
+    pub(super) fn finish(mut self) -> Result<Arc<Pack>, StorageError> {
         assert!(self.unit.is_none(), "the last unit was ended");
         self.write()?;
         self.sync()?;
@@ -281,7 +295,7 @@ impl Writer {
         Ok(self.pack)
     }
 
-    fn cannot(&self, error: io::Error) -> Trouble {
+    fn cannot(&self, error: io::Error) -> StorageError {
         cannot("write", &*self.pack.disk, &self.pack.name(), error)
     }
 }

@@ -37,7 +37,7 @@ fn state(index: u64) -> State {
     state
 }
 
-fn open(disk: &SimDisk) -> Result<Arc<Packs>, Trouble> {
+fn open(disk: &SimDisk) -> Result<Arc<Packs>, StorageError> {
     Packs::open(Arc::new(disk.clone()), GROUP)
 }
 
@@ -45,7 +45,7 @@ fn write(
     packs: &Arc<Packs>,
     base: Option<Arc<Packed>>,
     index: u64,
-) -> Result<Arc<Packed>, Trouble> {
+) -> Result<Arc<Packed>, StorageError> {
     let units = if base.is_some() { changes(index) } else { state(index) };
     let mut draft = packs.draft(base, false);
     for (id, bytes) in units {
@@ -57,7 +57,7 @@ fn write(
     Ok(packed)
 }
 
-fn content(packed: &Packed) -> Result<State, Trouble> {
+fn content(packed: &Packed) -> Result<State, StorageError> {
     packed.manifest.units.iter().map(|(id, unit)| Ok((*id, packed.unit(*id, unit)?))).collect()
 }
 
@@ -74,7 +74,7 @@ fn audit(packs: &Packs) -> u64 {
 }
 
 /// A start and some checkpoints after the one that it finds; `done` is the last that became current.
-fn live(disk: &SimDisk, done: &mut u64) -> Result<(), Trouble> {
+fn live(disk: &SimDisk, done: &mut u64) -> Result<(), StorageError> {
     let packs = open(disk)?;
     *done = packs.current().map_or(0, |current| index(&current));
     let mut base = None;
@@ -139,14 +139,14 @@ fn a_disk_that_is_full_at_any_operation_keeps_the_checkpoint() {
         for index in 1..=5 {
             match write(&packs, base.take(), index) {
                 Ok(packed) => base = Some(packed),
-                Err(Trouble::Io { .. }) => {
+                Err(StorageError::Io { .. }) => {
                     assert_eq!(audit(&packs), index - 1, "{operation}");
                     // There is room again.
                     base = Some(write(&packs, None, index).unwrap());
                     failed = true;
                 }
                 // A restart may find either one, but it finds one.
-                Err(Trouble::Stopped(_)) => {
+                Err(StorageError::Stopped(_)) => {
                     for survival in SURVIVALS {
                         let found = audit(&open(&disk.after_crash(survival)).unwrap());
                         assert!(found == index - 1 || found == index, "{operation} {survival:?}");
@@ -154,7 +154,7 @@ fn a_disk_that_is_full_at_any_operation_keeps_the_checkpoint() {
                     failed = true;
                     break;
                 }
-                Err(trouble) => panic!("{operation}: {trouble}"),
+                Err(error) => panic!("{operation}: {error}"),
             }
         }
         // Removing a pack may fail without harm.
@@ -178,7 +178,7 @@ fn any_flipped_bit_is_found_and_its_file_is_named() {
         for bit in 0..bits {
             disk.flip(&name, bit);
             let read = open(&disk).and_then(|packs| content(&packs.current().unwrap()));
-            let Err(Trouble::Corrupt(what)) = read else { panic!("{name} {bit}: {read:?}") };
+            let Err(StorageError::Corrupt(what)) = read else { panic!("{name} {bit}: {read:?}") };
             assert!(what.contains(&name), "{what}");
             disk.flip(&name, bit);
         }
@@ -247,9 +247,9 @@ fn what_a_newer_version_wrote_is_not_called_corrupt() {
     write(&open(&disk).unwrap(), None, 1).unwrap();
     let manifest = disk.open(&manifest_name(GROUP)).unwrap();
     manifest.write_at(&label(GROUP).header_of(2, "9.0.0"), 0).unwrap();
-    let trouble = open(&disk).unwrap_err().to_string();
+    let error = open(&disk).unwrap_err().to_string();
     assert_eq!(
-        trouble,
+        error,
         "sim/00000007.manifest was written by Ringfort 9.0.0: start that version or a newer one"
     );
     assert_eq!(files(&disk), 2, "it is left alone");
@@ -259,7 +259,7 @@ fn what_a_newer_version_wrote_is_not_called_corrupt() {
     let newer = packs.draft(None, false).finish(None, StoredMembership::default(), LEVEL_MAX + 1);
     packs.make_current(&newer.unwrap()).unwrap();
     let disk = Arc::clone(&packs.disk);
-    assert!(matches!(Packs::open(disk, GROUP), Err(Trouble::Newer { .. })));
+    assert!(matches!(Packs::open(disk, GROUP), Err(StorageError::Newer { .. })));
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::io::ErrorKind;
 
-use super::super::{Checkpoint, PACKS_LEVEL, PackMigration};
+use super::super::Checkpoint;
 use super::*;
+use crate::legacy::{PACKS_LEVEL, PackMigration};
 use crate::types::{CommittedLeaderId, LogId, StoredMembership};
 use crate::{Level, MemoryStore, SimDisk, Survival, UnitId};
 
@@ -11,7 +12,7 @@ const GROUPS: [GroupId; 2] = [0, 9];
 const VOTE_LEASE: Duration = Duration::from_millis(700);
 
 /// As a start does; see `Storage::open`.
-fn start(disk: &SimDisk, records: &Arc<MemoryStore>, is_new: bool) -> Result<Stores, Trouble> {
+fn start(disk: &SimDisk, records: &Arc<MemoryStore>, is_new: bool) -> Result<Stores, StorageError> {
     let is_moved = Stores::is_all_in_packs(disk)?;
     if is_moved {
         records.format();
@@ -24,7 +25,11 @@ fn units(group: GroupId) -> Vec<(UnitId, Vec<u8>)> {
     (0..4).map(|unit| (unit, vec![group as u8; 30_000 * (unit as usize + 1)])).collect()
 }
 
-fn write(group: GroupId, into: &Arc<Checkpoints>, level: Level) -> Result<Checkpoint, Trouble> {
+fn write(
+    group: GroupId,
+    into: &Arc<Checkpoints>,
+    level: Level,
+) -> Result<Checkpoint, StorageError> {
     let mut draft = into.draft(None, level);
     for (id, bytes) in units(group) {
         draft.put_unit(id, &bytes)?;
@@ -59,7 +64,7 @@ fn audit(stores: &Stores) -> Vec<Arc<Checkpoints>> {
 }
 
 /// Starts the node, raises its levels, and moves what has to be moved.
-fn move_all(disk: &SimDisk, records: &Arc<MemoryStore>) -> Result<(), Trouble> {
+fn move_all(disk: &SimDisk, records: &Arc<MemoryStore>) -> Result<(), StorageError> {
     let stores = start(disk, records, false)?;
     let groups = GROUPS.map(|group| stores.checkpoints(group));
     for (group, checkpoints) in GROUPS.into_iter().zip(&groups) {
@@ -124,9 +129,9 @@ fn without_room_the_old_checkpoint_stays_and_the_move_is_tried_again() {
     // The disk reports too little free space, and then it is full.
     disk.report_free(Some(packs::FREE_BYTES_MIN - 1));
     for attempt in 0..4 {
-        let Err(trouble) = write(GROUPS[0], &groups[0], PACKS_LEVEL) else { panic!("{attempt}") };
-        assert!(!groups[0].can_postpone(&trouble, 0), "nothing moves at level 0");
-        assert!(groups[0].can_postpone(&trouble, PACKS_LEVEL), "{trouble}");
+        let Err(error) = write(GROUPS[0], &groups[0], PACKS_LEVEL) else { panic!("{attempt}") };
+        assert!(!groups[0].can_postpone(&error, 0), "nothing moves at level 0");
+        assert!(groups[0].can_postpone(&error, PACKS_LEVEL), "{error}");
         assert_eq!(groups[0].pack_migration(), PackMigration::LacksRoom);
         assert!(!stores.remove_records().unwrap());
         assert!(disk.file_names().is_empty(), "what was written is removed");
@@ -186,13 +191,13 @@ fn a_store_is_claimed_once() {
         );
         assert!(refused("c1", 2).ends_with("this is node 2 of cluster \"c1\""));
         write(7, &stores.checkpoints(7).unwrap(), 0).unwrap();
-        assert!(matches!(open("c1", 1, true), Err(Trouble::Corrupt(_))), "the log is lost");
+        assert!(matches!(open("c1", 1, true), Err(StorageError::Corrupt(_))), "the log is lost");
         if has_records {
             records.flip(b"i", 40);
         } else {
             disk.flip(IDENTITY, 40);
         }
-        assert!(matches!(open("c1", 1, false), Err(Trouble::Corrupt(_))));
+        assert!(matches!(open("c1", 1, false), Err(StorageError::Corrupt(_))));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Crashes at every operation of a scripted workload, and what must be found afterwards.
 
 use super::super::Fsync;
-use super::super::segment::sequence_of;
+use super::super::log_file::sequence_of;
 use super::script::{self, History, Model};
 use crate::disk::sim::{SimDisk, Survival};
 
@@ -53,9 +53,9 @@ fn a_crash_at_any_operation_while_the_format_changes_loses_nothing_acknowledged(
 fn enumerate(case: Case) {
     let (disk, history, finished) = run_until(case, None);
     assert!(finished, "without a crash everything succeeds");
-    // The quiet group's entries were in the first segment and are alive.
+    // The quiet group's entries were in the first file and are alive.
     let first = disk.file_names().iter().find_map(|name| sequence_of(name));
-    assert!(first > Some(1), "the script must be long enough to copy entries and free segments");
+    assert!(first > Some(1), "the script must be long enough to copy entries and free log files");
     assert!(history.states.len() > REQUESTS, "a vacuous script proves nothing");
     let mut counts = Counts { operations: disk.operations(), ..Counts::default() };
     for operation in 1..=disk.operations() {

@@ -1,12 +1,12 @@
 //! Flipped bits and missing files: found and refused, never served.
 
-use super::super::segment::{segment_name, sequence_of};
+use super::super::log_file::{file_name, sequence_of};
 use super::super::{Fsync, Log, LogError};
 use super::script::{self, History, Model};
 use crate::disk::Disk;
 use crate::disk::sim::{SimDisk, Survival};
 
-/// A log of a few segments in both formats, closed as a stopping node closes it.
+/// A log of a few files in both formats, closed as a stopping node closes it.
 fn closed_log() -> (SimDisk, Model) {
     let disk = SimDisk::default();
     let log = script::open(&disk, Fsync::Always).unwrap();
@@ -15,20 +15,23 @@ fn closed_log() -> (SimDisk, Model) {
     log.level().raise_to(1);
     assert!(history.run(&log, 12, 5));
     drop(log);
+    // A purge or a commit index that only the close has synced is not followed by a mark yet; damage to it looks like a
+    // torn tail. The next close writes that mark.
+    drop(script::open(&disk, Fsync::Always).unwrap());
     (disk.after_crash(Survival::Lost), history.now().clone())
 }
 
-fn segments(disk: &SimDisk) -> Vec<u64> {
+fn log_files(disk: &SimDisk) -> Vec<u64> {
     disk.file_names().iter().filter_map(|name| sequence_of(name)).collect()
 }
 
 #[test]
 fn a_flipped_bit_in_a_closed_log_is_found_or_harmless() {
     let (disk, expected) = closed_log();
-    assert!(segments(&disk).len() > 2, "damage must be tried in the middle and at the end");
+    assert!(log_files(&disk).len() > 2, "damage must be tried in the middle and at the end");
     let (mut refused, mut harmless) = (0, 0);
-    for sequence in segments(&disk) {
-        let name = segment_name(sequence);
+    for sequence in log_files(&disk) {
+        let name = file_name(sequence);
         let bytes = disk.open(&name).unwrap().len().unwrap();
         // Every third byte: still every field of every kind of record, in a third of the time.
         for byte in (sequence % 3..bytes).step_by(3) {
@@ -59,7 +62,7 @@ fn a_flipped_bit_in_an_unsynced_tail_drops_the_tail_and_nothing_else() {
     let mut history = History::new(Model::new(), 0);
     assert!(history.run(&log, 5, 25));
     let found = disk.after_crash(Survival::Kept);
-    let last = segment_name(*segments(&found).last().unwrap());
+    let last = file_name(*log_files(&found).last().unwrap());
     let (mut refused, mut dropped) = (0, 0);
     for byte in 0..found.open(&last).unwrap().len().unwrap() {
         let damaged = found.after_crash(Survival::Lost);
@@ -85,14 +88,14 @@ fn a_bit_that_flips_while_the_log_is_open_is_not_served() {
     assert!(history.run(&log, 11, 60));
     // Entries in memory are right; the damaged one must be read from the disk.
     let victim = locations(&log).into_iter().next().expect("some entries left the memory");
-    disk.flip(&segment_name(victim.0), (u64::from(victim.1) + 60) * 8);
+    disk.flip(&file_name(victim.0), (u64::from(victim.1) + 60) * 8);
     let error = script::read(&log).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
     let location = format!("{:016x}.log is corrupt at offset {}", victim.0, victim.1);
     assert!(error.to_string().contains(&location), "{error}");
 }
 
-/// Segment and offset of every entry that is not in memory.
+/// File and offset of every entry that is not in memory.
 fn locations(log: &Log) -> Vec<(u64, u32)> {
     use super::super::state::Found;
     let groups = log.shared.groups.lock();
@@ -105,26 +108,26 @@ fn locations(log: &Log) -> Vec<(u64, u32)> {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn a_missing_file_is_named() {
     let (disk, _) = closed_log();
-    let sequences = segments(&disk);
-    // The last one cannot be noticed: no later segment refers to it.
+    let sequences = log_files(&disk);
+    // The last one cannot be noticed: no later file refers to it.
     for sequence in &sequences[..sequences.len() - 1] {
         let found = disk.after_crash(Survival::Lost);
-        found.remove(&segment_name(*sequence)).unwrap();
+        found.remove(&file_name(*sequence)).unwrap();
         let error = script::open(&found, Fsync::Always).unwrap_err();
         assert!(matches!(error, LogError::Missing { .. }), "{error}");
-        assert!(error.to_string().contains(&segment_name(*sequence)), "{error}");
+        assert!(error.to_string().contains(&file_name(*sequence)), "{error}");
     }
 }
 
 #[test]
-fn a_foreign_file_with_a_segments_name_is_refused() {
+fn a_foreign_file_with_a_files_name_is_refused() {
     let disk = SimDisk::default();
-    let file = disk.create(&segment_name(1)).unwrap();
+    let file = disk.create(&file_name(1)).unwrap();
     file.write_at(&[b'x'; 4096], 0).unwrap();
     let error = script::open(&disk, Fsync::Always).unwrap_err();
-    assert!(error.to_string().contains("not a log segment"), "{error}");
+    assert!(error.to_string().contains("not a log file"), "{error}");
 }
 
 #[test]

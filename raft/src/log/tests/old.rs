@@ -1,7 +1,7 @@
-//! What 0.1.0 wrote into an empty log with the requests of `formats::write`, in segments of a kilobyte.
+//! What 0.1.0 wrote into an empty log with the requests of `formats::write`, in files of a kilobyte.
 
-/// The segments by their numbers, up to the last record, as hexadecimal digits.
-pub(super) const SEGMENTS: &[(u64, &str)] = &[
+/// The files by their numbers, up to the last record, as hexadecimal digits.
+pub(super) const FILES: &[(u64, &str)] = &[
     (
         1,
         "52494e47464c4f47ccf2b1550100000001000000000000000100000000000000998d3f72000000000000000000\

@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
 use super::super::group_log::{GroupLog, READ_BYTES_MAX};
-use super::super::segment::segment_name;
+use super::super::log_file::file_name;
 use super::super::{DURABLE_BIT, DURABLE_GROUPS, EXTENT_BYTES, Fsync, Log, LogError, LogOptions};
 use super::script::{self, entry};
 use crate::GroupId;
@@ -19,7 +19,12 @@ use crate::disk::sim::{SimDisk, Survival};
 use crate::types::{Entry, Payload, TypeConfig};
 
 fn options(fsync: Fsync) -> LogOptions {
-    LogOptions { fsync, segment_bytes: 256 << 10, tail_bytes_max: 64 << 10, thread: true }
+    LogOptions {
+        fsync,
+        file_bytes_max: 256 << 10,
+        tail_bytes_max: 64 << 10,
+        ..LogOptions::default()
+    }
 }
 
 async fn append(group: &mut GroupLog, entries: Vec<Entry>) -> std::io::Result<()> {
@@ -45,7 +50,7 @@ async fn only_small_entries_get_zeros_written_ahead_of_them() {
     let options = LogOptions { thread: false, ..LogOptions::default() };
     let log = Log::open(Arc::new(disk.clone()), options).unwrap();
     let mut group = log.group(1);
-    let file = disk.open(&segment_name(1)).unwrap();
+    let file = disk.open(&file_name(1)).unwrap();
     for (index, bytes) in (0..).zip([300_000, 300_000, 10, 3_000_000, 10]) {
         append(&mut group, vec![filled(index, 7, bytes)]).await.unwrap();
         let has_zeros = file.len().unwrap().is_multiple_of(EXTENT_BYTES);
@@ -94,12 +99,12 @@ async fn check_groups(log: &Log, fsync: Fsync) {
 }
 
 #[tokio::test]
-async fn entries_that_nobody_syncs_reach_the_disk_before_their_segment_ends() {
+async fn entries_that_nobody_syncs_reach_the_disk_before_their_file_ends() {
     let disk = SimDisk::default();
     let options = LogOptions { fsync: Fsync::No, ..LogOptions::default() };
     let log = Log::open(Arc::new(disk.clone()), options).unwrap();
     let mut group = log.group(1);
-    // A quarter of a segment.
+    // A quarter of a file.
     for index in 0..160 {
         append(&mut group, vec![filled(index, 0, 100_000)]).await.unwrap();
     }
@@ -131,13 +136,13 @@ async fn marked_entries_and_memberships_are_synced_even_with_fsync_no() {
 }
 
 #[tokio::test]
-async fn a_group_that_keeps_much_does_not_keep_the_segments_of_others() {
+async fn a_group_that_keeps_much_does_not_keep_the_files_of_others() {
     let disk = SimDisk::default();
     let log = Log::open(Arc::new(disk.clone()), options(Fsync::No)).unwrap();
     let (mut quiet, mut busy) = (log.group(1), log.group(2));
-    // A quarter of a segment.
+    // A quarter of a file.
     append(&mut quiet, (0..8).map(|index| entry(1, 1, index, 8_000)).collect()).await.unwrap();
-    // Thirty segments.
+    // Thirty files.
     for index in 0..800 {
         append(&mut busy, vec![entry(2, 1, index, 10_000)]).await.unwrap();
         if index % 10 == 9 {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use fastrand::Rng;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
@@ -17,10 +18,11 @@ use super::super::group_log::GroupLog;
 use super::super::{DURABLE_BIT, Fsync, Log, LogError, LogOptions};
 use crate::GroupId;
 use crate::disk::sim::SimDisk;
+use crate::legacy::log_format::FORMAT_1;
 use crate::types::{CommittedLeaderId, Entry, LogId, Payload, TypeConfig, Vote};
 
-/// So small that a short script begins, frees and recycles many segments.
-const SEGMENT_BYTES: u64 = 3 << 10;
+/// So small that a short script begins, frees and recycles many files.
+const FILE_BYTES_MAX: u64 = 3 << 10;
 /// The last one is quiet, so that its entries must be copied forward.
 const GROUPS: [GroupId; 3] = [1, 2, 9];
 const QUIET: GroupId = 9;
@@ -47,20 +49,6 @@ enum Step {
     Purge(GroupId, LogId),
 }
 
-/// Replays the same choices for the same seed (splitmix64).
-#[derive(Clone, Debug)]
-pub(super) struct Random(pub(super) u64);
-
-impl Random {
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % limit
-    }
-}
-
 /// What was asked of a log, and what it answered.
 #[derive(Clone, Debug)]
 pub(super) struct History {
@@ -72,8 +60,15 @@ pub(super) struct History {
     term: u64,
 }
 
+/// A log that begins in the format of 0.1.0, so that tests can raise it.
 pub(super) fn options(fsync: Fsync) -> LogOptions {
-    LogOptions { fsync, segment_bytes: SEGMENT_BYTES, tail_bytes_max: 512, thread: false }
+    LogOptions {
+        fsync,
+        file_bytes_max: FILE_BYTES_MAX,
+        tail_bytes_max: 512,
+        thread: false,
+        new_log_format: FORMAT_1,
+    }
 }
 
 pub(super) fn open(disk: &SimDisk, fsync: Fsync) -> Result<Log, LogError> {
@@ -97,11 +92,11 @@ impl History {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut groups: BTreeMap<GroupId, GroupLog> =
             GROUPS.iter().map(|id| (*id, log.group(*id))).collect();
-        let mut random = Random(seed);
+        let mut random = Rng::with_seed(seed);
         (0..requests).all(|request| {
-            let id = if request % 40 == 5 { QUIET } else { GROUPS[random.below(2) as usize] };
+            let id = if request % 40 == 5 { QUIET } else { GROUPS[random.u64(..2) as usize] };
             let group = groups.get_mut(&id).unwrap();
-            let done = match random.below(20) {
+            let done = match random.u64(..20) {
                 0..=9 => runtime.block_on(self.append(log, id, group, &mut random)),
                 10..=11 => runtime.block_on(self.vote(id, group)),
                 12..=14 => runtime.block_on(self.committed(id, group)),
@@ -154,11 +149,11 @@ impl History {
         log: &Log,
         id: GroupId,
         group: &mut GroupLog,
-        random: &mut Random,
+        random: &mut Rng,
     ) -> Option<()> {
         let first = self.group(id).last.map_or(0, |last| last.index + 1);
-        let entries: Vec<Entry> = (first..first + 1 + random.below(3))
-            .map(|index| entry(id, self.term, index, random.below(300) as usize))
+        let entries: Vec<Entry> = (first..first + 1 + random.u64(..3))
+            .map(|index| entry(id, self.term, index, random.u64(..300) as usize))
             .collect();
         for entry in &entries {
             self.note(Step::Entry(id, entry.clone()));
@@ -268,8 +263,8 @@ pub(super) fn entry(group: GroupId, term: u64, index: u64, bytes: usize) -> Entr
     if bytes < 10 {
         return Entry::new_blank(log_id);
     }
-    let mut random = Random(term << 32 ^ index << 8 ^ u64::from(group));
-    let mut payload: Vec<u8> = (0..bytes).map(|_| random.below(256) as u8).collect();
+    let mut random = Rng::with_seed(term << 32 ^ index << 8 ^ u64::from(group));
+    let mut payload: Vec<u8> = (0..bytes).map(|_| random.u64(..256) as u8).collect();
     payload[0] &= !DURABLE_BIT;
     Entry::new_normal(log_id, Payload(payload.into()))
 }

@@ -29,7 +29,7 @@ impl StoreBuilder<TypeConfig, GroupLog, TestMachine, Guard> for Builder {
         let directory = tempfile::tempdir().unwrap();
         let options = LogOptions {
             fsync: self.0,
-            segment_bytes: 64 << 10,
+            file_bytes_max: 64 << 10,
             // So that the suite reads from the disk as well.
             tail_bytes_max: 0,
             ..LogOptions::default()

@@ -9,21 +9,22 @@
 //!
 //! ```text
 //! Asked    in the running process; nothing has changed yet
-//! Moving   at the next start: each group's promises are recorded, log and checkpoints move
+//! Moving   at the next start: each group's vote and last entry are recorded, log and checkpoints move
 //! Filling  the groups start on empty disks, with their old votes
 //! ```
 //!
 //! Invariants:
 //! - After a kill at any moment the node continues from the recorded stage. Moving may be repeated.
-//! - A replica that lacks something votes for nobody: a majority that counts it could elect a leader that
+//! - A replica that lacks something does not vote: a majority that counts it could elect a leader that
 //!   lacks the same. Its own vote is never forgotten.
-//! - Nothing that was set aside is ever removed. What a node has that starts over before it was refilled is only a
-//!   part of what its leader has, and is removed.
+//! - Nothing that was set aside is ever removed. If a node starts over again before it was refilled, its partial
+//!   copy of the leader's data is deleted.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use base::atomic_file;
 use openraft::vote::{RaftLeaderId, RaftVote};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::state_file::{self, cannot, sync_parent};
 use crate::log::PersistentState;
 use crate::types::{CommittedLeaderId, LeaderId, LogId, Vote};
-use crate::{GroupId, Trouble};
+use crate::{GroupId, StorageError};
 
 const RECORD: &str = "refill";
 const ASIDE: &str = "set-aside";
@@ -41,7 +42,7 @@ const EARLIER_ASIDE_MAX: u32 = 8;
 /// Whether a node starts over, and how far that is; shared by its groups.
 #[derive(Debug, Default)]
 pub(crate) struct Refill {
-    /// `None`: in a test without a folder, where nobody starts over.
+    /// `None`: in a test without a folder, which cannot start over.
     dir: Option<PathBuf>,
     record: Mutex<Option<Record>>,
 }
@@ -60,7 +61,7 @@ enum Stage {
     Filling,
 }
 
-/// What a replica had promised before it lost its log.
+/// The vote and the acknowledgements of a replica before it lost its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LostState {
     /// Its vote: term, node, and whether that node was elected.
@@ -107,7 +108,7 @@ impl LostState {
 
 impl Refill {
     /// Reads the recorded stage.
-    pub(crate) fn open(dir: &Path) -> Result<Refill, Trouble> {
+    pub(crate) fn open(dir: &Path) -> Result<Refill, StorageError> {
         let record = state_file::read(&dir.join(RECORD))?;
         if record.is_none() && dir.join(ASIDE).exists() {
             remind_of_aside(dir);
@@ -116,7 +117,7 @@ impl Refill {
     }
 
     /// Decides that the next start begins with nothing but votes.
-    pub(crate) fn request(&self, reason: &str) -> Result<(), Trouble> {
+    pub(crate) fn request(&self, reason: &str) -> Result<(), StorageError> {
         let mut record = self.record.lock();
         if let (None, Some(dir)) = (&*record, &self.dir) {
             keep_earlier_aside(dir)?;
@@ -126,7 +127,7 @@ impl Refill {
         self.write(&mut record, Some(asked))
     }
 
-    /// Whether the groups' promises still have to be read from the log.
+    /// Whether the groups' votes and last entries still have to be read from the log.
     pub(crate) fn is_asked(&self) -> bool {
         self.is_at(Stage::Asked)
     }
@@ -141,10 +142,10 @@ impl Refill {
     }
 
     /// Records the votes and last entries of the groups.
-    pub(crate) fn record_promises(
+    pub(crate) fn record_lost_states(
         &self,
         persistent_states: &[PersistentState],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), StorageError> {
         let mut record = self.record.lock();
         let mut next = record.clone().expect("it was asked for");
         for state in persistent_states {
@@ -157,7 +158,7 @@ impl Refill {
     }
 
     /// Sets these folders aside, or removes them if others were set aside before.
-    pub(crate) fn set_aside(&self, folders: &[&str]) -> Result<(), Trouble> {
+    pub(crate) fn set_aside(&self, folders: &[&str]) -> Result<(), StorageError> {
         let dir = self.dir.as_deref().expect("there is a record");
         let aside = dir.join(ASIDE);
         fs::create_dir_all(&aside).map_err(|error| cannot("make", &aside, error))?;
@@ -168,7 +169,7 @@ impl Refill {
             if to.exists() {
                 state_file::remove(&from)?;
             } else if from.exists() {
-                let moved = fs::rename(&from, &to).and_then(|()| sync_parent(&to));
+                let moved = atomic_file::put(&from, &to);
                 moved.map_err(|error| cannot("set aside", &from, error))?;
             }
         }
@@ -181,19 +182,19 @@ impl Refill {
     }
 
     /// Everything was set aside.
-    pub(crate) fn moved(&self) -> Result<(), Trouble> {
+    pub(crate) fn moved(&self) -> Result<(), StorageError> {
         let mut record = self.record.lock();
         let next = record.clone().map(|next| Record { stage: Stage::Filling, ..next });
         self.write(&mut record, next)
     }
 
-    /// What a group still lacks of what it had promised.
+    /// What a group has to recover; `None`: it lacks nothing.
     pub(crate) fn lost_state(&self, group: GroupId) -> Option<LostState> {
         self.record.lock().as_ref()?.groups.get(&group).copied()
     }
 
     /// A group has everything again.
-    pub(crate) fn filled(&self, group: GroupId) -> Result<(), Trouble> {
+    pub(crate) fn filled(&self, group: GroupId) -> Result<(), StorageError> {
         let mut record = self.record.lock();
         // If the node is to start over once more, this does not matter.
         let Some(mut next) = record.clone().filter(|record| record.stage == Stage::Filling) else {
@@ -208,9 +209,11 @@ impl Refill {
         Ok(())
     }
 
-    fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> Result<(), Trouble> {
+    fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> Result<(), StorageError> {
         let Some(dir) = &self.dir else {
-            return Err(Trouble::Refused("a node without a data folder cannot start over".into()));
+            return Err(StorageError::Refused(
+                "a node without a data folder cannot start over".into(),
+            ));
         };
         match &next {
             None => state_file::remove(&dir.join(RECORD))?,
@@ -230,7 +233,7 @@ fn remind_of_aside(dir: &Path) {
 }
 
 /// Renames what was set aside at an earlier time, if anything was.
-fn keep_earlier_aside(dir: &Path) -> Result<(), Trouble> {
+fn keep_earlier_aside(dir: &Path) -> Result<(), StorageError> {
     let aside = dir.join(ASIDE);
     if !aside.exists() {
         return Ok(());
@@ -238,9 +241,11 @@ fn keep_earlier_aside(dir: &Path) -> Result<(), Trouble> {
     let mut names = (1..=EARLIER_ASIDE_MAX).map(|number| dir.join(format!("{ASIDE}.{number}")));
     let free = names.find(|name| !name.exists()).ok_or_else(|| {
         let aside = aside.display();
-        Trouble::Refused(format!("this node has to start over once more: delete {aside}* first"))
+        StorageError::Refused(format!(
+            "this node has to start over once more: delete {aside}* first"
+        ))
     })?;
-    let renamed = fs::rename(&aside, &free).and_then(|()| sync_parent(&free));
+    let renamed = atomic_file::put(&aside, &free);
     renamed.map_err(|error| cannot("rename", &aside, error))
 }
 
@@ -293,7 +298,7 @@ mod tests {
         };
         let refill = Refill::open(dir).unwrap();
         if refill.is_asked() {
-            refill.record_promises(&[state(0, 3, (3, 70)), state(9, 1, (1, 4))]).unwrap();
+            refill.record_lost_states(&[state(0, 3, (3, 70)), state(9, 1, (1, 4))]).unwrap();
         }
         if !lives() {
             return false;

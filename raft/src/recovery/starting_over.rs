@@ -7,73 +7,57 @@
 //! here before openraft sees it. With [`Fsync::Always`] no power cut explains a contradiction, and this replica may be
 //! the last that has acknowledged writes: it stops, and a person decides.
 
-use std::sync::atomic::Ordering;
-
 use openraft::async_runtime::WatchReceiver;
 
-use super::Group;
-use crate::checkpoint;
-use crate::refill::LostState;
+use super::refill::LostState;
+use crate::group::{Event, stopped};
 use crate::types::{LogId, Vote};
-use crate::{Fsync, GroupId, Trouble};
+use crate::{Fsync, Group, GroupId, StorageError, checkpoint};
 
 impl Group {
     /// Discards this node's log and checkpoints, including those of its other groups; the leaders send
     /// everything again. For a replica that is known to contradict its group.
     ///
     /// When this returns, the decision is on disk, and [`Group::failed`] says why the process has to exit.
-    /// It has to be started again if [`starts_over`](crate::starts_over) says so. The replica votes for
-    /// nobody until it has what it lacks, and its old data is set aside. A kill at any moment changes
-    /// nothing of that.
+    /// It has to be started again if [`starts_over`](crate::starts_over) says so. The replica does not
+    /// vote until it has caught up, and its old data is set aside. That holds after a kill at any moment.
     ///
     /// Refused if this replica is its group's only voter: no other replica has its data.
-    pub async fn start_over(&self, reason: &str) -> Result<(), Trouble> {
-        let inner = &self.inner;
+    pub async fn start_over(&self, reason: &str) -> Result<(), StorageError> {
         if self.is_alone() {
-            return Err(Trouble::Refused(format!(
+            return Err(StorageError::Refused(format!(
                 "node {} is the only voter of group {}: no other replica has its data",
-                inner.options.node, inner.options.group
+                self.node(),
+                self.id()
             )));
         }
-        if inner.is_starting_over.swap(true, Ordering::SeqCst) {
-            return Ok(());
+        if !self.transition(Event::Contradicted) {
+            return if self.condition().is_stopped() { Err(stopped()) } else { Ok(()) };
         }
-        let (refill, why) = (inner.storage.refill().clone(), reason.to_owned());
+        let (refill, why) = (self.storage().refill().clone(), reason.to_owned());
         let asked = checkpoint::blocking(move || refill.request(&why)).await;
-        asked.inspect_err(|trouble| self.fail(trouble))?;
-        inner.fail(format!(
+        asked.inspect_err(|error| self.fail(error))?;
+        self.fail(&format!(
             "{reason}; this node starts over, and gets its data from the others again"
         ));
         Ok(())
     }
 
     /// Reacts to a [`Group::contradiction`]. The process has to exit in either case.
-    pub(crate) async fn resolve_contradiction(&self, what: &str) -> Result<(), Trouble> {
-        if self.inner.storage.fsync() != Fsync::Always {
+    pub(crate) async fn resolve_contradiction(&self, what: &str) -> Result<(), StorageError> {
+        if self.storage().fsync() != Fsync::Always {
             let cause =
                 "a majority lost acknowledged writes, as after a power cut without fsync = always";
             return self.start_over(&format!("{what}: {cause}")).await;
         }
-        if !self.inner.is_starting_over.swap(true, Ordering::SeqCst) {
-            self.inner.fail(format!(
+        if self.transition(Event::Contradicted) {
+            self.fail(&format!(
                 "{what}: the others run on empty or old data folders. This node keeps its data and \
                  stops. Give them their folders back or, to give up this node's data, start it on \
                  an empty folder"
             ));
         }
         Ok(())
-    }
-
-    /// Whether this replica is about to start over or to stop; it accepts no messages any more.
-    pub(crate) fn is_starting_over(&self) -> bool {
-        self.inner.is_starting_over.load(Ordering::SeqCst)
-    }
-
-    /// Whether this replica has everything that it ever acknowledged. If it lacks something, since it
-    /// started over or its data folder was lost, it votes for nobody.
-    pub fn is_filled(&self) -> bool {
-        !self.inner.is_refilling.load(Ordering::SeqCst)
-            && !self.inner.storage.folder().lacks(self.id())
     }
 
     /// Describes how a leader with this vote, whose log has these entries in this order, contradicts what
@@ -84,7 +68,7 @@ impl Group {
         ids: impl Iterator<Item = LogId>,
     ) -> Option<String> {
         let (known, committed) = {
-            let metrics = self.inner.metrics.borrow_watched();
+            let metrics = self.metrics().borrow_watched();
             (metrics.vote, metrics.local_committed?)
         };
         // openraft itself refuses the leader of an earlier term.
@@ -116,21 +100,20 @@ fn describe_contradiction(
 }
 
 /// Waits until the replica has what it lacks.
-pub(super) async fn await_refill(group: Group, lost_state: LostState) {
-    let inner = &group.inner;
-    let mut metrics = inner.metrics.clone();
+pub(crate) async fn await_refill(group: Group, lost_state: LostState) {
+    let mut metrics = group.metrics().clone();
     while !lost_state.is_recovered_by(metrics.borrow_watched().last_applied) {
         if metrics.changed().await.is_err() {
             return;
         }
     }
-    let (refill, id) = (inner.storage.refill().clone(), group.id());
+    let (refill, id) = (group.storage().refill().clone(), group.id());
     match checkpoint::blocking(move || refill.filled(id)).await {
         Ok(()) => {
             tracing::info!(group = id, "this replica has what it lacked, and votes again");
-            inner.is_refilling.store(false, Ordering::SeqCst);
+            group.transition(Event::Refilled);
         }
-        Err(trouble) => group.fail(&trouble),
+        Err(error) => group.fail(&error),
     }
 }
 

@@ -1,36 +1,35 @@
-//! Reclaims segments: copies the last entries of quiet groups forward, and reuses the files of empty
-//! segments.
+//! Reclaims log files: copies the last entries of quiet groups forward, and reuses empty files.
 //!
-//! A segment can be reclaimed when there is no live entry in it or in any older one. Truncations recorded
-//! in it concern only entries of its own or older segments, and votes and commit indexes are repeated where
-//! each segment begins, so nothing else keeps it.
+//! A file can be reclaimed when there is no live entry in it or in any older one. Truncations recorded
+//! in it concern only entries of its own or older files, and votes and commit indexes are repeated where
+//! each file begins, so nothing else keeps it.
 //!
-//! The order makes a crash harmless: the copies are durable, then a record says which segments are needed,
+//! The order makes a crash harmless: the copies are durable, then a record says which files are needed,
 //! then that record is durable, and only then is a file renamed or reused.
 
 use std::io;
 use std::sync::Arc;
 
+use super::log_file;
 use super::record::{self, Header, Kind};
-use super::segment;
 use super::state::{GroupState, RecordLocation};
 use super::writer::{Effect, Writer};
 
-/// Files kept for reuse: as many as the log grows by between two checkpoints, by default. Overwriting a file needs no new
-/// blocks, and no new pages in the kernel's cache.
+/// Files kept for reuse: as many as the log grows by between two checkpoints, by default. Overwriting a file needs no
+/// new blocks, and no new pages in the kernel's cache.
 pub(super) const SPARES_MAX: usize = 4;
-/// With more segments than this, the last few entries of a quiet group are copied forward, so that they do
+/// With more files than this, the last few entries of a quiet group are copied forward, so that they do
 /// not keep the whole log from being reclaimed.
-const SEGMENTS_BEFORE_COPY: usize = 4;
-/// Live entries are copied only if they take at most this fraction of the segments that can then be
+const FILES_BEFORE_COPY: usize = 4;
+/// Live entries are copied only if they take at most this fraction of the files that can then be
 /// reclaimed: copying adds at most an eighth to the writes.
 const COPY_DIVISOR: u64 = 8;
 /// How much is copied at once, while writes wait.
 const COPY_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 impl Writer {
-    /// Reclaims segments that nobody needs. Not part of `process`: no caller waits for it.
-    pub(super) fn reclaim_segments(&mut self) -> io::Result<()> {
+    /// Reclaims files without live entries. Not part of `process`: no caller waits for it.
+    pub(super) fn reclaim_files(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.reclaim_due) {
             self.copy_forward()?;
             self.release()?;
@@ -38,7 +37,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Recycles segments that were not recycled because of a crash, and removes surplus spare files.
+    /// Recycles files that were not recycled because of a crash, and removes surplus spare files.
     pub(super) fn clear_leftovers(&mut self, leftovers: Vec<u64>) -> io::Result<()> {
         let excess = self.spares.split_off(self.spares.len().min(SPARES_MAX));
         if leftovers.is_empty() && excess.is_empty() {
@@ -53,18 +52,18 @@ impl Writer {
         self.disk.sync_dir()
     }
 
-    /// Copies the live entries of the oldest segment to the end of the log, if they are few and the log is
+    /// Copies the live entries of the oldest file to the end of the log, if they are few and the log is
     /// long.
     fn copy_forward(&mut self) -> io::Result<()> {
         let (&oldest, &live_bytes) = self.live.iter().next().expect("the current one is there");
-        if self.live.len() <= SEGMENTS_BEFORE_COPY || live_bytes == 0 || !self.is_worth_copying() {
+        if self.live.len() <= FILES_BEFORE_COPY || live_bytes == 0 || !self.is_worth_copying() {
             return Ok(());
         }
         let groups: Vec<Arc<GroupState>> = self.groups.lock().values().cloned().collect();
         let mut copied = 0;
         for group in groups {
-            // Collected first: copying may begin a segment, which looks at every group.
-            let entries = group.inner.lock().written.in_segment(oldest);
+            // Collected first: copying may begin a file, which looks at every group.
+            let entries = group.inner.lock().written.in_file(oldest);
             for (index, location) in entries {
                 if copied >= COPY_BYTES_MAX {
                     break;
@@ -79,7 +78,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether the live entries in the oldest segments are few compared with the size of these segments,
+    /// Whether the live entries in the oldest files are few compared with the size of these files,
     /// and of empty ones that follow them.
     fn is_worth_copying(&self) -> bool {
         let (mut alive, mut freed) = (0, 0);
@@ -87,7 +86,7 @@ impl Writer {
         full.into_iter().any(|(_, live)| {
             alive += live;
             freed += u64::from(*live == 0 || freed == 0);
-            alive <= self.sizes.segment_bytes / COPY_DIVISOR * freed
+            alive <= self.sizes.file_bytes_max / COPY_DIVISOR * freed
         })
     }
 
@@ -98,10 +97,10 @@ impl Writer {
         location: RecordLocation,
     ) -> io::Result<()> {
         let files = self.files.read().get(&location.sequence).cloned();
-        let open = files.expect("live entries keep a segment");
+        let open = files.expect("live entries keep a log file");
         let mut data = vec![0; location.bytes as usize];
         let read = open.file.read_at(&mut data, u64::from(location.offset));
-        let path = self.disk.path(&segment::segment_name(location.sequence));
+        let path = self.disk.path(&log_file::file_name(location.sequence));
         let damaged = |what: &str| {
             let text = format!("{} is damaged at {}: {what}", path.display(), location.offset);
             io::Error::new(io::ErrorKind::InvalidData, text)
@@ -118,7 +117,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Recycles the oldest segments, up to the first that has a live entry.
+    /// Recycles the oldest files, up to the first that has a live entry.
     fn release(&mut self) -> io::Result<()> {
         let current = self.sequence();
         let dead = |live: &u64| *live == 0;
@@ -135,7 +134,7 @@ impl Writer {
             self.live.remove(&sequence);
             self.files.write().remove(&sequence);
             let recycled = self.recycle(sequence);
-            self.add_context("recycle", &segment::segment_name(sequence), recycled)?;
+            self.add_context("recycle", &log_file::file_name(sequence), recycled)?;
         }
         let synced = self.disk.sync_dir();
         self.add_context("sync", "", synced)
@@ -148,12 +147,12 @@ impl Writer {
         })
     }
 
-    /// Makes a segment's file a spare one, or removes it if there are enough or it is too long.
+    /// Keeps a file as a spare one, or removes it if there are enough or it is too long.
     pub(super) fn recycle(&mut self, sequence: u64) -> io::Result<()> {
-        let name = segment::segment_name(sequence);
-        let spare = segment::spare_name(sequence);
+        let name = log_file::file_name(sequence);
+        let spare = log_file::spare_name(sequence);
         if self.spares.len() >= SPARES_MAX
-            || self.disk.open(&name)?.len()? > self.sizes.segment_bytes
+            || self.disk.open(&name)?.len()? > self.sizes.file_bytes_max
         {
             return self.disk.remove(&name);
         }

@@ -1,7 +1,7 @@
-//! A segment: one file of the log, its header, and how its records are scanned.
+//! One file of the log: its header, and how its records are scanned.
 //!
-//! A segment is written under another name, synced, and only then given its own, so a file with a segment's
-//! name always has a whole header. The header says where the segment before ends: every segment but the
+//! A file is written under another name, synced, and only then given its own, so a file named
+//! `*.log` always has a whole header. The header says where the file before ends: every file but the
 //! last is durable and checked up to exactly that byte, and only the last may have a torn tail.
 //!
 //! ```text
@@ -9,11 +9,10 @@
 //!  8 checksum u32     16 sequence u64     32 salt u32     48 version [u8; 16]
 //! ```
 //!
-//! The version is that of the Ringfort that wrote the segment, as text padded with zeros; format 1 has only
+//! The version is that of the Ringfort that wrote the file, as text padded with zeros; format 1 has only
 //! zeros. Magic, checksum, format and version keep their positions in every later format, so that an older
 //! program can say which newer one it needs.
 
-use std::hash::{BuildHasher, Hasher};
 use std::io;
 
 use super::LogError;
@@ -21,36 +20,35 @@ use super::record::{self, ALIGNMENT, Kind, Record, u32_at, u64_at};
 use crate::Level;
 use crate::checksum::crc32c;
 use crate::disk::Disk;
-use crate::trouble::{VERSION, newer_than_this};
+use crate::error::{VERSION, newer_than_this};
+use crate::legacy::log_format::FORMAT_1;
 
 /// Bytes before the first record.
-pub(super) const SEGMENT_HEADER_BYTES: usize = 64;
+pub(super) const FILE_HEADER_BYTES: usize = 64;
 const MAGIC: &[u8; 8] = b"RINGFLOG";
-/// The format of 0.1.0: memberships and states in openraft's JSON.
-pub(super) const FORMAT_1: u32 = 1;
 /// The newest format that this version reads and writes: all records are our own.
 pub(super) const FORMAT_2: u32 = 2;
-/// The position of the version that wrote the segment.
-const VERSION_RANGE: std::ops::Range<usize> = 48..SEGMENT_HEADER_BYTES;
+/// The position of the version that wrote the file.
+const VERSION_RANGE: std::ops::Range<usize> = 48..FILE_HEADER_BYTES;
 const SUFFIX: &str = ".log";
-/// A file that is being made a segment, or waits to become one.
+/// A file that is being prepared for the log, or waits to be reused.
 const SPARE_PREFIX: &str = "spare-";
 
-/// What a segment says about itself and its predecessors.
+/// What a file says about itself and its predecessors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SegmentHeader {
+pub(super) struct FileHeader {
     pub(super) format: u32,
     pub(super) sequence: u64,
-    /// No segment below this one was needed when this one was begun.
+    /// No file below this one was needed when this one was begun.
     pub(super) oldest: u64,
     pub(super) salt: u32,
-    /// Where the valid records of the segment before end; 0 if there was none.
+    /// Where the valid records of the file before end; 0 if there was none.
     pub(super) previous_end: u64,
 }
 
-impl SegmentHeader {
-    pub(super) fn encode(&self) -> [u8; SEGMENT_HEADER_BYTES] {
-        let mut bytes = [0; SEGMENT_HEADER_BYTES];
+impl FileHeader {
+    pub(super) fn encode(&self) -> [u8; FILE_HEADER_BYTES] {
+        let mut bytes = [0; FILE_HEADER_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
         bytes[12..16].copy_from_slice(&self.format.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.sequence.to_le_bytes());
@@ -67,20 +65,20 @@ impl SegmentHeader {
         bytes
     }
 
-    /// The header of the segment with this number, from the beginning of its file.
+    /// The header of the file with this number, from its first bytes.
     pub(super) fn decode(disk: &dyn Disk, data: &[u8], sequence: u64) -> Result<Self, LogError> {
-        let path = || disk.path(&segment_name(sequence));
+        let path = || disk.path(&file_name(sequence));
         let corrupt =
             |what: &str| Err(LogError::Corrupt { path: path(), offset: 0, what: what.to_owned() });
-        if data.len() < SEGMENT_HEADER_BYTES {
-            return corrupt("the file is shorter than a segment's header");
+        if data.len() < FILE_HEADER_BYTES {
+            return corrupt("the file is shorter than a log file's header");
         }
-        let data = &data[..SEGMENT_HEADER_BYTES];
+        let data = &data[..FILE_HEADER_BYTES];
         if &data[..8] != MAGIC {
-            return corrupt("this is not a log segment");
+            return corrupt("this is not a log file");
         }
         if crc32c(&data[12..]) != u32_at(data, 8) {
-            return corrupt("the segment's header is damaged");
+            return corrupt("the log file's header is damaged");
         }
         let format = u32_at(data, 12);
         if format > FORMAT_2 {
@@ -90,7 +88,7 @@ impl SegmentHeader {
             return corrupt("there is no such format");
         }
         if u64_at(data, 16) != sequence {
-            return corrupt("the segment's name and number differ");
+            return corrupt("the log file's name and number differ");
         }
         Ok(Self {
             format,
@@ -102,25 +100,23 @@ impl SegmentHeader {
     }
 }
 
-/// The format in which a node at this level writes.
+/// The oldest format in which a node at this level may write.
 pub(super) fn format_at(level: Level) -> u32 {
     if level == 0 { FORMAT_1 } else { FORMAT_2 }
 }
 
-/// The version that a segment's header names.
+/// The version that a file's header names.
 fn written_by(data: &[u8]) -> String {
     let name = String::from_utf8_lossy(&data[VERSION_RANGE]);
     let name = name.trim_end_matches('\0');
     if name.is_empty() { newer_than_this() } else { name.to_owned() }
 }
 
-/// A fresh salt. The standard library's hasher is seeded by the operating system and is all the
-/// randomness this needs; nothing depends on the value.
 pub(super) fn fresh_salt() -> u32 {
-    std::collections::hash_map::RandomState::new().build_hasher().finish() as u32
+    base::random::random_u64() as u32
 }
 
-pub(super) fn segment_name(sequence: u64) -> String {
+pub(super) fn file_name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 
@@ -132,15 +128,15 @@ pub(super) fn is_spare(name: &str) -> bool {
     name.starts_with(SPARE_PREFIX)
 }
 
-/// The number in a segment's name; `None` for any other file.
+/// The number in a log file's name; `None` for any other file.
 pub(super) fn sequence_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     (digits.len() == 16).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
-/// A segment read into memory.
+/// A file read into memory.
 pub(super) struct Scanned {
-    pub(super) header: SegmentHeader,
+    pub(super) header: FileHeader,
     pub(super) data: Vec<u8>,
     /// The offset after the last valid record.
     pub(super) end: usize,
@@ -148,10 +144,10 @@ pub(super) struct Scanned {
     pub(super) torn: bool,
 }
 
-/// Reads and checks a segment. `end` is where it must end, if a later segment says so; the last
+/// Reads and checks a file. `end` is where it must end, if a later file says so; the last
 /// one ends where its valid records do.
 pub(super) fn scan(disk: &dyn Disk, sequence: u64, end: Option<u64>) -> Result<Scanned, LogError> {
-    let name = segment_name(sequence);
+    let name = file_name(sequence);
     let corrupt = |offset: usize, what: &str| LogError::Corrupt {
         path: disk.path(&name),
         offset: offset as u64,
@@ -159,8 +155,8 @@ pub(super) fn scan(disk: &dyn Disk, sequence: u64, end: Option<u64>) -> Result<S
     };
     let data = read_all(disk, &name, end.is_none())
         .map_err(|source| LogError::Io { path: disk.path(&name), source })?;
-    let header = SegmentHeader::decode(disk, &data, sequence)?;
-    let mut at = SEGMENT_HEADER_BYTES;
+    let header = FileHeader::decode(disk, &data, sequence)?;
+    let mut at = FILE_HEADER_BYTES;
     while end != Some(at as u64) {
         let rest = data.get(at..).unwrap_or_default();
         if let Some(record) = record::decode(rest, sequence, header.salt) {
@@ -181,7 +177,7 @@ pub(super) fn scan(disk: &dyn Disk, sequence: u64, end: Option<u64>) -> Result<S
 impl Scanned {
     /// The records with their offsets.
     pub(super) fn records(&self) -> impl Iterator<Item = (usize, Record<'_>)> {
-        let mut at = SEGMENT_HEADER_BYTES;
+        let mut at = FILE_HEADER_BYTES;
         std::iter::from_fn(move || {
             if at >= self.end {
                 return None;
@@ -195,20 +191,20 @@ impl Scanned {
     }
 }
 
-/// Limits the bytes that are checked after the end to this many times the size of the segment. In a reused
+/// Limits the bytes that are checked after the end to this many times the size of the file. In a reused
 /// file there are values of clients, which may look like the beginning of a long record anywhere.
 const CHECKS_MAX: usize = 16;
 
 /// Looks for records after the first offset that has none. If one says that this offset was durable, there
 /// is damage; otherwise a crash interrupted a write.
-fn is_torn(data: &[u8], end: usize, header: &SegmentHeader) -> Result<bool, &'static str> {
+fn is_torn(data: &[u8], end: usize, header: &FileHeader) -> Result<bool, &'static str> {
     let mut torn = record::claims_sequence(data.get(end..).unwrap_or_default(), header.sequence);
     let mut at = end + ALIGNMENT;
     let mut checked = 0;
     while at + record::HEADER_BYTES <= data.len() {
         checked += record::checked_bytes(&data[at..], header.sequence);
         if checked > CHECKS_MAX * data.len() {
-            // Treated as torn: the log continues in another segment.
+            // Treated as torn: the log continues in another file.
             return Ok(true);
         }
         match record::decode(&data[at..], header.sequence, header.salt) {
@@ -245,14 +241,14 @@ mod tests {
     #[test]
     fn old_values_that_look_like_records_are_not_checked_for_ever() {
         let header =
-            SegmentHeader { format: FORMAT_2, sequence: 9, oldest: 9, salt: 1, previous_end: 0 };
-        // The segment's number where a record has it, after a length of four megabytes.
+            FileHeader { format: FORMAT_2, sequence: 9, oldest: 9, salt: 1, previous_end: 0 };
+        // The file's number where a record has it, after a length of four megabytes.
         let mut claim = [0; 2 * ALIGNMENT];
         claim[4..8].copy_from_slice(&(4_u32 << 20).to_le_bytes());
         claim[8..16].copy_from_slice(&header.sequence.to_le_bytes());
         let data = claim.repeat((8 << 20) / claim.len());
         let begun = std::time::Instant::now();
-        assert_eq!(is_torn(&data, SEGMENT_HEADER_BYTES, &header), Ok(true));
+        assert_eq!(is_torn(&data, FILE_HEADER_BYTES, &header), Ok(true));
         // Half a million places, with four megabytes to check at each.
         assert!(begun.elapsed() < std::time::Duration::from_secs(20), "{:?}", begun.elapsed());
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use super::store::{Batch, CheckpointStore};
-use crate::Trouble;
+use crate::StorageError;
 
 /// A store in memory: flushed writes survive a [`MemoryStore::crash`], others vanish.
 #[derive(Default)]
@@ -69,22 +69,22 @@ fn apply(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: &Batch) {
 }
 
 impl CheckpointStore for MemoryStore {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Trouble> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         Ok(self.state.lock().map.get(key).cloned())
     }
 
-    fn write(&self, batch: Batch) -> Result<(), Trouble> {
+    fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         apply(&mut state.map, &batch);
         state.unflushed.push(batch);
         Ok(())
     }
 
-    fn flush(&self) -> Result<(), Trouble> {
+    fn flush(&self) -> Result<(), StorageError> {
         let mut state = self.state.lock();
         if state.fail_flush {
             let error = std::io::Error::other("the disk is broken");
-            return Err(Trouble::Io { what: "flush", path: "memory".into(), error });
+            return Err(StorageError::Io { what: "flush", path: "memory".into(), error });
         }
         for batch in std::mem::take(&mut state.unflushed) {
             apply(&mut state.durable, &batch);
@@ -92,12 +92,12 @@ impl CheckpointStore for MemoryStore {
         Ok(())
     }
 
-    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Trouble> {
+    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StorageError> {
         let state = self.state.lock();
         let from_prefix = state.map.range(prefix.to_vec()..).map(|(key, _)| key);
         Ok(from_prefix.take_while(|key| key.starts_with(prefix)).cloned().collect())
     }
-    fn remove(&self) -> Result<(), Trouble> {
+    fn remove(&self) -> Result<(), StorageError> {
         self.format();
         Ok(())
     }

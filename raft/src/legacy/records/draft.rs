@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{BATCH_BYTES_MAX, Batch, CHUNK_BYTES, Manifest, Records, Unit, keys};
 use crate::types::{LogId, StoredMembership};
-use crate::{Level, Trouble, UnitId};
+use crate::{Level, StorageError, UnitId};
 
 /// Bytes written between flushes: what is not flushed stays in memory.
 pub(super) const UNFLUSHED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -37,7 +37,7 @@ impl Draft {
     }
 
     /// Writes a unit; without bytes: it became empty.
-    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
         self.units.insert(id, self.empty_unit());
         for (number, chunk) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
             self.put_chunk(id, number, chunk)?;
@@ -51,7 +51,7 @@ impl Draft {
         id: UnitId,
         number: u32,
         data: &[u8],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), StorageError> {
         let empty = self.empty_unit();
         let unit = self.units.entry(id).or_insert(empty);
         unit.append(id, number, data)?;
@@ -68,7 +68,7 @@ impl Draft {
         Unit { generation: self.generation, ..Unit::default() }
     }
 
-    fn write(&mut self) -> Result<(), Trouble> {
+    fn write(&mut self) -> Result<(), StorageError> {
         self.unflushed += self.batch.bytes();
         self.records.store.write(std::mem::take(&mut self.batch))?;
         if self.unflushed >= UNFLUSHED_BYTES_MAX {
@@ -84,7 +84,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Arc<Manifest>, Trouble> {
+    ) -> Result<Arc<Manifest>, StorageError> {
         self.write()?;
         self.records.store.flush()?;
         let mut units = self.base.as_ref().map_or_else(BTreeMap::new, |base| base.units.clone());

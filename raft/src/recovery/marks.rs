@@ -7,7 +7,7 @@
 //! DATA/heard     the last mark that was received from each other node
 //! ```
 //!
-//! A mark is a number with a random one beside it. A node adds a mark at each start and, while the log
+//! A mark is a sequence number and a random nonce. A node adds a mark at each start and, while the log
 //! changes, every [`MARK_INTERVAL`], and has it on disk before it sends it to other nodes. They return the
 //! last mark that they received, with every call. If the folder does not contain a returned mark, it is old
 //! or empty: it is *lost* until the leaders of the node's groups have sent what it lacks. Decision 0021.
@@ -20,11 +20,11 @@
 //! Left out: if no living node remembers a later mark, the loss is not detected.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::hash::{BuildHasher, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use base::random::random_u64;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use crate::disk::state_file;
 use crate::founding::{Founding, Foundings, UNDRAWN};
-use crate::{GroupId, NodeId, Trouble, uptime};
+use crate::{GroupId, NodeId, StorageError, uptime};
 
 const MARKS: &str = "marks";
 const HEARD: &str = "heard";
@@ -40,10 +40,10 @@ const HEARD: &str = "heard";
 /// An older copy of the folder is detected if it lacks the writes of more than this. Each mark costs the
 /// sync of a small file, beside a log that is synced with every write.
 pub(crate) const MARK_INTERVAL: Duration = Duration::from_secs(10);
-/// Older marks are known by their numbers: a node that returns one was away for long.
+/// The marks that a folder keeps. Older ones are accepted by their number alone: their sender was down for long.
 const MARKS_MAX: usize = 100;
-/// Other nodes may have received later marks of a lost folder than the first one that was returned, but far
-/// fewer than this, which is four months of them.
+/// A recovered folder skips this many numbers, four months of marks. Other nodes may have received later marks of the
+/// lost folder than the one that revealed the loss, and those must not count as another loss.
 const NUMBERS_LOST_MAX: u64 = 1 << 20;
 /// Received marks are saved at most this often, unless a node has restarted. As often as there are new
 /// marks: a node that restarts forgets those that it has not saved, and must not trust a copy that is older
@@ -59,12 +59,14 @@ const STRANGER_REMEMBERED: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     pub(crate) number: u64,
-    pub(crate) chance: u64,
+    /// Random: tells marks with the same number from copies of a folder apart.
+    #[serde(rename = "chance")]
+    pub(crate) nonce: u64,
 }
 
 /// A mark as another node remembers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HeardMark {
+pub(crate) struct ReceivedMark {
     #[serde(flatten)]
     pub(crate) mark: Mark,
     /// The founding of the folder's data. `None`: it had none yet, or one of the two nodes is older than 0.3.0.
@@ -105,15 +107,14 @@ impl Marks {
     }
 
     fn add_mark(&mut self) {
-        let mark = Mark { number: self.last() + 1, chance: random_number() };
+        let mark = Mark { number: self.last() + 1, nonce: random_u64() };
         self.latest.push_back(mark);
         if self.latest.len() > MARKS_MAX {
             self.latest.pop_front();
         }
     }
 
-    /// The folder has everything again that a lost one had, of which others received marks up to about this
-    /// number.
+    /// Takes over from a lost folder whose highest known mark has the number `lost`.
     fn replace(&mut self, lost: u64) {
         self.known_upto = self.last().max(lost + NUMBERS_LOST_MAX);
         self.latest.clear();
@@ -132,7 +133,7 @@ struct OwnState {
 /// The last known state of another node's folder.
 #[derive(Clone, Copy, Debug)]
 struct PeerFolder {
-    mark: HeardMark,
+    mark: ReceivedMark,
     /// The process that sent its marks to this one; `None`: none has yet.
     incarnation: Option<u64>,
     is_saved: bool,
@@ -172,9 +173,9 @@ struct State {
 
 impl Folder {
     /// Reads the folder's marks, and adds one for this start.
-    pub(crate) fn open(dir: &Path) -> Result<Folder, Trouble> {
+    pub(crate) fn open(dir: &Path) -> Result<Folder, StorageError> {
         let own: OwnState = state_file::read(&dir.join(MARKS))?.unwrap_or_default();
-        let heard: Option<BTreeMap<NodeId, HeardMark>> = state_file::read(&dir.join(HEARD))?;
+        let heard: Option<BTreeMap<NodeId, ReceivedMark>> = state_file::read(&dir.join(HEARD))?;
         let heard = heard.unwrap_or_default().into_iter();
         let heard = heard
             .map(|(node, mark)| (node, PeerFolder { mark, incarnation: None, is_saved: true }));
@@ -187,14 +188,14 @@ impl Folder {
     }
 
     /// A placeholder, whose marks no node receives.
-    pub(crate) fn nowhere() -> Folder {
+    pub(crate) fn placeholder() -> Folder {
         Folder::new(None)
     }
 
     fn new(dir: Option<PathBuf>) -> Folder {
         Folder {
             dir,
-            incarnation: random_number(),
+            incarnation: random_u64(),
             writing: Mutex::default(),
             state: Mutex::default(),
             is_lost: AtomicBool::new(false),
@@ -205,11 +206,11 @@ impl Folder {
     }
 
     /// Adds a mark. It is on disk when this returns.
-    pub(crate) fn add_mark(&self) -> Result<(), Trouble> {
+    pub(crate) fn add_mark(&self) -> Result<(), StorageError> {
         self.change(|own| own.marks.add_mark())
     }
 
-    fn change(&self, change: impl FnOnce(&mut OwnState)) -> Result<(), Trouble> {
+    fn change(&self, change: impl FnOnce(&mut OwnState)) -> Result<(), StorageError> {
         let _alone = self.writing.lock();
         let mut own = self.state.lock().own.clone();
         change(&mut own);
@@ -235,7 +236,7 @@ impl Folder {
     }
 
     /// The last mark that was received from another node.
-    pub(crate) fn received_mark(&self, node: NodeId) -> Option<HeardMark> {
+    pub(crate) fn received_mark(&self, node: NodeId) -> Option<ReceivedMark> {
         self.state.lock().heard.get(&node).map(|heard| heard.mark)
     }
 
@@ -249,7 +250,7 @@ impl Folder {
         self.foundings.fixed(first)
     }
 
-    /// A group has a committed entry, which the other nodes are to learn.
+    /// Fixes a group's founding at its first committed entry, and announces it to the other nodes.
     pub(crate) fn fix_founding(&self, group: GroupId) {
         self.foundings.fix(group);
         self.mark_added.send_replace(());
@@ -259,8 +260,8 @@ impl Folder {
     pub(crate) fn check_returned_mark(
         &self,
         by: NodeId,
-        returned: HeardMark,
-    ) -> Result<Relation, Trouble> {
+        returned: ReceivedMark,
+    ) -> Result<Relation, StorageError> {
         let is_known = self.state.lock().own.marks.knows(returned.mark);
         if is_known {
             return Ok(Relation::Peer);
@@ -290,7 +291,7 @@ impl Folder {
         }
     }
 
-    /// The strangers that run.
+    /// The strangers that called or answered recently.
     pub(crate) fn strangers(&self) -> Vec<NodeId> {
         let (state, now) = (self.state.lock(), uptime());
         let recent = state.strangers.iter().filter(|(_, (at, _))| now < *at + STRANGER_REMEMBERED);
@@ -302,8 +303,8 @@ impl Folder {
         self.earlier_known_by.subscribe()
     }
 
-    /// The folder does not contain a mark that was returned.
-    fn lose(&self, by: NodeId, mark: Mark) -> Result<(), Trouble> {
+    /// Records that the folder is lost: it does not contain a mark that a node returned.
+    fn lose(&self, by: NodeId, mark: Mark) -> Result<(), StorageError> {
         {
             let own = &self.state.lock().own;
             if own.marks.knows(mark) || own.lost.is_some_and(|lost| mark.number <= lost) {
@@ -340,7 +341,7 @@ impl Folder {
     }
 
     /// A group has everything again. After the last one the folder replaces the lost one.
-    pub(crate) fn filled(&self, group: GroupId) -> Result<(), Trouble> {
+    pub(crate) fn filled(&self, group: GroupId) -> Result<(), StorageError> {
         let lost = {
             let mut state = self.state.lock();
             let is_last = state.unfilled.remove(&group) && state.unfilled.is_empty();
@@ -355,15 +356,15 @@ impl Folder {
     }
 
     /// Accepts the folder as it is, whatever it lacks. Returns whether it was lost.
-    pub(crate) fn accept(&self) -> Result<bool, Trouble> {
+    pub(crate) fn accept(&self) -> Result<bool, StorageError> {
         let unfilled = self.state.lock().unfilled.clone();
         let is_lost = !unfilled.is_empty();
         unfilled.into_iter().try_for_each(|group| self.filled(group))?;
         Ok(self.replace_other_founding()? || is_lost)
     }
 
-    /// Lets this folder take the place of the one that strangers remember. Returns whether there is one.
-    pub(crate) fn replace_other_founding(&self) -> Result<bool, Trouble> {
+    /// Lets this folder replace the one that strangers remember. Returns whether there is one.
+    pub(crate) fn replace_other_founding(&self) -> Result<bool, StorageError> {
         let strangers = std::mem::take(&mut self.state.lock().strangers);
         let highest = strangers.values().map(|(_, number)| *number).max();
         let Some(highest) = highest.filter(|number| *number > 0) else { return Ok(false) };
@@ -385,7 +386,7 @@ impl Folder {
         }
         state.strangers.remove(&node);
         let Some(mark) = marks.latest.back().copied() else { return };
-        let mark = HeardMark { mark, founding };
+        let mark = ReceivedMark { mark, founding };
         let is_saved = before.is_some_and(|before| before.is_saved && before.mark == mark);
         if before.is_none_or(|before| {
             before.incarnation != Some(incarnation) || before.mark.founding != founding
@@ -404,7 +405,7 @@ impl Folder {
     }
 
     /// Saves received marks, if that is due at `now`: this runs where a simulation has no clock.
-    pub(crate) fn save_received_marks(&self, now: Instant) -> Result<(), Trouble> {
+    pub(crate) fn save_received_marks(&self, now: Instant) -> Result<(), StorageError> {
         let Some(dir) = &self.dir else { return Ok(()) };
         // Each call of another node would otherwise cost a thread while the disk hangs. The next check saves them.
         let Some(_alone) = self.writing.try_lock_for(SAVE_WAIT_MAX) else { return Ok(()) };
@@ -418,15 +419,10 @@ impl Folder {
             state.heard_saved = Some(now);
             state.heard.values_mut().for_each(|heard| heard.is_saved = true);
             let heard = state.heard.iter().map(|(node, heard)| (*node, heard.mark));
-            heard.collect::<BTreeMap<NodeId, HeardMark>>()
+            heard.collect::<BTreeMap<NodeId, ReceivedMark>>()
         };
         state_file::write(&dir.join(HEARD), &heard)
     }
-}
-
-/// The standard library's hasher is seeded by the operating system, which is random enough for this.
-pub(crate) fn random_number() -> u64 {
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
 
 #[cfg(test)]
@@ -509,8 +505,8 @@ mod tests {
         assert!(!a.lacks(0) && !b.lacks(0));
     }
 
-    fn returned(number: u64, founding: Option<Founding>) -> HeardMark {
-        HeardMark { mark: Mark { number, chance: 1 }, founding }
+    fn returned(number: u64, founding: Option<Founding>) -> ReceivedMark {
+        ReceivedMark { mark: Mark { number, nonce: 1 }, founding }
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! Logs the progress of a large node's move to packs.
 
-use super::Checkpoints;
+use crate::checkpoint::Checkpoints;
 use crate::{GroupId, Level};
 
-/// Between two lines of the log: some seconds on most disks.
+/// Bytes written between two progress lines: some seconds on most disks.
 const LOG_EVERY_BYTES: u64 = 1 << 30;
 
 /// Counts what is written while checkpoints move to packs; logs nothing for other checkpoints.
@@ -20,7 +20,7 @@ impl MoveProgress {
     pub(crate) fn new(checkpoints: &std::sync::Arc<Checkpoints>, level: Level) -> MoveProgress {
         let moves = checkpoints.is_moving() && checkpoints.records_for(level).is_none();
         let total = checkpoints.current().filter(|_| moves).map_or(0, |current| current.bytes());
-        MoveProgress { group: checkpoints.packs.group(), total, written: 0, logged: 0 }
+        MoveProgress { group: checkpoints.group(), total, written: 0, logged: 0 }
     }
 
     /// Counts bytes that were written.

@@ -15,15 +15,15 @@ use prost::Message;
 
 use super::Manifest;
 use crate::checksum::{crc32c, crc32c_append};
-use crate::{GroupId, Trouble, UnitId, pb};
+use crate::{GroupId, StorageError, UnitId, pb};
 
 /// Never raised: what newer versions write differently goes into packs.
 const FORMAT_VERSION: u32 = 1;
 
-pub(in super::super) const IDENTITY_KEY: &[u8] = b"i";
+pub(crate) const IDENTITY_KEY: &[u8] = b"i";
 
 /// The prefix of all groups' manifests.
-pub(in super::super) const MANIFESTS: &[u8] = b"m";
+pub(crate) const MANIFESTS: &[u8] = b"m";
 
 pub(super) fn manifest_key(group: GroupId) -> Vec<u8> {
     let mut key = MANIFESTS.to_vec();
@@ -32,14 +32,14 @@ pub(super) fn manifest_key(group: GroupId) -> Vec<u8> {
 }
 
 /// The prefix of all groups' vote leases.
-pub(in super::super) const VOTE_LEASES: &[u8] = b"p";
+pub(crate) const VOTE_LEASES: &[u8] = b"p";
 
 /// The group in the key of a manifest or a vote lease.
-pub(in super::super) fn group_of(key: &[u8]) -> Option<GroupId> {
+pub(crate) fn group_of(key: &[u8]) -> Option<GroupId> {
     Some(GroupId::from_be_bytes(key.get(1..)?.try_into().ok()?))
 }
 
-pub(in super::super) fn vote_lease_key(group: GroupId) -> Vec<u8> {
+pub(crate) fn vote_lease_key(group: GroupId) -> Vec<u8> {
     let mut key = VOTE_LEASES.to_vec();
     key.extend(group.to_be_bytes());
     key
@@ -86,7 +86,7 @@ pub(super) fn chunk_of(key: &[u8]) -> Option<(UnitId, u32)> {
 }
 
 /// A value as stored: checksum, then the bytes.
-pub(in super::super) fn seal(key: &[u8], bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(key: &[u8], bytes: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(4 + bytes.len());
     value.extend(crc32c_append(crc32c(key), bytes).to_be_bytes());
     value.extend_from_slice(bytes);
@@ -94,7 +94,7 @@ pub(in super::super) fn seal(key: &[u8], bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The bytes of a stored value; `None`: damaged.
-pub(in super::super) fn unseal(key: &[u8], mut value: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn unseal(key: &[u8], mut value: Vec<u8>) -> Option<Vec<u8>> {
     let checksum = u32::from_be_bytes(value.get(..4)?.try_into().ok()?);
     value.drain(..4);
     (crc32c_append(crc32c(key), &value) == checksum).then_some(value)
@@ -108,8 +108,8 @@ pub(super) fn seal_manifest(key: &[u8], manifest: &Manifest) -> Vec<u8> {
 }
 
 /// A stored manifest, checked.
-pub(super) fn unseal_manifest(key: &[u8], value: Vec<u8>) -> Result<Manifest, Trouble> {
-    let corrupt = |what: &str| Trouble::Corrupt(format!("the checkpoint's manifest {what}"));
+pub(super) fn unseal_manifest(key: &[u8], value: Vec<u8>) -> Result<Manifest, StorageError> {
+    let corrupt = |what: &str| StorageError::Corrupt(format!("the checkpoint's manifest {what}"));
     let bytes = unseal(key, value).ok_or_else(|| corrupt("fails its checksum"))?;
     let (version, message) = bytes.split_first_chunk().ok_or_else(|| corrupt("is cut off"))?;
     let version = u32::from_be_bytes(*version);

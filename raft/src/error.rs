@@ -8,9 +8,11 @@ use crate::log::LogError;
 /// This version of Ringfort.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A failure of the disk, the node's identity or the start. Each message says what failed and where.
+/// A failure of the disk, the node's identity or the start, by what an operator must do: repair the disk (`Io`, `Log`),
+/// replace the node (`Corrupt`), start a newer version (`Newer`), correct the request or the settings (`Refused`), or
+/// restart the node (`Stopped`). Each message says what failed and where.
 #[derive(Debug, thiserror::Error)]
-pub enum Trouble {
+pub enum StorageError {
     /// An I/O error, with what was being done.
     #[error("cannot {what} {}: {error}", path.display())]
     Io {
@@ -44,23 +46,23 @@ pub enum Trouble {
     Stopped(String),
 }
 
-impl Trouble {
+impl StorageError {
     /// A newer version wrote this, and it is not known which.
-    pub fn newer(what: String) -> Trouble {
-        Trouble::Newer { what, version: newer_than_this() }
+    pub fn newer(what: String) -> StorageError {
+        StorageError::Newer { what, version: newer_than_this() }
     }
 }
 
-impl From<LogError> for Trouble {
-    fn from(error: LogError) -> Trouble {
+impl From<LogError> for StorageError {
+    fn from(error: LogError) -> StorageError {
         match error {
             LogError::Corrupt { .. } | LogError::Missing { .. } => {
-                Trouble::Corrupt(format!("the log: {error}"))
+                StorageError::Corrupt(format!("the log: {error}"))
             }
             LogError::Newer { path, version } => {
-                Trouble::Newer { what: format!("the log's {}", path.display()), version }
+                StorageError::Newer { what: format!("the log's {}", path.display()), version }
             }
-            LogError::Io { .. } => Trouble::Log(error.to_string()),
+            LogError::Io { .. } => StorageError::Log(error.to_string()),
         }
     }
 }

@@ -13,6 +13,7 @@
 
 mod draft;
 mod keys;
+#[cfg(any(test, feature = "sim"))]
 mod memory;
 mod sled;
 mod store;
@@ -22,20 +23,21 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
-pub(super) use self::draft::Draft;
+pub(crate) use self::draft::Draft;
 use self::draft::UNFLUSHED_BYTES_MAX;
 pub(super) use self::keys::{
     IDENTITY_KEY, MANIFESTS, VOTE_LEASES, group_of, seal, unseal, vote_lease_key,
 };
+#[cfg(any(test, feature = "sim"))]
 pub use self::memory::MemoryStore;
 pub(crate) use self::sled::SledStore;
-pub use self::store::{Batch, CheckpointStore};
-use super::manifest::{CHUNK_BYTES, Manifest, Unit};
-use crate::{GroupId, Trouble, UnitId};
+pub(crate) use self::store::{Batch, CheckpointStore};
+use crate::checkpoint::{CHUNK_BYTES, Manifest, Unit};
+use crate::{GroupId, StorageError, UnitId};
 
 /// Bytes of changes that are written in one go: large enough to spread a batch's cost, small
 /// enough not to hold the store's locks for long.
-pub(super) const BATCH_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// The checkpoints of one group: the current one, drafts, and old ones that are still read.
 pub(crate) struct Records {
@@ -63,7 +65,7 @@ impl Records {
     pub(crate) fn open(
         store: Arc<dyn CheckpointStore>,
         group: GroupId,
-    ) -> Result<Arc<Records>, Trouble> {
+    ) -> Result<Arc<Records>, StorageError> {
         let key = keys::manifest_key(group);
         let current = match store.get(&key)? {
             None => None,
@@ -100,8 +102,8 @@ impl Records {
     pub(crate) fn draft(self: &Arc<Self>, base: Option<Arc<Manifest>>) -> Draft {
         let mut gc = self.gc.lock();
         // Interrupted snapshots must not fill the disk until one succeeds.
-        if let Err(trouble) = self.sweep(&mut gc) {
-            tracing::warn!(group = self.group, "cannot remove old checkpoints: {trouble}");
+        if let Err(error) = self.sweep(&mut gc) {
+            tracing::warn!(group = self.group, "cannot remove old checkpoints: {error}");
         }
         gc.generation_last += 1;
         let generation = gc.generation_last;
@@ -113,7 +115,7 @@ impl Records {
 
     /// Makes a finished checkpoint the current one, durably; `false`: the current one is of a later entry,
     /// and stays.
-    pub(crate) fn make_current(&self, to: &Arc<Manifest>) -> Result<bool, Trouble> {
+    pub(crate) fn make_current(&self, to: &Arc<Manifest>) -> Result<bool, StorageError> {
         let mut gc = self.gc.lock();
         let before = self.current.read().clone();
         if before.as_ref().is_some_and(|current| current.last > to.last) {
@@ -131,7 +133,7 @@ impl Records {
         // The log is purged on the strength of this record, so it is read back like the chunks.
         let read = self.store.get(&key)?.ok_or_else(|| self.missing("manifest"))?;
         if keys::unseal_manifest(&key, read)? != **to {
-            return Err(Trouble::Corrupt(format!(
+            return Err(StorageError::Corrupt(format!(
                 "group {}: the checkpoint's manifest reads differently than written",
                 self.group
             )));
@@ -144,7 +146,7 @@ impl Records {
     }
 
     /// Removes the chunks of manifests that nobody reads any more.
-    fn sweep(&self, gc: &mut GcState) -> Result<(), Trouble> {
+    fn sweep(&self, gc: &mut GcState) -> Result<(), StorageError> {
         let current = self.current.read().clone();
         let (dead, alive): (Vec<_>, Vec<_>) =
             gc.others.drain(..).partition(|other| Arc::strong_count(other) == 1);
@@ -181,27 +183,32 @@ impl Records {
         self.store.write(batch)
     }
 
-    fn missing(&self, what: &str) -> Trouble {
-        Trouble::Corrupt(format!("group {}: the checkpoint's {what} is missing", self.group))
+    fn missing(&self, what: &str) -> StorageError {
+        StorageError::Corrupt(format!("group {}: the checkpoint's {what} is missing", self.group))
     }
 
     /// A chunk's bytes, checked.
-    pub(crate) fn chunk(&self, id: UnitId, unit: &Unit, chunk: u32) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn chunk(
+        &self,
+        id: UnitId,
+        unit: &Unit,
+        chunk: u32,
+    ) -> Result<Vec<u8>, StorageError> {
         let key = keys::chunk_key(self.group, unit.generation, id, chunk);
         let which = || format!("chunk {chunk} of unit {id} in generation {}", unit.generation);
         let value = self.store.get(&key)?.ok_or_else(|| self.missing(&which()))?;
         keys::unseal(&key, value).ok_or_else(|| {
             let group = self.group;
-            Trouble::Corrupt(format!("group {group}: the checkpoint's {} is damaged", which()))
+            StorageError::Corrupt(format!("group {group}: the checkpoint's {} is damaged", which()))
         })
     }
 
     /// A unit's bytes, checked chunk by chunk and as a whole.
-    pub(crate) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, Trouble> {
+    pub(crate) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
         let joined = unit.join(|chunk| self.chunk(id, unit, chunk))?;
         joined.ok_or_else(|| {
             let group = self.group;
-            Trouble::Corrupt(format!(
+            StorageError::Corrupt(format!(
                 "group {group}: the checkpoint's unit {id} does not match its manifest"
             ))
         })
@@ -213,7 +220,7 @@ impl Records {
 fn remove_chunks(
     store: &dyn CheckpointStore,
     chunks: Vec<(Vec<u8>, usize)>,
-) -> Result<(), Trouble> {
+) -> Result<(), StorageError> {
     let (mut batch, mut unflushed) = (Batch::default(), 0);
     for (key, bytes) in chunks {
         batch.remove(key, bytes);

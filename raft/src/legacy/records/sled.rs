@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use sled::Db;
 
 use super::store::{Batch, CheckpointStore};
-use crate::Trouble;
+use crate::StorageError;
 
 /// Few records per leaf, since a chunk is large: with sled's usual 1,024 chunks are written eight
 /// times slower.
@@ -84,13 +84,13 @@ struct Open {
 
 impl SledStore {
     /// Opens or makes the store.
-    pub(crate) fn open(path: &Path) -> Result<SledStore, Trouble> {
+    pub(crate) fn open(path: &Path) -> Result<SledStore, StorageError> {
         let (calls, waiting) = mpsc::channel::<Call>();
         let mut open = Open { db: closed(), written: 0, path: path.to_path_buf() };
         let thread = std::thread::Builder::new()
             .name("checkpoints".into())
             .spawn(move || waiting.iter().for_each(|call| call(&mut open)))
-            .map_err(|error| Trouble::Io {
+            .map_err(|error| StorageError::Io {
                 what: "start the thread of the checkpoint store",
                 path: path.to_path_buf(),
                 error,
@@ -110,14 +110,14 @@ impl SledStore {
         &self,
         what: &'static str,
         call: impl FnOnce(&mut Open) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, StorageError> {
         let Some(answer) = self.call(READ_TIMEOUT, call) else {
             let limit = READ_TIMEOUT.as_secs();
             return Err(self.unreadable(&format_args!(
                 "no answer for {limit} s: it is damaged, or its disk hangs"
             )));
         };
-        answer.map_err(|error| self.trouble(what, error))
+        answer.map_err(|error| self.storage_error(what, error))
     }
 
     /// Calls sled for something that takes as long as the disks do: if it is late, it does not count as
@@ -127,7 +127,7 @@ impl SledStore {
         what: &'static str,
         limit: Duration,
         call: impl FnOnce(&mut Open) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), StorageError> {
         let late = || {
             let limit = limit.as_secs();
             let why = format!(
@@ -137,7 +137,7 @@ impl SledStore {
             Err(io::Error::new(io::ErrorKind::TimedOut, why))
         };
         let answer = self.call(limit, call).unwrap_or_else(late);
-        answer.map_err(|error| self.trouble(what, error))
+        answer.map_err(|error| self.storage_error(what, error))
     }
 
     /// Calls sled; `None`: it did not answer in time, and is abandoned.
@@ -182,19 +182,19 @@ impl SledStore {
 
     /// sled reports unreadable data as one of the kinds below, and only that requires a new node. Other
     /// errors are a lock of another process, a missing permission, or a broken disk.
-    fn trouble(&self, what: &'static str, error: io::Error) -> Trouble {
+    fn storage_error(&self, what: &'static str, error: io::Error) -> StorageError {
         match error.kind() {
             io::ErrorKind::InvalidData
             | io::ErrorKind::InvalidInput
             | io::ErrorKind::UnexpectedEof
             | io::ErrorKind::Unsupported => self.unreadable(&error),
-            _ => Trouble::Io { what, path: self.path.clone(), error },
+            _ => StorageError::Io { what, path: self.path.clone(), error },
         }
     }
 
-    fn unreadable(&self, why: &dyn std::fmt::Display) -> Trouble {
+    fn unreadable(&self, why: &dyn std::fmt::Display) -> StorageError {
         let path = self.path.display();
-        Trouble::Corrupt(format!("the checkpoint store {path} is unreadable: {why}"))
+        StorageError::Corrupt(format!("the checkpoint store {path} is unreadable: {why}"))
     }
 }
 
@@ -275,14 +275,14 @@ impl Open {
 }
 
 impl CheckpointStore for SledStore {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Trouble> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         let key = key.to_vec();
         self.read("read from the checkpoint store", move |open| {
             Ok(open.db()?.get(key)?.map(|value| value.to_vec()))
         })
     }
 
-    fn write(&self, batch: Batch) -> Result<(), Trouble> {
+    fn write(&self, batch: Batch) -> Result<(), StorageError> {
         self.change("write to the checkpoint store", Duration::MAX, move |open| {
             open.written += batch.bytes();
             let mut changes = sled::Batch::default();
@@ -296,7 +296,7 @@ impl CheckpointStore for SledStore {
         })
     }
 
-    fn flush(&self) -> Result<(), Trouble> {
+    fn flush(&self) -> Result<(), StorageError> {
         self.change("flush the checkpoint store", Duration::MAX, |open| {
             open.db()?.flush()?;
             Ok(())
@@ -304,7 +304,7 @@ impl CheckpointStore for SledStore {
         self.change("reopen the checkpoint store", REOPEN_TIMEOUT, Open::reopen_if_large)
     }
 
-    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, Trouble> {
+    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StorageError> {
         let mut keys: Vec<Vec<u8>> = Vec::new();
         loop {
             let (prefix, last) = (prefix.to_vec(), keys.last().cloned());
@@ -325,7 +325,7 @@ impl CheckpointStore for SledStore {
         }
     }
 
-    fn remove(&self) -> Result<(), Trouble> {
+    fn remove(&self) -> Result<(), StorageError> {
         self.change("remove the checkpoint store", REOPEN_TIMEOUT, |open| {
             open.close()?;
             std::fs::remove_dir_all(&open.path)
@@ -436,7 +436,7 @@ mod tests {
         let store = SledStore::open(dir.path()).unwrap();
         let (_held, never) = mpsc::channel::<()>();
         let answer = store.read("read", move |_| never.recv().map_err(io::Error::other));
-        assert!(matches!(answer, Err(Trouble::Corrupt(_))), "{answer:?}");
+        assert!(matches!(answer, Err(StorageError::Corrupt(_))), "{answer:?}");
         // Nobody waits again, nor when the store is dropped.
         assert!(store.flush().is_err());
     }
@@ -448,7 +448,7 @@ mod tests {
         let (_held, never) = mpsc::channel::<()>();
         let late = move |_: &mut Open| never.recv().map_err(io::Error::other);
         let answer = store.change("open", Duration::from_millis(1), late);
-        assert!(matches!(answer, Err(Trouble::Io { .. })), "{answer:?}");
+        assert!(matches!(answer, Err(StorageError::Io { .. })), "{answer:?}");
     }
 
     #[test]
@@ -460,7 +460,7 @@ mod tests {
         assert!(store.change("flush", Duration::MAX, full).is_err());
         for answer in [store.flush(), store.write(batch(&[])), store.get(b"a").map(drop)] {
             let is_why = |error: &io::Error| error.kind() == io::ErrorKind::StorageFull;
-            let is_kept = matches!(&answer, Err(Trouble::Io { error, .. }) if is_why(error));
+            let is_kept = matches!(&answer, Err(StorageError::Io { error, .. }) if is_why(error));
             assert!(is_kept, "{answer:?}");
         }
     }
@@ -502,7 +502,7 @@ mod tests {
             }
         }
         assert!(garbled > 0);
-        let Err(trouble) = SledStore::open(dir.path()) else { panic!("garbage was opened") };
-        assert!(matches!(trouble, Trouble::Corrupt(_)), "{trouble}");
+        let Err(error) = SledStore::open(dir.path()) else { panic!("garbage was opened") };
+        assert!(matches!(error, StorageError::Corrupt(_)), "{error}");
     }
 }
