@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::checkpoint::{self, Checkpoint, Stores};
 use crate::level::{self, LEVEL_MAX, Level};
 use crate::types::{Entry, LogId, Payload};
-use crate::{Committed, Group, GroupId, Machine, StorageError, UnitId, Unreadable};
+use crate::{Committed, Group, GroupId, Machine, StorageError, StorageResult, UnitId, Unreadable};
 
 /// How long the log is kept after an archiver's last request: the archiver may be moving to another machine.
 const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
@@ -59,14 +59,14 @@ impl ArchivedCheckpoint {
     }
 
     /// Every unit with its bytes. Blocks on the disk.
-    pub fn units(&self) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), StorageError>> + '_ {
+    pub fn units(&self) -> impl Iterator<Item = StorageResult<(UnitId, Vec<u8>)>> + '_ {
         self.checkpoint.units()
     }
 }
 
 impl Group {
     /// The checkpoint that a restart would find; makes one if there is none.
-    pub async fn archived_checkpoint(&self) -> Result<ArchivedCheckpoint, StorageError> {
+    pub async fn archived_checkpoint(&self) -> StorageResult<ArchivedCheckpoint> {
         let current = || self.checkpoints().current();
         if current().is_none() {
             self.checkpoint_now().await?;
@@ -79,7 +79,7 @@ impl Group {
 
     /// Keeps the log from this entry on for a while, as if a follower needed it: as long as it does not take too
     /// much of the disk. Called again and again while an archive follows the shard. Also counts for the next start.
-    pub async fn keep_log_for_archive(&self, from: u64) -> Result<(), StorageError> {
+    pub async fn keep_log_for_archive(&self, from: u64) -> StorageResult<()> {
         let before = self.kept_for_archive().replace((from, Instant::now() + KEPT_FOR));
         if before.is_none() { self.record_archive().await } else { Ok(()) }
     }
@@ -100,7 +100,7 @@ impl Group {
         self.kept_for_archive().map(|(from, _)| from)
     }
 
-    async fn record_archive(&self) -> Result<(), StorageError> {
+    async fn record_archive(&self) -> StorageResult<()> {
         let group = self.clone();
         checkpoint::blocking(move || {
             let is_archived = || group.kept_for_archive().is_some();
@@ -115,7 +115,7 @@ impl Group {
         &self,
         from: u64,
         upto: u64,
-    ) -> Result<Option<Vec<ArchivedEntry>>, StorageError> {
+    ) -> StorageResult<Option<Vec<ArchivedEntry>>> {
         let end = upto.min(self.applied()) + 1;
         let read = self.log_reader().read_committed(from, end).await;
         let entries = read.map_err(|error| StorageError::Log(error.to_string()))?;
@@ -153,7 +153,7 @@ impl Replay {
         at: Position,
         level: Level,
         units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
-    ) -> Result<Replay, StorageError> {
+    ) -> StorageResult<Replay> {
         let what = || format!("the checkpoint at entry {}", at.index);
         if level > LEVEL_MAX {
             return Err(StorageError::newer(what()));
@@ -170,7 +170,7 @@ impl Replay {
     }
 
     /// Applies the next entry; refuses any other.
-    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), StorageError> {
+    pub fn apply(&mut self, entry: &ArchivedEntry) -> StorageResult<()> {
         let Position { index, term } = entry.at;
         let what = || format!("entry {index}");
         if index != self.at.index + 1 || term < self.at.term {

@@ -32,12 +32,12 @@ pub(crate) use self::stores::{NodeRecord, Stores};
 use crate::legacy::records::{self, Records};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};
-use crate::{GroupId, Level, StorageError, UnitId};
+use crate::{GroupId, Level, StorageError, StorageResult, UnitId};
 
 /// Runs blocking work off the runtime's threads.
 pub(crate) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-) -> Result<T, StorageError> {
+    work: impl FnOnce() -> StorageResult<T> + Send + 'static,
+) -> StorageResult<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|ended| Err(StorageError::Stopped(ended.to_string())))
 }
@@ -48,8 +48,8 @@ const BACKGROUND_NICE: i32 = 10;
 
 /// Does work that no client waits for. On Linux it runs at a low priority.
 pub(crate) async fn background<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-) -> Result<T, StorageError> {
+    work: impl FnOnce() -> StorageResult<T> + Send + 'static,
+) -> StorageResult<T> {
     let lowered = move || {
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::process::setpriority_process(None, BACKGROUND_NICE) {
@@ -159,10 +159,7 @@ impl Checkpoints {
 
     /// The checkpoint in this store: itself, or a copy if it belongs to another store, as one does that
     /// came over a transport within the process.
-    pub(crate) fn adopt(
-        self: &Arc<Self>,
-        checkpoint: Checkpoint,
-    ) -> Result<Checkpoint, StorageError> {
+    pub(crate) fn adopt(self: &Arc<Self>, checkpoint: Checkpoint) -> StorageResult<Checkpoint> {
         if Arc::ptr_eq(self, &checkpoint.checkpoints) {
             return Ok(checkpoint);
         }
@@ -177,7 +174,7 @@ impl Checkpoints {
 
     /// Makes a finished checkpoint the current one, durably; `false`: the current one is of a later entry,
     /// and stays.
-    pub(crate) fn make_current(self: &Arc<Self>, to: &Checkpoint) -> Result<bool, StorageError> {
+    pub(crate) fn make_current(self: &Arc<Self>, to: &Checkpoint) -> StorageResult<bool> {
         let _switching = self.switch_lock.lock();
         let current = self.current();
         if current.is_some_and(|current| current.manifest().last > to.manifest().last) {
@@ -205,9 +202,7 @@ impl Checkpoint {
     }
 
     /// Every unit with its bytes, ascending.
-    pub(crate) fn units(
-        &self,
-    ) -> impl Iterator<Item = Result<(UnitId, Vec<u8>), StorageError>> + '_ {
+    pub(crate) fn units(&self) -> impl Iterator<Item = StorageResult<(UnitId, Vec<u8>)>> + '_ {
         let read = |id, unit| match &self.stored {
             Stored::Records(records, _) => records.unit(id, unit),
             Stored::Packs(packed) => packed.unit(id, unit),
@@ -216,7 +211,7 @@ impl Checkpoint {
     }
 
     /// One chunk.
-    pub(crate) fn chunk(&self, id: UnitId, number: u32) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn chunk(&self, id: UnitId, number: u32) -> StorageResult<Vec<u8>> {
         let unit = self.manifest().units.get(&id).filter(|unit| number < unit.chunks);
         let unit = unit.expect("chunks are asked for by the manifest");
         match &self.stored {
@@ -259,7 +254,7 @@ enum Kind {
 
 impl Draft {
     /// Writes a unit; without bytes: it became empty.
-    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
+    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> StorageResult<()> {
         match &mut self.kind {
             Kind::Records(draft) => draft.put_unit(id, bytes),
             Kind::Packs(draft) => draft.put_unit(id, bytes),
@@ -267,12 +262,7 @@ impl Draft {
     }
 
     /// Writes one chunk of a unit, whose chunks must come in order.
-    pub(crate) fn put_chunk(
-        &mut self,
-        id: UnitId,
-        number: u32,
-        data: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(crate) fn put_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         match &mut self.kind {
             Kind::Records(draft) => draft.put_chunk(id, number, data),
             Kind::Packs(draft) => draft.put_chunk(id, number, data),
@@ -285,7 +275,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Checkpoint, StorageError> {
+    ) -> StorageResult<Checkpoint> {
         let stored = match self.kind {
             Kind::Records(draft) => {
                 let records = Arc::clone(draft.records());

@@ -8,6 +8,9 @@ use crate::log::LogError;
 /// This version of Ringfort.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The result of work that uses a node's storage.
+pub type StorageResult<T> = Result<T, StorageError>;
+
 /// A failure of the disk, the node's identity or the start, by what an operator must do: repair the disk (`Io`, `Log`),
 /// replace the node (`Corrupt`), start a newer version (`Newer`), correct the request or the settings (`Refused`), or
 /// restart the node (`Stopped`). Each message says what failed and where.

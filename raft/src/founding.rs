@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 
 use crate::disk::state_file;
-use crate::{GroupId, StorageError};
+use crate::{GroupId, StorageResult};
 
 const FILE: &str = "foundings";
 
@@ -44,7 +44,7 @@ struct State {
 }
 
 impl Foundings {
-    pub(crate) fn open(dir: &Path) -> Result<Foundings, StorageError> {
+    pub(crate) fn open(dir: &Path) -> StorageResult<Foundings> {
         let path = dir.join(FILE);
         let stored = state_file::read(&path)?.unwrap_or_default();
         let state = Mutex::new(State { stored, fixed: BTreeSet::new() });
@@ -74,7 +74,7 @@ impl Foundings {
     }
 
     /// Gives a group this founding, unless its own is fixed. Blocks until that is on disk.
-    pub(crate) fn adopt(&self, group: GroupId, founding: Founding) -> Result<(), StorageError> {
+    pub(crate) fn adopt(&self, group: GroupId, founding: Founding) -> StorageResult<()> {
         let _alone = self.writing.lock();
         if self.fixed(group).is_some() || self.of(group) == founding {
             return Ok(());

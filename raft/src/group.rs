@@ -54,7 +54,7 @@ use crate::level::{self, GroupLevel};
 use crate::network::SnapshotTransfers;
 use crate::times::COMMITS;
 use crate::types::{LogId, Payload, TypeConfig};
-use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError};
+use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError, StorageResult};
 
 /// The largest entry; above the largest value a client may send, below what a log record and a
 /// message can hold.
@@ -268,7 +268,7 @@ impl Group {
         storage: &'a Storage,
         machine: Arc<dyn Machine>,
         peers: &'a Peers,
-    ) -> BoxFuture<'a, Result<Group, StorageError>> {
+    ) -> BoxFuture<'a, StorageResult<Group>> {
         Box::pin(start::start(options, storage, machine, peers))
     }
 
@@ -468,7 +468,7 @@ impl Group {
     }
 
     /// Waits until this node has applied the entry at `index`.
-    pub fn wait_applied(&self, index: u64) -> BoxFuture<'_, Result<(), StorageError>> {
+    pub fn wait_applied(&self, index: u64) -> BoxFuture<'_, StorageResult<()>> {
         Box::pin(async move {
             let mut metrics = self.inner.metrics.clone();
             while self.applied() < index {
@@ -483,11 +483,11 @@ impl Group {
     }
 
     /// Makes a checkpoint of everything applied, and waits until it is on disk.
-    pub fn checkpoint_now(&self) -> BoxFuture<'_, Result<(), StorageError>> {
+    pub fn checkpoint_now(&self) -> BoxFuture<'_, StorageResult<()>> {
         Box::pin(self.checkpoint())
     }
 
-    async fn checkpoint(&self) -> Result<(), StorageError> {
+    async fn checkpoint(&self) -> StorageResult<()> {
         let checkpoints = &self.inner.checkpoints;
         let Some(applied) = self.inner.metrics.borrow_watched().last_applied else {
             return Ok(());
@@ -513,7 +513,7 @@ impl Group {
     }
 
     /// Begins a checkpoint of what is applied, unless one is being made.
-    pub(crate) async fn begin_checkpoint(&self) -> Result<(), StorageError> {
+    pub(crate) async fn begin_checkpoint(&self) -> StorageResult<()> {
         self.inner.sequencer.begin_checkpoint().await.map_err(|_| stopped())
     }
 

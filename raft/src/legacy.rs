@@ -25,7 +25,7 @@ pub(crate) use self::migration::PACKS_LEVEL;
 pub(crate) use self::migration::{PackMigration, RETRY_INTERVAL, move_to_packs};
 pub(crate) use self::move_progress::MoveProgress;
 use self::records::{CheckpointStore, SledStore};
-use crate::StorageError;
+use crate::StorageResult;
 use crate::checkpoint::Stores;
 use crate::disk::{Disk, state_file};
 
@@ -36,7 +36,7 @@ pub(crate) const SLED_DIR: &str = "checkpoints";
 pub(crate) fn open_store(
     data_dir: &Path,
     packs: &dyn Disk,
-) -> Result<Option<Arc<dyn CheckpointStore>>, StorageError> {
+) -> StorageResult<Option<Arc<dyn CheckpointStore>>> {
     let dir = data_dir.join(SLED_DIR);
     if !dir.try_exists().map_err(|error| state_file::cannot("open", &dir, error))? {
         return Ok(None);

@@ -36,7 +36,7 @@ pub use legacy::records::MemoryStore;
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
 pub use clocks::{CLOCK_TOLERANCE_MS, own_unix_ms};
-pub use error::StorageError;
+pub use error::{StorageError, StorageResult};
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,
     ProposeError, ReadError, Timing, TransferError, uptime,

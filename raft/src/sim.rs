@@ -18,7 +18,7 @@ use crate::log::{Log, LogOptions};
 use crate::recovery::marks::Folder;
 use crate::recovery::refill::Refill;
 use crate::types::StoredMembership;
-use crate::{GroupId, Level, MemoryStore, SimDisk, Storage, StorageError, StorageOptions, UnitId};
+use crate::{GroupId, Level, MemoryStore, SimDisk, Storage, StorageOptions, StorageResult, UnitId};
 
 /// So short that a few seconds of writes begin, free and recycle some.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -55,7 +55,7 @@ pub fn time_checkpoint(
     dir: &Path,
     level: Level,
     units: impl Iterator<Item = (UnitId, Vec<u8>)>,
-) -> Result<(Duration, Duration), StorageError> {
+) -> StorageResult<(Duration, Duration)> {
     let open = |is_new| {
         let packs = RealDisk::open(&dir.join("packs"));
         let packs =
@@ -87,7 +87,7 @@ pub fn create_legacy_storage(
     disk: &SimDisk,
     records: Arc<MemoryStore>,
     options: &StorageOptions,
-) -> Result<(), StorageError> {
+) -> StorageResult<()> {
     let log_options =
         LogOptions { thread: false, new_log_format: FORMAT_1, ..LogOptions::default() };
     let log = Log::open(Arc::new(disk.clone()), log_options)?;
@@ -103,7 +103,7 @@ impl Storage {
         disk: &SimDisk,
         records: Arc<MemoryStore>,
         options: &StorageOptions,
-    ) -> Result<Storage, StorageError> {
+    ) -> StorageResult<Storage> {
         let log_options = LogOptions {
             fsync: options.fsync,
             file_bytes_max: FILE_BYTES_MAX,

@@ -28,7 +28,9 @@ use crate::legacy::{MoveProgress, PackMigration, RETRY_INTERVAL};
 use crate::level::{self, GroupLevel};
 use crate::log::GroupLog;
 use crate::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
-use crate::{Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, StorageError, Unreadable};
+use crate::{
+    Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, StorageError, StorageResult, Unreadable,
+};
 
 /// openraft's description of a checkpoint.
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
@@ -148,7 +150,7 @@ impl StateMachine {
         checkpoints: Arc<Checkpoints>,
         growth: Arc<LogGrowth>,
         failure: Arc<OnceLock<String>>,
-    ) -> Result<StateMachine, StorageError> {
+    ) -> StorageResult<StateMachine> {
         let level = Arc::clone(checkpoints.level());
         let mut state = StateMachine {
             group,
@@ -314,7 +316,7 @@ fn fail(first: &OnceLock<String>, error: &StorageError) -> io::Error {
 }
 
 /// Replaces the machine's state by a checkpoint's.
-fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> Result<(), StorageError> {
+fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> StorageResult<()> {
     let mut corrupt = None;
     let mut units = from.units().map(|unit| {
         unit.map_err(|error| {
@@ -502,7 +504,7 @@ fn build(
     applied: Option<LogId>,
     (membership, level): (StoredMembership, Level),
     last_made: &Mutex<Option<(u64, Checkpoint)>>,
-) -> Result<Checkpoint, StorageError> {
+) -> StorageResult<Checkpoint> {
     let mut draft = checkpoints.draft(base, level);
     let mut progress = MoveProgress::new(checkpoints, level);
     while let Some((unit, bytes)) = pinned.next_unit() {

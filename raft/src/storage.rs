@@ -11,7 +11,7 @@ use crate::legacy::{self, SLED_DIR};
 use crate::log::{GroupLog, Log, LogOptions, PersistentState};
 use crate::recovery::marks::Folder;
 use crate::recovery::refill::Refill;
-use crate::{Fsync, GroupId, NodeId, StorageError};
+use crate::{Fsync, GroupId, NodeId, StorageError, StorageResult};
 
 /// Where the log is, in the data directory.
 const LOG_DIR: &str = "log";
@@ -45,7 +45,7 @@ pub struct Storage {
 impl Storage {
     /// Opens or makes the storage; blocks on the disk. Refuses the directory of another cluster
     /// or node, and one it cannot read.
-    pub fn open(options: &StorageOptions) -> Result<Storage, StorageError> {
+    pub fn open(options: &StorageOptions) -> StorageResult<Storage> {
         let made = fs::create_dir_all(&options.dir);
         made.map_err(|error| StorageError::Io {
             what: "make the data directory",
@@ -83,7 +83,7 @@ impl Storage {
         records: Option<Arc<dyn CheckpointStore>>,
         cluster: &str,
         node: NodeId,
-    ) -> Result<Storage, StorageError> {
+    ) -> StorageResult<Storage> {
         let began_empty = log.groups().is_empty();
         let stores = Stores::open(packs, records, cluster, node, began_empty)?;
         let stores = stores.with_level(log.level());

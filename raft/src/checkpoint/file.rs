@@ -16,7 +16,7 @@ use std::io;
 
 use crate::checksum::crc32c;
 use crate::disk::{Disk, File};
-use crate::{GroupId, StorageError};
+use crate::{GroupId, StorageError, StorageResult};
 
 /// The format that this version writes.
 const FORMAT: u32 = 1;
@@ -55,12 +55,7 @@ impl Label {
     }
 
     /// Checks the beginning of a file.
-    pub(super) fn check(
-        &self,
-        disk: &dyn Disk,
-        name: &str,
-        found: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(super) fn check(&self, disk: &dyn Disk, name: &str, found: &[u8]) -> StorageResult<()> {
         let shown = disk.path(name).display().to_string();
         let Some(header) = found.get(..HEADER_BYTES).filter(|header| has_valid_checksum(header))
         else {
@@ -101,7 +96,7 @@ pub(super) fn replace(
     name: &str,
     label: &Label,
     content: &[u8],
-) -> Result<(), StorageError> {
+) -> StorageResult<()> {
     let aside = format!("{name}{TEMPORARY_SUFFIX}");
     let mut bytes = label.header();
     bytes.extend_from_slice(content);
@@ -134,11 +129,7 @@ pub(super) struct SmallFile {
 }
 
 /// Reads and checks a small file; `None`: there is none.
-pub(super) fn read(
-    disk: &dyn Disk,
-    name: &str,
-    label: &Label,
-) -> Result<Option<SmallFile>, StorageError> {
+pub(super) fn read(disk: &dyn Disk, name: &str, label: &Label) -> StorageResult<Option<SmallFile>> {
     let mut bytes = match disk.open(name).and_then(|file| read_all(&*file)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| cannot("read", disk, name, error))?,

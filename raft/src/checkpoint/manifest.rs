@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::checksum::{crc32c, crc32c_append};
 use crate::types::{LogId, StoredMembership};
 use crate::wire::{self, Malformed};
-use crate::{Level, StorageError, UnitId, pb};
+use crate::{Level, StorageError, StorageResult, UnitId, pb};
 
 /// The size of every chunk but a unit's last. Version 0.1.0 accepts no other from a peer.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
@@ -49,12 +49,7 @@ pub(crate) struct ByteRange {
 
 impl Unit {
     /// Adds the unit's next chunk to its size and checksum.
-    pub(crate) fn append(
-        &mut self,
-        id: UnitId,
-        number: u32,
-        data: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(crate) fn append(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         let cut_short = !self.bytes.is_multiple_of(CHUNK_BYTES as u64);
         if number != self.chunks || cut_short || data.is_empty() || data.len() > CHUNK_BYTES {
             return Err(out_of_order(id, number));
@@ -69,8 +64,8 @@ impl Unit {
     /// describes.
     pub(crate) fn join(
         &self,
-        chunk: impl Fn(u32) -> Result<Vec<u8>, StorageError>,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
+        chunk: impl Fn(u32) -> StorageResult<Vec<u8>>,
+    ) -> StorageResult<Option<Vec<u8>>> {
         // The size is from a checked manifest, which says what we wrote.
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes).unwrap_or_default());
         for number in 0..self.chunks {

@@ -34,7 +34,7 @@ use super::manifest::{ByteRange, CHUNK_BYTES, Manifest, Unit, out_of_order};
 use crate::disk::Disk;
 use crate::types::{LogId, StoredMembership};
 use crate::wire::Malformed;
-use crate::{GroupId, LEVEL_MAX, Level, StorageError, UnitId, pb};
+use crate::{GroupId, LEVEL_MAX, Level, StorageError, StorageResult, UnitId, pb};
 
 const MANIFEST_MAGIC: [u8; 8] = *b"rf-mani\n";
 const MANIFEST_SUFFIX: &str = ".manifest";
@@ -75,7 +75,7 @@ pub(super) fn manifest_name(group: GroupId) -> String {
 }
 
 /// Whether any group has a checkpoint here.
-pub(super) fn is_any(disk: &dyn Disk) -> Result<bool, StorageError> {
+pub(super) fn is_any(disk: &dyn Disk) -> StorageResult<bool> {
     let names = disk.list().map_err(|error| cannot("list", disk, "", error))?;
     Ok(names.iter().any(|name| name.ends_with(MANIFEST_SUFFIX)))
 }
@@ -86,7 +86,7 @@ fn label(group: GroupId) -> Label {
 
 impl Packs {
     /// Reads a group's manifest and removes what a crash left behind.
-    pub(super) fn open(disk: Arc<dyn Disk>, group: GroupId) -> Result<Arc<Packs>, StorageError> {
+    pub(super) fn open(disk: Arc<dyn Disk>, group: GroupId) -> StorageResult<Arc<Packs>> {
         let manifest_name = manifest_name(group);
         let manifest = match file::read(&*disk, &manifest_name, &label(group))? {
             None => None,
@@ -143,7 +143,7 @@ impl Packs {
     }
 
     /// Makes a finished checkpoint the current one, durably.
-    pub(super) fn make_current(&self, to: &Arc<Packed>) -> Result<(), StorageError> {
+    pub(super) fn make_current(&self, to: &Arc<Packed>) -> StorageResult<()> {
         let mut gc = self.gc.lock();
         let (name, content) = (manifest_name(self.group), encode(&to.manifest));
         let replaced = file::replace(&*self.disk, &name, &label(self.group), &content);
@@ -180,16 +180,11 @@ impl Packed {
         self.packs.get(&unit.generation).expect("a manifest comes with all packs that it names")
     }
 
-    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
+    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> StorageResult<Vec<u8>> {
         self.pack(unit).unit(id, unit)
     }
 
-    pub(super) fn chunk(
-        &self,
-        id: UnitId,
-        unit: &Unit,
-        number: u32,
-    ) -> Result<Vec<u8>, StorageError> {
+    pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> StorageResult<Vec<u8>> {
         self.pack(unit).chunk(id, unit, number)
     }
 }
@@ -227,7 +222,7 @@ fn decode(bytes: &[u8]) -> Result<Manifest, Malformed> {
 }
 
 /// The manifest in this file, if this version understands the group's data.
-fn checked(disk: &dyn Disk, name: &str, small: &SmallFile) -> Result<Manifest, StorageError> {
+fn checked(disk: &dyn Disk, name: &str, small: &SmallFile) -> StorageResult<Manifest> {
     let shown = disk.path(name).display().to_string();
     let manifest = decode(&small.content).map_err(|Malformed(what)| {
         StorageError::Corrupt(format!("{shown} cannot be decoded: {what}"))
@@ -253,7 +248,7 @@ pub(super) struct Draft {
 
 impl Draft {
     /// Writes a unit; without bytes: it became empty.
-    pub(super) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
+    pub(super) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> StorageResult<()> {
         self.end_unit();
         self.units.insert(id, self.empty_unit());
         for (number, chunk) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
@@ -263,12 +258,7 @@ impl Draft {
     }
 
     /// Writes one chunk of a unit, whose chunks must come in order, without those of others in between.
-    pub(super) fn put_chunk(
-        &mut self,
-        id: UnitId,
-        number: u32,
-        data: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(super) fn put_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         if self.writer.as_ref().and_then(Writer::unit) != Some(id) {
             self.end_unit();
             if number != 0 {
@@ -284,7 +274,7 @@ impl Draft {
         Unit { generation: self.number, ..Unit::default() }
     }
 
-    fn writer(&mut self) -> Result<&mut Writer, StorageError> {
+    fn writer(&mut self) -> StorageResult<&mut Writer> {
         if self.writer.is_none() {
             let Packs { disk, group, gc, .. } = &*self.packs;
             let writer = Writer::create(disk, *group, self.number, self.leaves_room)?;
@@ -306,7 +296,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Arc<Packed>, StorageError> {
+    ) -> StorageResult<Arc<Packed>> {
         self.end_unit();
         let mut units =
             self.base.as_ref().map_or_else(BTreeMap::new, |base| base.manifest.units.clone());
@@ -335,10 +325,7 @@ impl Draft {
     }
 
     /// Writes the live units of old packs again that are not worth keeping.
-    fn rewrite_live_units(
-        &mut self,
-        units: &mut BTreeMap<UnitId, Unit>,
-    ) -> Result<(), StorageError> {
+    fn rewrite_live_units(&mut self, units: &mut BTreeMap<UnitId, Unit>) -> StorageResult<()> {
         let Some(base) = self.base.clone() else { return Ok(()) };
         let mut used: BTreeMap<u64, u64> = base.packs.keys().map(|number| (*number, 0)).collect();
         for unit in units.values() {

@@ -19,7 +19,7 @@ use crate::disk::Disk;
 use crate::legacy::node_records;
 use crate::legacy::records::{CheckpointStore, Records};
 use crate::level::{GroupLevel, NodeLevel};
-use crate::{GroupId, NodeId, StorageError};
+use crate::{GroupId, NodeId, StorageError, StorageResult};
 
 const IDENTITY: &str = "identity";
 const IDENTITY_LABEL: Label = Label { magic: *b"rf-iden\n", group: 0, number: 0 };
@@ -68,7 +68,7 @@ pub(crate) struct Stores {
 
 impl Stores {
     /// Whether everything is in packs, so that a store of records can be removed.
-    pub(crate) fn is_all_in_packs(disk: &dyn Disk) -> Result<bool, StorageError> {
+    pub(crate) fn is_all_in_packs(disk: &dyn Disk) -> StorageResult<bool> {
         let is_there = file::read(disk, IDENTITY, &IDENTITY_LABEL)?.is_some();
         if is_there {
             // A process may have died before the file's name was durable. The old store must not be removed
@@ -90,7 +90,7 @@ impl Stores {
         cluster: &str,
         node: NodeId,
         log_is_empty: bool,
-    ) -> Result<Stores, StorageError> {
+    ) -> StorageResult<Stores> {
         let names = disk.list().map_err(|error| cannot("list", &*disk, "", error))?;
         for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
             // A crash left it.
@@ -129,7 +129,7 @@ impl Stores {
         Stores { level, ..self }
     }
 
-    fn has_checkpoints(&self) -> Result<bool, StorageError> {
+    fn has_checkpoints(&self) -> StorageResult<bool> {
         if let Some(store) = &*self.records.lock()
             && node_records::has_checkpoints(&**store)?
         {
@@ -138,7 +138,7 @@ impl Stores {
         packs::is_any(&*self.disk)
     }
 
-    fn read(&self, record: NodeRecord) -> Result<Option<Vec<u8>>, StorageError> {
+    fn read(&self, record: NodeRecord) -> StorageResult<Option<Vec<u8>>> {
         let (name, label) = record.file();
         match self.records.lock().as_deref() {
             None => Ok(file::read(&*self.disk, &name, &label)?.map(|small| small.content)),
@@ -146,7 +146,7 @@ impl Stores {
         }
     }
 
-    fn write(&self, record: NodeRecord, content: &[u8]) -> Result<(), StorageError> {
+    fn write(&self, record: NodeRecord, content: &[u8]) -> StorageResult<()> {
         match self.records.lock().as_deref() {
             None => self.write_file(record, content),
             Some(store) => node_records::write(store, record, content),
@@ -154,11 +154,7 @@ impl Stores {
     }
 
     /// Writes a record beside the packs, also while there is a sled store.
-    pub(crate) fn write_file(
-        &self,
-        record: NodeRecord,
-        content: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(crate) fn write_file(&self, record: NodeRecord, content: &[u8]) -> StorageResult<()> {
         let (name, label) = record.file();
         file::replace(&*self.disk, &name, &label, content)
     }
@@ -169,7 +165,7 @@ impl Stores {
     }
 
     /// Whether a group has a checkpoint in packs; it need not be running.
-    pub(crate) fn has_packs(&self, group: GroupId) -> Result<bool, StorageError> {
+    pub(crate) fn has_packs(&self, group: GroupId) -> StorageResult<bool> {
         let names = self.disk.list().map_err(|error| cannot("list", &*self.disk, "", error))?;
         Ok(names.contains(&packs::manifest_name(group)))
     }
@@ -180,7 +176,7 @@ impl Stores {
     }
 
     /// Opens the checkpoints of a group.
-    pub(crate) fn checkpoints(&self, group: GroupId) -> Result<Arc<Checkpoints>, StorageError> {
+    pub(crate) fn checkpoints(&self, group: GroupId) -> StorageResult<Arc<Checkpoints>> {
         // Held to the end, so that the migration does not remove the store meanwhile.
         let store = self.records.lock();
         let records = store.as_ref().map(|store| Records::open(Arc::clone(store), group));
@@ -192,7 +188,7 @@ impl Stores {
     }
 
     /// The vote lease that a replica last recorded; zero if it recorded none.
-    pub(crate) fn vote_lease(&self, group: GroupId) -> Result<Duration, StorageError> {
+    pub(crate) fn vote_lease(&self, group: GroupId) -> StorageResult<Duration> {
         let record = NodeRecord::VoteLease(group);
         let Some(found) = self.read(record)? else { return Ok(Duration::ZERO) };
         let milliseconds = found.try_into().map_err(|_| record.damaged())?;
@@ -200,11 +196,7 @@ impl Stores {
     }
 
     /// Records the vote lease that a replica grants from now on.
-    pub(crate) fn set_vote_lease(
-        &self,
-        group: GroupId,
-        vote_lease: Duration,
-    ) -> Result<(), StorageError> {
+    pub(crate) fn set_vote_lease(&self, group: GroupId, vote_lease: Duration) -> StorageResult<()> {
         let milliseconds = u64::try_from(vote_lease.as_millis()).unwrap_or(u64::MAX);
         self.write(NodeRecord::VoteLease(group), &milliseconds.to_be_bytes())
     }
@@ -219,7 +211,7 @@ impl Stores {
         &self,
         group: GroupId,
         is_archived: impl Fn() -> bool,
-    ) -> Result<(), StorageError> {
+    ) -> StorageResult<()> {
         let _alone = self.recording_archive.lock();
         let (disk, name, is_archived) = (&*self.disk, archived_name(group), is_archived());
         if disk.has(&name) == is_archived {

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::real::sync_directory;
-use crate::StorageError;
+use crate::{StorageError, StorageResult};
 
 /// One for all such files: raised when an older program could not read what this one writes.
 const VERSION: u32 = 1;
@@ -21,7 +21,7 @@ struct Versioned<T> {
 }
 
 /// The content of the file at `path`; `None`: there is none.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, StorageError> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> StorageResult<Option<T>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(|error| cannot("read", path, error))?,
@@ -38,14 +38,14 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, Storag
 }
 
 /// Replaces the file at `path`, durably.
-pub(crate) fn write<T: Serialize>(path: &Path, content: &T) -> Result<(), StorageError> {
+pub(crate) fn write<T: Serialize>(path: &Path, content: &T) -> StorageResult<()> {
     let json = serde_json::to_vec(&Versioned { version: VERSION, content });
     let json = json.expect("such files are plain data");
     atomic_file::write(path, &json, Readers::AsBefore).map_err(|error| cannot("write", path, error))
 }
 
 /// Removes a file, or a folder with all that is in it, durably; it need not be there.
-pub(crate) fn remove(path: &Path) -> Result<(), StorageError> {
+pub(crate) fn remove(path: &Path) -> StorageResult<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -18,7 +18,7 @@ use tonic::Status;
 use super::Group;
 use crate::founding::{Founding, UNDRAWN};
 use crate::network::{Formation, ask_formation, of_another_founding};
-use crate::{NodeId, StorageError, checkpoint};
+use crate::{NodeId, StorageError, StorageResult, checkpoint};
 use base::random::random_u64;
 
 /// How long a member that does not answer is waited for, before a majority forms the group without it.
@@ -63,7 +63,7 @@ impl Group {
         self.has_founding(leaders).then_some(()).ok_or_else(of_another_founding)
     }
 
-    async fn store_founding(&self, founding: Founding) -> Result<(), StorageError> {
+    async fn store_founding(&self, founding: Founding) -> StorageResult<()> {
         let (folder, id) = (Arc::clone(self.inner.storage.folder()), self.id());
         checkpoint::blocking(move || folder.foundings().adopt(id, founding)).await
     }
@@ -129,7 +129,7 @@ pub(super) async fn form_unless_formed(group: Group) {
 }
 
 /// Forms the group with its configured members, unless another node has done so meanwhile.
-pub(super) async fn form(group: &Group, founding: Founding) -> Result<(), StorageError> {
+pub(super) async fn form(group: &Group, founding: Founding) -> StorageResult<()> {
     let members = group.inner.options.members.iter();
     let members: BTreeMap<u64, BasicNode> =
         members.map(|(node, address)| (*node, BasicNode::new(address))).collect();

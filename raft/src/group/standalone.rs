@@ -29,7 +29,7 @@ use crate::state_machine::StateMachine;
 use crate::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, TypeConfig, Vote,
 };
-use crate::{ProposeError, StorageError};
+use crate::{ProposeError, StorageError, StorageResult};
 
 /// Entries that wait to be applied; the log limits their bytes.
 const WAITING_MAX: usize = 1024;
@@ -93,7 +93,7 @@ impl Standalone {
         mut log: GroupLog,
         mut machine: StateMachine,
         failure: Arc<OnceLock<String>>,
-    ) -> Result<Standalone, StorageError> {
+    ) -> StorageResult<Standalone> {
         let cannot = |error: io::Error| {
             StorageError::Stopped(failure.get().cloned().unwrap_or_else(|| error.to_string()))
         };

@@ -33,7 +33,7 @@ use crate::recovery::refill::LostState;
 use crate::state_machine::{LogGrowth, StateMachine};
 use crate::storage::Storage;
 use crate::types::TypeConfig;
-use crate::{Machine, Peers, StorageError};
+use crate::{Machine, Peers, StorageError, StorageResult};
 
 /// Entries in one append. Its bytes are bounded by the log reader; this only keeps a message of
 /// tiny entries decodable within a heartbeat.
@@ -54,7 +54,7 @@ impl Timing {
         Duration::from_millis(self.election_ms)
     }
 
-    fn check(&self) -> Result<(), StorageError> {
+    fn check(&self) -> StorageResult<()> {
         if self.heartbeat_ms == 0 || self.election_ms < self.heartbeat_ms * 2 + 2 {
             return Err(StorageError::Refused(format!(
                 "the election timeout must be longer than two heartbeat intervals, but heartbeats \
@@ -66,7 +66,7 @@ impl Timing {
     }
 }
 
-fn config(options: &GroupOptions) -> Result<Config, StorageError> {
+fn config(options: &GroupOptions) -> StorageResult<Config> {
     options.timing.check()?;
     let config = Config {
         cluster_name: format!("group {}", options.group),
@@ -103,7 +103,7 @@ pub(super) async fn start(
     storage: &Storage,
     machine: Arc<dyn Machine>,
     peers: &Peers,
-) -> Result<Group, StorageError> {
+) -> StorageResult<Group> {
     let config = Arc::new(config(&options)?);
     for (node, address) in options.members.iter().filter(|(node, _)| *node != options.node) {
         peers.set(*node, address)?;
@@ -204,7 +204,7 @@ fn assemble(
 }
 
 /// Draws the founding of a standalone group, which is never formed. Backups need it to tell groups apart.
-async fn found_standalone(storage: &Storage, group: crate::GroupId) -> Result<(), StorageError> {
+async fn found_standalone(storage: &Storage, group: crate::GroupId) -> StorageResult<()> {
     let folder = Arc::clone(storage.folder());
     if folder.foundings().of(group) != crate::founding::UNDRAWN {
         return Ok(());
@@ -242,7 +242,7 @@ async fn no_vote_until(
     options: &GroupOptions,
     storage: &Storage,
     may_have_voted: bool,
-) -> Result<Instant, StorageError> {
+) -> StorageResult<Instant> {
     let (group, vote_lease) = (options.group, options.timing.vote_lease());
     let stores = Arc::clone(storage.stores());
     let granted =
@@ -267,7 +267,7 @@ fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers, had_
 async fn with_old_vote(
     mut log: GroupLog,
     lost_state: Option<LostState>,
-) -> Result<GroupLog, StorageError> {
+) -> StorageResult<GroupLog> {
     let cannot = |error: std::io::Error| StorageError::Log(error.to_string());
     if let Some(lost_state) = lost_state
         && log.reader().read_vote().await.map_err(cannot)?.is_none()
@@ -283,7 +283,7 @@ async fn restored(
     machine: Arc<dyn Machine>,
     growth: &Arc<LogGrowth>,
     failure: &Arc<OnceLock<String>>,
-) -> Result<StateMachine, StorageError> {
+) -> StorageResult<StateMachine> {
     let (group, stores) = (options.group, Arc::clone(storage.stores()));
     let (growth, failure) = (Arc::clone(growth), Arc::clone(failure));
     checkpoint::blocking(move || {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::Inner;
 use crate::checkpoint::{self, Stores};
-use crate::{GroupId, NodeId, StorageError};
+use crate::{GroupId, NodeId, StorageResult};
 
 /// The vote leases of the other replicas, as each last reported it.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ pub(super) fn record(
     stores: &Stores,
     group: GroupId,
     vote_lease: Duration,
-) -> Result<Duration, StorageError> {
+) -> StorageResult<Duration> {
     let before = stores.vote_lease(group)?;
     if before < vote_lease {
         stores.set_vote_lease(group, vote_lease)?;
@@ -55,7 +55,7 @@ pub(super) fn record(
 
 impl Inner {
     /// The previous vote lease has expired: from now on this replica grants only the one in its settings.
-    pub(super) async fn record_own_vote_lease(&self) -> Result<(), StorageError> {
+    pub(super) async fn record_own_vote_lease(&self) -> StorageResult<()> {
         let (stores, group) = (Arc::clone(self.storage.stores()), self.options.group);
         let vote_lease = self.options.timing.vote_lease();
         checkpoint::blocking(move || {

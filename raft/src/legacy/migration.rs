@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::node_records;
 use super::records::{self, MANIFESTS, Records};
 use crate::checkpoint::{self, Checkpoints, Stores};
-use crate::{Group, Level, StorageError};
+use crate::{Group, Level, StorageError, StorageResult};
 
 /// From this feature level on, a folder of an earlier release has its checkpoints in packs too.
 pub(crate) const PACKS_LEVEL: Level = 1;
@@ -128,7 +128,7 @@ impl Checkpoints {
 
 impl Stores {
     /// Removes the sled store if no replica needs it any more. Returns whether there is none.
-    pub(crate) fn remove_records(&self) -> Result<bool, StorageError> {
+    pub(crate) fn remove_records(&self) -> StorageResult<bool> {
         let mut records = self.records.lock();
         let Some(store) = records.as_deref() else { return Ok(true) };
         if !self.open_groups().iter().all(|group| group.release_records()) {

@@ -1,14 +1,14 @@
 //! The node's identity and vote leases in the sled store.
 
 use super::records::{self, Batch, CheckpointStore, IDENTITY_KEY, MANIFESTS, VOTE_LEASES};
-use crate::StorageError;
+use crate::StorageResult;
 use crate::checkpoint::NodeRecord;
 
 /// The checked content of a record, if it exists.
 pub(crate) fn read(
     store: &dyn CheckpointStore,
     record: NodeRecord,
-) -> Result<Option<Vec<u8>>, StorageError> {
+) -> StorageResult<Option<Vec<u8>>> {
     let key = key(record);
     let unseal = |value| records::unseal(&key, value).ok_or_else(|| record.damaged());
     store.get(&key)?.map(unseal).transpose()
@@ -19,7 +19,7 @@ pub(crate) fn write(
     store: &dyn CheckpointStore,
     record: NodeRecord,
     content: &[u8],
-) -> Result<(), StorageError> {
+) -> StorageResult<()> {
     let (key, mut batch) = (key(record), Batch::default());
     let value = records::seal(&key, content);
     batch.put(key, value);
@@ -28,12 +28,12 @@ pub(crate) fn write(
 }
 
 /// Whether any group has a checkpoint in the store.
-pub(crate) fn has_checkpoints(store: &dyn CheckpointStore) -> Result<bool, StorageError> {
+pub(crate) fn has_checkpoints(store: &dyn CheckpointStore) -> StorageResult<bool> {
     Ok(!store.keys(MANIFESTS)?.is_empty())
 }
 
 /// The store's records, with the identity last.
-pub(super) fn list(store: &dyn CheckpointStore) -> Result<Vec<NodeRecord>, StorageError> {
+pub(super) fn list(store: &dyn CheckpointStore) -> StorageResult<Vec<NodeRecord>> {
     let vote_lease = |key: Vec<u8>| {
         let damaged = || NodeRecord::VoteLease(0).damaged();
         records::group_of(&key).map(NodeRecord::VoteLease).ok_or_else(damaged)

@@ -33,7 +33,7 @@ pub use self::memory::MemoryStore;
 pub(crate) use self::sled::SledStore;
 pub(crate) use self::store::{Batch, CheckpointStore};
 use crate::checkpoint::{CHUNK_BYTES, Manifest, Unit};
-use crate::{GroupId, StorageError, UnitId};
+use crate::{GroupId, StorageError, StorageResult, UnitId};
 
 /// Bytes of changes that are written in one go: large enough to spread a batch's cost, small
 /// enough not to hold the store's locks for long.
@@ -65,7 +65,7 @@ impl Records {
     pub(crate) fn open(
         store: Arc<dyn CheckpointStore>,
         group: GroupId,
-    ) -> Result<Arc<Records>, StorageError> {
+    ) -> StorageResult<Arc<Records>> {
         let key = keys::manifest_key(group);
         let current = match store.get(&key)? {
             None => None,
@@ -115,7 +115,7 @@ impl Records {
 
     /// Makes a finished checkpoint the current one, durably; `false`: the current one is of a later entry,
     /// and stays.
-    pub(crate) fn make_current(&self, to: &Arc<Manifest>) -> Result<bool, StorageError> {
+    pub(crate) fn make_current(&self, to: &Arc<Manifest>) -> StorageResult<bool> {
         let mut gc = self.gc.lock();
         let before = self.current.read().clone();
         if before.as_ref().is_some_and(|current| current.last > to.last) {
@@ -146,7 +146,7 @@ impl Records {
     }
 
     /// Removes the chunks of manifests that nobody reads any more.
-    fn sweep(&self, gc: &mut GcState) -> Result<(), StorageError> {
+    fn sweep(&self, gc: &mut GcState) -> StorageResult<()> {
         let current = self.current.read().clone();
         let (dead, alive): (Vec<_>, Vec<_>) =
             gc.others.drain(..).partition(|other| Arc::strong_count(other) == 1);
@@ -188,12 +188,7 @@ impl Records {
     }
 
     /// A chunk's bytes, checked.
-    pub(crate) fn chunk(
-        &self,
-        id: UnitId,
-        unit: &Unit,
-        chunk: u32,
-    ) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn chunk(&self, id: UnitId, unit: &Unit, chunk: u32) -> StorageResult<Vec<u8>> {
         let key = keys::chunk_key(self.group, unit.generation, id, chunk);
         let which = || format!("chunk {chunk} of unit {id} in generation {}", unit.generation);
         let value = self.store.get(&key)?.ok_or_else(|| self.missing(&which()))?;
@@ -204,7 +199,7 @@ impl Records {
     }
 
     /// A unit's bytes, checked chunk by chunk and as a whole.
-    pub(crate) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn unit(&self, id: UnitId, unit: &Unit) -> StorageResult<Vec<u8>> {
         let joined = unit.join(|chunk| self.chunk(id, unit, chunk))?;
         joined.ok_or_else(|| {
             let group = self.group;
@@ -217,10 +212,7 @@ impl Records {
 
 /// Removes chunks, each with its size, a few at a time: the store reads what it removes, and may hold it
 /// until a flush.
-fn remove_chunks(
-    store: &dyn CheckpointStore,
-    chunks: Vec<(Vec<u8>, usize)>,
-) -> Result<(), StorageError> {
+fn remove_chunks(store: &dyn CheckpointStore, chunks: Vec<(Vec<u8>, usize)>) -> StorageResult<()> {
     let (mut batch, mut unflushed) = (Batch::default(), 0);
     for (key, bytes) in chunks {
         batch.remove(key, bytes);

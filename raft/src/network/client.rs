@@ -45,7 +45,7 @@ use crate::pb::raft_client::RaftClient;
 use crate::state_machine::{LogGrowth, Snapshot};
 use crate::types::{TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{GroupId, NodeId, StorageError, UnitId, pb, uptime};
+use crate::{GroupId, NodeId, StorageResult, UnitId, pb, uptime};
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -434,7 +434,7 @@ async fn send_parts(
     vote: Vote,
     checkpoint: Checkpoint,
     parts: mpsc::Sender<pb::SnapshotPart>,
-) -> Result<(), StorageError> {
+) -> StorageResult<()> {
     use pb::snapshot_part::Part;
     let part = |part| pb::SnapshotPart { part: Some(part) };
     let manifest = checkpoint.manifest();
@@ -460,10 +460,7 @@ async fn send_parts(
     Ok(())
 }
 
-fn read_chunks(
-    from: &Checkpoint,
-    chunk_ids: &[(UnitId, u32)],
-) -> Result<Vec<pb::Chunk>, StorageError> {
+fn read_chunks(from: &Checkpoint, chunk_ids: &[(UnitId, u32)]) -> StorageResult<Vec<pb::Chunk>> {
     let read = |&(unit, number): &(UnitId, u32)| {
         let data = from.chunk(unit, number)?;
         let checksum = crc32c(&data);

@@ -20,7 +20,7 @@ use tonic::{Request, Status};
 
 use crate::founding::Founding;
 use crate::recovery::marks::{Folder, Mark, ReceivedMark, Relation};
-use crate::{GroupId, NodeId, StorageError};
+use crate::{GroupId, NodeId, StorageError, StorageResult};
 
 const CLUSTER_KEY: &str = "ringfort-cluster";
 const GROUP_KEY: &str = "ringfort-group";
@@ -93,7 +93,7 @@ enum BadCaller {
 
 impl Identity {
     /// The node `node` of `cluster`, whose name must be printable ASCII.
-    pub fn new(cluster: &str, node: NodeId) -> Result<Identity, StorageError> {
+    pub fn new(cluster: &str, node: NodeId) -> StorageResult<Identity> {
         let cluster_value = sensitive(cluster).ok_or_else(|| {
             StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
         })?;

@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::identity::Identity;
 use super::limits;
-use crate::{NodeId, StorageError};
+use crate::{NodeId, StorageError, StorageResult};
 
 /// The address book with its connections; cheap to clone, shared by all groups of a node.
 #[derive(Clone)]
@@ -44,7 +44,7 @@ impl Peers {
     /// Sets or changes a peer's address, `host:port`. Calls in flight on an old address continue.
     ///
     /// Must be called on a tokio runtime, which then carries the connections.
-    pub fn set(&self, node: NodeId, address: &str) -> Result<(), StorageError> {
+    pub fn set(&self, node: NodeId, address: &str) -> StorageResult<()> {
         let mut book = self.book.write();
         if book.get(&node).is_some_and(|peer| peer.address == address) {
             return Ok(());
@@ -89,7 +89,7 @@ impl Peers {
     }
 }
 
-fn endpoint(address: &str) -> Result<Endpoint, StorageError> {
+fn endpoint(address: &str) -> StorageResult<Endpoint> {
     let refused = |error: tonic::transport::Error| {
         StorageError::Refused(format!("the peer address {address:?} is not host:port: {error}"))
     };

@@ -27,7 +27,7 @@ use crate::pb::snapshot_part::Part;
 use crate::state_machine::{Snapshot, SnapshotMeta};
 use crate::types::{LogId, TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{Group, GroupId, NodeId, StorageError, own_unix_ms, pb};
+use crate::{Group, GroupId, NodeId, StorageError, StorageResult, own_unix_ms, pb};
 
 /// The groups a node hosts, by id; cheap to clone.
 #[derive(Clone)]
@@ -411,7 +411,7 @@ async fn store_snapshot(
     checkpoints: Arc<Checkpoints>,
     expected: Manifest,
     mut chunks: mpsc::Receiver<pb::Chunk>,
-) -> Result<Checkpoint, StorageError> {
+) -> StorageResult<Checkpoint> {
     let level = expected.level;
     let mut draft = checkpoint::blocking(move || Ok(checkpoints.draft(None, level))).await?;
     let mut batch = Vec::new();
@@ -428,7 +428,7 @@ async fn store_snapshot(
     .await
 }
 
-fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> Result<Draft, StorageError> {
+fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> StorageResult<Draft> {
     for chunk in chunks {
         if crc32c(&chunk.data) != chunk.checksum {
             let what = format!("chunk {} of unit {} is damaged", chunk.number, chunk.unit);

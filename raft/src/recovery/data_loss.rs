@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver;
 use crate::group::{Event, Refusal};
 use crate::network::last_entry;
 use crate::types::LogId;
-use crate::{Group, NodeId, StorageError, checkpoint};
+use crate::{Group, NodeId, StorageResult, checkpoint};
 
 impl Group {
     /// Refuses a leader's messages while this replica does not know what it lacks.
@@ -38,7 +38,7 @@ impl Group {
 
     /// Accepts the data folder as it is, although other nodes remember a later state: an operator decided
     /// so. Returns whether the folder was lost.
-    pub async fn accept_data(&self) -> Result<bool, StorageError> {
+    pub async fn accept_data(&self) -> StorageResult<bool> {
         let folder = self.storage().folder().clone();
         checkpoint::blocking(move || folder.accept()).await
     }

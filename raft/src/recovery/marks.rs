@@ -32,7 +32,7 @@ use tokio::time::Instant;
 
 use crate::disk::state_file;
 use crate::founding::{Founding, Foundings, UNDRAWN};
-use crate::{GroupId, NodeId, StorageError, uptime};
+use crate::{GroupId, NodeId, StorageResult, uptime};
 
 const MARKS: &str = "marks";
 const HEARD: &str = "heard";
@@ -173,7 +173,7 @@ struct State {
 
 impl Folder {
     /// Reads the folder's marks, and adds one for this start.
-    pub(crate) fn open(dir: &Path) -> Result<Folder, StorageError> {
+    pub(crate) fn open(dir: &Path) -> StorageResult<Folder> {
         let own: OwnState = state_file::read(&dir.join(MARKS))?.unwrap_or_default();
         let heard: Option<BTreeMap<NodeId, ReceivedMark>> = state_file::read(&dir.join(HEARD))?;
         let heard = heard.unwrap_or_default().into_iter();
@@ -206,11 +206,11 @@ impl Folder {
     }
 
     /// Adds a mark. It is on disk when this returns.
-    pub(crate) fn add_mark(&self) -> Result<(), StorageError> {
+    pub(crate) fn add_mark(&self) -> StorageResult<()> {
         self.change(|own| own.marks.add_mark())
     }
 
-    fn change(&self, change: impl FnOnce(&mut OwnState)) -> Result<(), StorageError> {
+    fn change(&self, change: impl FnOnce(&mut OwnState)) -> StorageResult<()> {
         let _alone = self.writing.lock();
         let mut own = self.state.lock().own.clone();
         change(&mut own);
@@ -261,7 +261,7 @@ impl Folder {
         &self,
         by: NodeId,
         returned: ReceivedMark,
-    ) -> Result<Relation, StorageError> {
+    ) -> StorageResult<Relation> {
         let is_known = self.state.lock().own.marks.knows(returned.mark);
         if is_known {
             return Ok(Relation::Peer);
@@ -304,7 +304,7 @@ impl Folder {
     }
 
     /// Records that the folder is lost: it does not contain a mark that a node returned.
-    fn lose(&self, by: NodeId, mark: Mark) -> Result<(), StorageError> {
+    fn lose(&self, by: NodeId, mark: Mark) -> StorageResult<()> {
         {
             let own = &self.state.lock().own;
             if own.marks.knows(mark) || own.lost.is_some_and(|lost| mark.number <= lost) {
@@ -341,7 +341,7 @@ impl Folder {
     }
 
     /// A group has everything again. After the last one the folder replaces the lost one.
-    pub(crate) fn filled(&self, group: GroupId) -> Result<(), StorageError> {
+    pub(crate) fn filled(&self, group: GroupId) -> StorageResult<()> {
         let lost = {
             let mut state = self.state.lock();
             let is_last = state.unfilled.remove(&group) && state.unfilled.is_empty();
@@ -356,7 +356,7 @@ impl Folder {
     }
 
     /// Accepts the folder as it is, whatever it lacks. Returns whether it was lost.
-    pub(crate) fn accept(&self) -> Result<bool, StorageError> {
+    pub(crate) fn accept(&self) -> StorageResult<bool> {
         let unfilled = self.state.lock().unfilled.clone();
         let is_lost = !unfilled.is_empty();
         unfilled.into_iter().try_for_each(|group| self.filled(group))?;
@@ -364,7 +364,7 @@ impl Folder {
     }
 
     /// Lets this folder replace the one that strangers remember. Returns whether there is one.
-    pub(crate) fn replace_other_founding(&self) -> Result<bool, StorageError> {
+    pub(crate) fn replace_other_founding(&self) -> StorageResult<bool> {
         let strangers = std::mem::take(&mut self.state.lock().strangers);
         let highest = strangers.values().map(|(_, number)| *number).max();
         let Some(highest) = highest.filter(|number| *number > 0) else { return Ok(false) };
@@ -405,7 +405,7 @@ impl Folder {
     }
 
     /// Saves received marks, if that is due at `now`: this runs where a simulation has no clock.
-    pub(crate) fn save_received_marks(&self, now: Instant) -> Result<(), StorageError> {
+    pub(crate) fn save_received_marks(&self, now: Instant) -> StorageResult<()> {
         let Some(dir) = &self.dir else { return Ok(()) };
         // Each call of another node would otherwise cost a thread while the disk hangs. The next check saves them.
         let Some(_alone) = self.writing.try_lock_for(SAVE_WAIT_MAX) else { return Ok(()) };

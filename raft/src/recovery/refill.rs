@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk::state_file::{self, cannot, sync_parent};
 use crate::log::PersistentState;
 use crate::types::{CommittedLeaderId, LeaderId, LogId, Vote};
-use crate::{GroupId, StorageError};
+use crate::{GroupId, StorageError, StorageResult};
 
 const RECORD: &str = "refill";
 const ASIDE: &str = "set-aside";
@@ -108,7 +108,7 @@ impl LostState {
 
 impl Refill {
     /// Reads the recorded stage.
-    pub(crate) fn open(dir: &Path) -> Result<Refill, StorageError> {
+    pub(crate) fn open(dir: &Path) -> StorageResult<Refill> {
         let record = state_file::read(&dir.join(RECORD))?;
         if record.is_none() && dir.join(ASIDE).exists() {
             remind_of_aside(dir);
@@ -117,7 +117,7 @@ impl Refill {
     }
 
     /// Decides that the next start begins with nothing but votes.
-    pub(crate) fn request(&self, reason: &str) -> Result<(), StorageError> {
+    pub(crate) fn request(&self, reason: &str) -> StorageResult<()> {
         let mut record = self.record.lock();
         if let (None, Some(dir)) = (&*record, &self.dir) {
             keep_earlier_aside(dir)?;
@@ -145,7 +145,7 @@ impl Refill {
     pub(crate) fn record_lost_states(
         &self,
         persistent_states: &[PersistentState],
-    ) -> Result<(), StorageError> {
+    ) -> StorageResult<()> {
         let mut record = self.record.lock();
         let mut next = record.clone().expect("it was asked for");
         for state in persistent_states {
@@ -158,7 +158,7 @@ impl Refill {
     }
 
     /// Sets these folders aside, or removes them if others were set aside before.
-    pub(crate) fn set_aside(&self, folders: &[&str]) -> Result<(), StorageError> {
+    pub(crate) fn set_aside(&self, folders: &[&str]) -> StorageResult<()> {
         let dir = self.dir.as_deref().expect("there is a record");
         let aside = dir.join(ASIDE);
         fs::create_dir_all(&aside).map_err(|error| cannot("make", &aside, error))?;
@@ -182,7 +182,7 @@ impl Refill {
     }
 
     /// Everything was set aside.
-    pub(crate) fn moved(&self) -> Result<(), StorageError> {
+    pub(crate) fn moved(&self) -> StorageResult<()> {
         let mut record = self.record.lock();
         let next = record.clone().map(|next| Record { stage: Stage::Filling, ..next });
         self.write(&mut record, next)
@@ -194,7 +194,7 @@ impl Refill {
     }
 
     /// A group has everything again.
-    pub(crate) fn filled(&self, group: GroupId) -> Result<(), StorageError> {
+    pub(crate) fn filled(&self, group: GroupId) -> StorageResult<()> {
         let mut record = self.record.lock();
         // If the node is to start over once more, this does not matter.
         let Some(mut next) = record.clone().filter(|record| record.stage == Stage::Filling) else {
@@ -209,7 +209,7 @@ impl Refill {
         Ok(())
     }
 
-    fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> Result<(), StorageError> {
+    fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> StorageResult<()> {
         let Some(dir) = &self.dir else {
             return Err(StorageError::Refused(
                 "a node without a data folder cannot start over".into(),
@@ -233,7 +233,7 @@ fn remind_of_aside(dir: &Path) {
 }
 
 /// Renames what was set aside at an earlier time, if anything was.
-fn keep_earlier_aside(dir: &Path) -> Result<(), StorageError> {
+fn keep_earlier_aside(dir: &Path) -> StorageResult<()> {
     let aside = dir.join(ASIDE);
     if !aside.exists() {
         return Ok(());

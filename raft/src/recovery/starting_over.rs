@@ -12,7 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use super::refill::LostState;
 use crate::group::{Event, stopped};
 use crate::types::{LogId, Vote};
-use crate::{Fsync, Group, GroupId, StorageError, checkpoint};
+use crate::{Fsync, Group, GroupId, StorageError, StorageResult, checkpoint};
 
 impl Group {
     /// Discards this node's log and checkpoints, including those of its other groups; the leaders send
@@ -23,7 +23,7 @@ impl Group {
     /// vote until it has caught up, and its old data is set aside. That holds after a kill at any moment.
     ///
     /// Refused if this replica is its group's only voter: no other replica has its data.
-    pub async fn start_over(&self, reason: &str) -> Result<(), StorageError> {
+    pub async fn start_over(&self, reason: &str) -> StorageResult<()> {
         if self.is_alone() {
             return Err(StorageError::Refused(format!(
                 "node {} is the only voter of group {}: no other replica has its data",
@@ -44,7 +44,7 @@ impl Group {
     }
 
     /// Reacts to a [`Group::contradiction`]. The process has to exit in either case.
-    pub(crate) async fn resolve_contradiction(&self, what: &str) -> Result<(), StorageError> {
+    pub(crate) async fn resolve_contradiction(&self, what: &str) -> StorageResult<()> {
         if self.storage().fsync() != Fsync::Always {
             let cause =
                 "a majority lost acknowledged writes, as after a power cut without fsync = always";

@@ -17,7 +17,7 @@ use super::super::manifest::{ByteRange, CHUNK_BYTES, Unit};
 use super::compression::{Compressor, decompress};
 use crate::checksum::{crc32c, crc32c_append};
 use crate::disk::{Disk, File};
-use crate::{GroupId, StorageError, UnitId};
+use crate::{GroupId, StorageError, StorageResult, UnitId};
 
 const MAGIC: [u8; 8] = *b"rf-pack\n";
 const SUFFIX: &str = ".pack";
@@ -56,11 +56,7 @@ fn label(group: GroupId, number: u64) -> Label {
 
 impl Pack {
     /// Opens a pack that a manifest names.
-    pub(super) fn open(
-        disk: &Arc<dyn Disk>,
-        group: GroupId,
-        number: u64,
-    ) -> Result<Pack, StorageError> {
+    pub(super) fn open(disk: &Arc<dyn Disk>, group: GroupId, number: u64) -> StorageResult<Pack> {
         let name = name(group, number);
         let missing = |error: io::Error| match error.kind() {
             io::ErrorKind::NotFound => {
@@ -89,19 +85,14 @@ impl Pack {
     }
 
     /// How many bytes its units have.
-    pub(super) fn bytes(&self) -> Result<u64, StorageError> {
+    pub(super) fn bytes(&self) -> StorageResult<u64> {
         let bytes = self.file.len();
         let bytes = bytes.map_err(|error| cannot("read", &*self.disk, &self.name(), error))?;
         Ok(bytes.saturating_sub(HEADER_BYTES as u64))
     }
 
     /// A chunk's bytes, checked.
-    pub(super) fn chunk(
-        &self,
-        id: UnitId,
-        unit: &Unit,
-        number: u32,
-    ) -> Result<Vec<u8>, StorageError> {
+    pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> StorageResult<Vec<u8>> {
         let which = || format!("chunk {number} of unit {id}");
         let damaged = || self.damaged(unit.range.offset, &which());
         let mut entry = [0; ENTRY_BYTES];
@@ -129,7 +120,7 @@ impl Pack {
     }
 
     /// A unit's bytes, checked chunk by chunk and as a whole.
-    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> Result<Vec<u8>, StorageError> {
+    pub(super) fn unit(&self, id: UnitId, unit: &Unit) -> StorageResult<Vec<u8>> {
         let joined = unit.join(|number| self.chunk(id, unit, number))?;
         joined.ok_or_else(|| self.damaged(unit.range.offset, &format!("unit {id}")))
     }
@@ -139,7 +130,7 @@ impl Pack {
         buffer: &mut [u8],
         offset: u64,
         damaged: impl Fn() -> StorageError,
-    ) -> Result<(), StorageError> {
+    ) -> StorageResult<()> {
         self.file.read_at(buffer, offset).map_err(|error| match error.kind() {
             // After the end: the file was cut off, or the offset is damaged.
             io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput => damaged(),
@@ -214,7 +205,7 @@ impl Writer {
         group: GroupId,
         number: u64,
         leaves_room: bool,
-    ) -> Result<Writer, StorageError> {
+    ) -> StorageResult<Writer> {
         let name = name(group, number);
         let cannot = |error| cannot("make", &**disk, &name, error);
         let compressor = Compressor::new().map_err(cannot)?;
@@ -241,7 +232,7 @@ impl Writer {
     }
 
     /// Writes the next chunk of a unit. All chunks of a unit follow each other.
-    pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> Result<(), StorageError> {
+    pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         let offset = self.offset + self.buffer.len() as u64;
         self.unit.get_or_insert((id, offset));
         let stored = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
@@ -265,7 +256,7 @@ impl Writer {
         Some((id, ByteRange { offset, bytes: end - offset }))
     }
 
-    fn write(&mut self) -> Result<(), StorageError> {
+    fn write(&mut self) -> StorageResult<()> {
         let written = self.pack.file.write_at(&self.buffer, self.offset);
         written.map_err(|error| self.cannot(error))?;
         self.offset += self.buffer.len() as u64;
@@ -280,14 +271,14 @@ impl Writer {
         Ok(())
     }
 
-    fn sync(&mut self) -> Result<(), StorageError> {
+    fn sync(&mut self) -> StorageResult<()> {
         self.pack.file.sync_data().map_err(|error| self.cannot(error))?;
         self.synced = self.offset;
         Ok(())
     }
 
     /// Makes everything durable. Later reads come from the disk.
-    pub(super) fn finish(mut self) -> Result<Arc<Pack>, StorageError> {
+    pub(super) fn finish(mut self) -> StorageResult<Arc<Pack>> {
         assert!(self.unit.is_none(), "the last unit was ended");
         self.write()?;
         self.sync()?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::{BATCH_BYTES_MAX, Batch, CHUNK_BYTES, Manifest, Records, Unit, keys};
 use crate::types::{LogId, StoredMembership};
-use crate::{Level, StorageError, UnitId};
+use crate::{Level, StorageResult, UnitId};
 
 /// Bytes written between flushes: what is not flushed stays in memory.
 pub(super) const UNFLUSHED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -37,7 +37,7 @@ impl Draft {
     }
 
     /// Writes a unit; without bytes: it became empty.
-    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> Result<(), StorageError> {
+    pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> StorageResult<()> {
         self.units.insert(id, self.empty_unit());
         for (number, chunk) in (0..).zip(bytes.chunks(CHUNK_BYTES)) {
             self.put_chunk(id, number, chunk)?;
@@ -46,12 +46,7 @@ impl Draft {
     }
 
     /// Writes one chunk of a unit, whose chunks must come in order.
-    pub(crate) fn put_chunk(
-        &mut self,
-        id: UnitId,
-        number: u32,
-        data: &[u8],
-    ) -> Result<(), StorageError> {
+    pub(crate) fn put_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         let empty = self.empty_unit();
         let unit = self.units.entry(id).or_insert(empty);
         unit.append(id, number, data)?;
@@ -68,7 +63,7 @@ impl Draft {
         Unit { generation: self.generation, ..Unit::default() }
     }
 
-    fn write(&mut self) -> Result<(), StorageError> {
+    fn write(&mut self) -> StorageResult<()> {
         self.unflushed += self.batch.bytes();
         self.records.store.write(std::mem::take(&mut self.batch))?;
         if self.unflushed >= UNFLUSHED_BYTES_MAX {
@@ -84,7 +79,7 @@ impl Draft {
         last: Option<LogId>,
         membership: StoredMembership,
         level: Level,
-    ) -> Result<Arc<Manifest>, StorageError> {
+    ) -> StorageResult<Arc<Manifest>> {
         self.write()?;
         self.records.store.flush()?;
         let mut units = self.base.as_ref().map_or_else(BTreeMap::new, |base| base.units.clone());

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::Manifest;
 use crate::checksum::{crc32c, crc32c_append};
-use crate::{GroupId, StorageError, UnitId, pb};
+use crate::{GroupId, StorageError, StorageResult, UnitId, pb};
 
 /// Never raised: what newer versions write differently goes into packs.
 const FORMAT_VERSION: u32 = 1;
@@ -108,7 +108,7 @@ pub(super) fn seal_manifest(key: &[u8], manifest: &Manifest) -> Vec<u8> {
 }
 
 /// A stored manifest, checked.
-pub(super) fn unseal_manifest(key: &[u8], value: Vec<u8>) -> Result<Manifest, StorageError> {
+pub(super) fn unseal_manifest(key: &[u8], value: Vec<u8>) -> StorageResult<Manifest> {
     let corrupt = |what: &str| StorageError::Corrupt(format!("the checkpoint's manifest {what}"));
     let bytes = unseal(key, value).ok_or_else(|| corrupt("fails its checksum"))?;
     let (version, message) = bytes.split_first_chunk().ok_or_else(|| corrupt("is cut off"))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use super::store::{Batch, CheckpointStore};
-use crate::StorageError;
+use crate::{StorageError, StorageResult};
 
 /// A store in memory: flushed writes survive a [`MemoryStore::crash`], others vanish.
 #[derive(Default)]
@@ -69,18 +69,18 @@ fn apply(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: &Batch) {
 }
 
 impl CheckpointStore for MemoryStore {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn get(&self, key: &[u8]) -> StorageResult<Option<Vec<u8>>> {
         Ok(self.state.lock().map.get(key).cloned())
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StorageError> {
+    fn write(&self, batch: Batch) -> StorageResult<()> {
         let mut state = self.state.lock();
         apply(&mut state.map, &batch);
         state.unflushed.push(batch);
         Ok(())
     }
 
-    fn flush(&self) -> Result<(), StorageError> {
+    fn flush(&self) -> StorageResult<()> {
         let mut state = self.state.lock();
         if state.fail_flush {
             let error = std::io::Error::other("the disk is broken");
@@ -92,12 +92,12 @@ impl CheckpointStore for MemoryStore {
         Ok(())
     }
 
-    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StorageError> {
+    fn keys(&self, prefix: &[u8]) -> StorageResult<Vec<Vec<u8>>> {
         let state = self.state.lock();
         let from_prefix = state.map.range(prefix.to_vec()..).map(|(key, _)| key);
         Ok(from_prefix.take_while(|key| key.starts_with(prefix)).cloned().collect())
     }
-    fn remove(&self) -> Result<(), StorageError> {
+    fn remove(&self) -> StorageResult<()> {
         self.format();
         Ok(())
     }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use sled::Db;
 
 use super::store::{Batch, CheckpointStore};
-use crate::StorageError;
+use crate::{StorageError, StorageResult};
 
 /// Few records per leaf, since a chunk is large: with sled's usual 1,024 chunks are written eight
 /// times slower.
@@ -84,7 +84,7 @@ struct Open {
 
 impl SledStore {
     /// Opens or makes the store.
-    pub(crate) fn open(path: &Path) -> Result<SledStore, StorageError> {
+    pub(crate) fn open(path: &Path) -> StorageResult<SledStore> {
         let (calls, waiting) = mpsc::channel::<Call>();
         let mut open = Open { db: closed(), written: 0, path: path.to_path_buf() };
         let thread = std::thread::Builder::new()
@@ -110,7 +110,7 @@ impl SledStore {
         &self,
         what: &'static str,
         call: impl FnOnce(&mut Open) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, StorageError> {
+    ) -> StorageResult<T> {
         let Some(answer) = self.call(READ_TIMEOUT, call) else {
             let limit = READ_TIMEOUT.as_secs();
             return Err(self.unreadable(&format_args!(
@@ -127,7 +127,7 @@ impl SledStore {
         what: &'static str,
         limit: Duration,
         call: impl FnOnce(&mut Open) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), StorageError> {
+    ) -> StorageResult<()> {
         let late = || {
             let limit = limit.as_secs();
             let why = format!(
@@ -275,14 +275,14 @@ impl Open {
 }
 
 impl CheckpointStore for SledStore {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    fn get(&self, key: &[u8]) -> StorageResult<Option<Vec<u8>>> {
         let key = key.to_vec();
         self.read("read from the checkpoint store", move |open| {
             Ok(open.db()?.get(key)?.map(|value| value.to_vec()))
         })
     }
 
-    fn write(&self, batch: Batch) -> Result<(), StorageError> {
+    fn write(&self, batch: Batch) -> StorageResult<()> {
         self.change("write to the checkpoint store", Duration::MAX, move |open| {
             open.written += batch.bytes();
             let mut changes = sled::Batch::default();
@@ -296,7 +296,7 @@ impl CheckpointStore for SledStore {
         })
     }
 
-    fn flush(&self) -> Result<(), StorageError> {
+    fn flush(&self) -> StorageResult<()> {
         self.change("flush the checkpoint store", Duration::MAX, |open| {
             open.db()?.flush()?;
             Ok(())
@@ -304,7 +304,7 @@ impl CheckpointStore for SledStore {
         self.change("reopen the checkpoint store", REOPEN_TIMEOUT, Open::reopen_if_large)
     }
 
-    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StorageError> {
+    fn keys(&self, prefix: &[u8]) -> StorageResult<Vec<Vec<u8>>> {
         let mut keys: Vec<Vec<u8>> = Vec::new();
         loop {
             let (prefix, last) = (prefix.to_vec(), keys.last().cloned());
@@ -325,7 +325,7 @@ impl CheckpointStore for SledStore {
         }
     }
 
-    fn remove(&self) -> Result<(), StorageError> {
+    fn remove(&self) -> StorageResult<()> {
         self.change("remove the checkpoint store", REOPEN_TIMEOUT, |open| {
             open.close()?;
             std::fs::remove_dir_all(&open.path)

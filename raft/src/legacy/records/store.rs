@@ -1,6 +1,6 @@
 //! What a checkpoint store must be able to do; small, so that a model can stand in for it.
 
-use crate::StorageError;
+use crate::StorageResult;
 
 /// An ordered map of byte strings on disk.
 ///
@@ -8,19 +8,19 @@ use crate::StorageError;
 /// write that was not flushed whole or keeps it whole, never a part of it.
 pub(crate) trait CheckpointStore: Send + Sync + 'static {
     /// The value of a key.
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
+    fn get(&self, key: &[u8]) -> StorageResult<Option<Vec<u8>>>;
 
     /// Applies all changes of the batch, or none.
-    fn write(&self, batch: Batch) -> Result<(), StorageError>;
+    fn write(&self, batch: Batch) -> StorageResult<()>;
 
     /// Makes everything written durable.
-    fn flush(&self) -> Result<(), StorageError>;
+    fn flush(&self) -> StorageResult<()>;
 
     /// All keys with this prefix, ascending.
-    fn keys(&self, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StorageError>;
+    fn keys(&self, prefix: &[u8]) -> StorageResult<Vec<Vec<u8>>>;
 
     /// Removes the store with all that is in it. It must not be used afterwards.
-    fn remove(&self) -> Result<(), StorageError>;
+    fn remove(&self) -> StorageResult<()>;
 }
 
 /// Changes that are applied together.
