@@ -1,4 +1,4 @@
-# A tracer on every machine, for all stores (docs/tracing.md). Generated from k8s/chart: cargo xtask fix.
+# A tracer on every machine, for all stores (docs/operate/trace.md). Generated from k8s/chart: cargo xtask fix.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

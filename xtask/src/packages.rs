@@ -104,7 +104,7 @@ mod tests {
 
         let archive = folder.join(format!("ringfort-{VERSION}-linux-amd64.tar.gz"));
         let files = output(command("tar").arg("-tzf").arg(archive)).unwrap();
-        for file in ["ringfort", "LICENSE", "README.md", "docs/settings.md"] {
+        for file in ["ringfort", "LICENSE", "README.md", "docs/reference/settings.md"] {
             let path = format!("ringfort-{VERSION}-linux-amd64/{file}");
             assert!(files.lines().any(|line| line == path), "no {path} in\n{files}");
         }

@@ -1,4 +1,4 @@
-"""How to connect with redis-py. docs/clients.md contains a copy of these functions."""
+"""How to connect with redis-py. docs/develop/connect.md contains a copy of these functions."""
 
 # docs: redis-py
 import time

@@ -194,7 +194,7 @@ fn the_page_lists_every_framework() {
             format!("| {name} {version} | {needs} | {needs_single_redis} | {needs_forwarding} |\n");
         text.push_str(&row);
     }
-    Section::after("compatibility.md", BEGIN).expect(&text);
+    Section::after("develop/frameworks.md", BEGIN).expect(&text);
 }
 
 #[test]
@@ -202,9 +202,9 @@ fn the_page_shows_how_the_tested_program_prepares_celery() {
     let program = std::fs::read_to_string(source("python/celery_jobs.py")).expect("a program");
     let (_, code) = program.split_once("# docs: Celery\n").expect("the program has a marked part");
     let (code, _) = code.split_once("# end\n").expect("the part has an end");
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/compatibility.md");
-    let page = std::fs::read_to_string(page).expect("docs/compatibility.md");
-    assert!(page.contains(code), "docs/compatibility.md is out of date: copy {code}");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/develop/frameworks.md");
+    let page = std::fs::read_to_string(page).expect("docs/develop/frameworks.md");
+    assert!(page.contains(code), "docs/develop/frameworks.md is out of date: copy {code}");
 }
 
 /// Starts the programs of all installed frameworks. With a tag, only of those that can share a slot.

@@ -48,7 +48,7 @@ fn manifests_without_helm_match_the_chart() {
     );
     assert_fresh("k8s/operator.yaml", &page);
     let page = format!(
-        "# A tracer on every machine, for all stores (docs/tracing.md). Generated from k8s/chart: cargo xtask \
+        "# A tracer on every machine, for all stores (docs/operate/trace.md). Generated from k8s/chart: cargo xtask \
          fix.\n{}",
         rendered("trace.yaml")
     );

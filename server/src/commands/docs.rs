@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the tables. Only the test that checks the page uses this.
+//! Generates `docs/reference/commands.md` from the tables. Only the test that checks the page uses this.
 
 use keyspace::Spec;
 use keyspace::command::{Arg, ArgKind, Group};
@@ -142,7 +142,7 @@ mod tests {
     /// `RINGFORT_BLESS=1 cargo test -p ringfort commands_page` regenerates the page.
     #[test]
     fn commands_page_is_fresh() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
         if std::env::var_os("RINGFORT_BLESS").is_some() {
             std::fs::write(path, commands_markdown()).unwrap();
         }
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(
             page.replace("\r\n", "\n"),
             commands_markdown(),
-            "docs/commands.md is stale: RINGFORT_BLESS=1 regenerates it"
+            "docs/reference/commands.md is stale: RINGFORT_BLESS=1 regenerates it"
         );
     }
 }

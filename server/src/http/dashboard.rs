@@ -1,4 +1,4 @@
-//! The dashboard: a page about the whole cluster, and its data as JSON. `docs/dashboard.md` describes both.
+//! The dashboard: a page about the whole cluster, and its data as JSON. See `docs/reference/http-api.md`.
 //!
 //! Everything is read-only. All viewers share the answers of the nodes, which are asked at most once a second.
 

@@ -1,5 +1,5 @@
 //! Client libraries of six languages, and frameworks that use them, against a standalone server and a
-//! cluster. docs/compatibility.md has the results.
+//! cluster. docs/reference/clients.md has the results.
 //!
 //! `clients/README.md` describes the client programs. For a client that is not installed, the test
 //! prints its name and does not check its row of the page.

@@ -1,5 +1,5 @@
 //! Commands and options that Redis and Valkey have got since 7.2, through the methods of each client
-//! library. docs/compatibility.md has the number of those that work.
+//! library. docs/reference/clients.md has the number of those that work.
 
 use std::collections::{BTreeMap, BTreeSet};
 

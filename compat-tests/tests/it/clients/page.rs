@@ -1,4 +1,4 @@
-//! Prints the tables of results and compares them with docs/compatibility.md.
+//! Prints the tables of results and compares them with docs/reference/clients.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,12 +114,12 @@ impl Page {
 /// Compares a table with the page's section after the line `begin`, or writes it. If the table is not
 /// complete, only its lines are compared.
 pub(super) fn compare(begin: &str, table: &str, is_complete: bool) {
-    let section = Section::after("compatibility.md", begin);
+    let section = Section::after("reference/clients.md", begin);
     if is_blessing() {
         assert!(is_complete, "not every client is installed");
         return section.write(table);
     }
-    let stale = "docs/compatibility.md is out of date: RINGFORT_BLESS=1 updates it";
+    let stale = "docs/reference/clients.md is out of date: RINGFORT_BLESS=1 updates it";
     for line in table.lines().filter(|line| line.starts_with('|')) {
         assert!(section.text().lines().any(|kept| kept == line), "{line}\n{stale}");
     }

@@ -1,4 +1,4 @@
-//! Checks what docs/clients.md says about commands without a reply: which clients resend them, and that
+//! Checks what docs/develop/retries-and-once.md says about commands without a reply: which clients resend them, and that
 //! the options shown there prevent it.
 
 use std::path::Path;

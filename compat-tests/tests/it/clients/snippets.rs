@@ -1,4 +1,4 @@
-//! The connection examples of docs/clients.md are copied from the programs that the tests run.
+//! The connection examples of docs/develop/connect.md are copied from the programs that the tests run.
 
 use std::path::PathBuf;
 
@@ -24,8 +24,8 @@ const FILES: [(&str, &str, &str); 10] = [
 
 #[test]
 fn the_documented_examples_match_the_tested_programs() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/clients.md");
-    let page = std::fs::read_to_string(&path).expect("docs/clients.md");
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/develop/connect.md");
+    let page = std::fs::read_to_string(&path).expect("docs/develop/connect.md");
     let (before, kept) = page.split_once(BEGIN).expect("the page has the marker");
     let mut text = String::new();
     for (name, file, fence) in FILES {
@@ -38,7 +38,7 @@ fn the_documented_examples_match_the_tested_programs() {
     if std::env::var_os("RINGFORT_BLESS").is_some() {
         return std::fs::write(&path, format!("{before}{BEGIN}{text}")).expect("it is writable");
     }
-    assert_eq!(kept, text, "docs/clients.md is out of date: RINGFORT_BLESS=1 updates it");
+    assert_eq!(kept, text, "docs/develop/connect.md is out of date: RINGFORT_BLESS=1 updates it");
 }
 
 /// The lines from each `docs: NAME` comment to the next `docs: ` or `end`, without common indentation.

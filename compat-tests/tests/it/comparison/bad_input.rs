@@ -109,7 +109,7 @@ const BEFORE_AUTH: &[(&str, &[u8], Connection)] = &[
     ("HELLO with nobody's name", b"HELLO 3 AUTH nobody x\r\n", Open),
     ("HELLO with half of AUTH", b"HELLO 3 AUTH default\r\n", Open),
     ("HELLO with a name alone", b"HELLO 2 SETNAME me\r\n", Open),
-    ("a user made by a stranger", b"ACL SETUSER me on nopass +@all ~*\r\nAUTH me x\r\n", Open),
+    ("ACL SETUSER and AUTH before logging in", b"ACL SETUSER me on nopass +@all ~*\r\nAUTH me x\r\n", Open),
     ("a password set by a stranger", b"CONFIG SET requirepass \"\"\r\nPING\r\n", Open),
     ("who a stranger is", b"ACL WHOAMI\r\n", Open),
     ("EXEC", b"EXEC\r\n", Open),

@@ -124,17 +124,17 @@ const FOLLOWER: &str = "<!-- made from compat-tests/tests/it/comparison/follower
 #[test]
 fn the_page_lists_every_change_since_7_0() {
     let text = Changes::since("7.0").table("change", "7.0");
-    Section::after("compatibility.md", SINCE_7_0).expect(&text);
+    Section::after("reference/replies.md", SINCE_7_0).expect(&text);
 }
 
 #[test]
 fn the_page_lists_what_valkey_does_otherwise() {
     let text = Changes::of_valkey().table("difference", "Valkey");
-    Section::after("compatibility.md", VALKEY).expect(&text);
+    Section::after("reference/replies.md", VALKEY).expect(&text);
 }
 
 #[test]
 fn the_page_lists_what_a_follower_does_otherwise() {
     let text = Changes::of_a_follower().table("difference", "the reply");
-    Section::after("compatibility.md", FOLLOWER).expect(&text);
+    Section::after("reference/replies.md", FOLLOWER).expect(&text);
 }

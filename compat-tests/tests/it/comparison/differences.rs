@@ -96,5 +96,5 @@ fn the_page_lists_every_difference() {
         let sent = command.strip_prefix("bytes ").map_or(format!("`{command}`"), str::to_owned);
         text.push_str(&format!("| {sent} | {} | {} | {why} |\n", shown(ours), shown(redis)));
     }
-    Section::after("compatibility.md", BEGIN).expect(&text);
+    Section::after("reference/replies.md", BEGIN).expect(&text);
 }

@@ -1,4 +1,4 @@
-/** What the node answers; described in docs/dashboard.md. */
+/** What the node answers; described in docs/reference/http-api.md. */
 
 export interface Status {
   now_ms: number;
