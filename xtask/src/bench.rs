@@ -12,8 +12,10 @@ const OTHER_SERVERS: [Tool; 4] =
 /// The scenarios that need [`tools::PROFILERS`].
 const PROFILES: [&str; 3] = ["instructions", "system-calls", "flames"];
 
-/// The scenario that needs more rivals.
+/// The scenario that needs Redis 8.8, Valkey and kevy.
 const SINGLE: &str = "single";
+/// The scenario that needs Redis 8.8 and Valkey.
+const SUMMARY: &str = "summary";
 
 /// Runs the scenarios named in `arguments`, or all.
 pub(crate) fn run(arguments: &[String]) -> TaskResult {
@@ -35,8 +37,10 @@ pub(crate) fn run(arguments: &[String]) -> TaskResult {
     let mut bench = cargo();
     bench.args(["run", "--release", "--quiet", "--package", "compat-tests"]);
     bench.args(["--bin", "bench", "--"]).args(arguments);
-    if is_wanted(SINGLE) {
+    if is_wanted(SINGLE) || is_wanted(SUMMARY) {
         redis::install()?;
+    }
+    if is_wanted(SINGLE) {
         bench.env("KEVY_BIN", installed("kevy", "3.17.3", "kevy")?);
     }
     run_program(bench.env("RINGFORT_BIN", server()).env("PATH", path))

@@ -163,7 +163,7 @@ impl Case {
         self.rounds.first().map_or_else(Vec::new, |[ours, _]| ours.keys().copied().collect())
     }
 
-    /// The measures that the documentation and the charts show.
+    /// The measures that the charts show.
     pub(crate) fn main_measures(&self) -> Vec<Measure> {
         let mut measures = self.measures();
         measures.retain(|measure| {

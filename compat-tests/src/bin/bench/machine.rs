@@ -61,10 +61,11 @@ impl Machine {
         )
     }
 
-    /// The part of it that differs between measurements.
+    /// The short form, for the page about performance.
     pub(crate) fn when_and_where(&self) -> String {
         let sync = self.sync_median.as_micros();
-        format!("{}, {}, fdatasync of 4 KiB {sync} us", self.day, self.processor)
+        let (day, cores, processor) = (&self.day, self.cores, &self.processor);
+        format!("{day} on {cores} cores ({processor}), where an fdatasync of 4 KiB takes {sync} µs")
     }
 
     /// The description for the results file.

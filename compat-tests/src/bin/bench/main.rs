@@ -35,6 +35,7 @@ mod report;
 mod restart;
 mod server;
 mod single;
+mod summary;
 mod system_calls;
 mod target;
 mod tracing;
@@ -54,7 +55,12 @@ struct Scenario {
     run: fn(usize) -> BenchResult<Vec<Case>>,
 }
 
-const SCENARIOS: [Scenario; 27] = [
+const SCENARIOS: [Scenario; 28] = [
+    Scenario {
+        name: summary::NAME,
+        about: "the page about performance: against Redis 8.8, Valkey 9.1 and etcd",
+        run: summary::run,
+    },
     Scenario {
         name: "single",
         about: "one replica, fsync no, against Redis, Valkey and kevy without persistence",
@@ -232,8 +238,8 @@ fn run(arguments: &[String]) -> BenchResult {
         let file = report::write(scenario.name, scenario.about, &machine, &cases)?;
         let chart = chart::draw(scenario.name, scenario.about, &cases)?;
         println!("written to {} and {}", file.display(), chart.display());
-        if is_blessing() {
-            page::write(scenario.name, rounds, &machine, &cases);
+        if is_blessing() && scenario.name == summary::NAME {
+            page::write(rounds, &machine, &cases)?;
         }
     }
     Ok(())

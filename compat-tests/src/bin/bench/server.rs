@@ -73,11 +73,11 @@ impl Server {
         if side == 0 { Server::ours(options) } else { Server::theirs(&Rival::redis(), options) }
     }
 
-    fn ours(options: ServerOptions) -> Server {
+    pub(crate) fn ours(options: ServerOptions) -> Server {
         Server::Ours(Standalone::start(options.ours))
     }
 
-    fn theirs(rival: &Rival, options: ServerOptions) -> Server {
+    pub(crate) fn theirs(rival: &Rival, options: ServerOptions) -> Server {
         let program: Vec<&str> = rival.program.iter().map(String::as_str).collect();
         Server::Theirs(Redis::start_program(&program, options.theirs))
     }

@@ -25,7 +25,7 @@ const SYNCED_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
     let mut ours = Replicas::start(1, 3)?;
-    let theirs = replicated_redis();
+    let theirs = replicated_redis(Redis::start);
     let processes = theirs.each_ref().map(|redis| redis.process.id());
     let mut cases = Vec::new();
     let all = Load {
@@ -54,11 +54,11 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
 }
 
 /// A redis-server, and two that replicate it.
-fn replicated_redis() -> [Redis; 3] {
-    let first = Redis::start(WITH_FSYNC.theirs);
+pub(crate) fn replicated_redis(start: fn(&[&str]) -> Redis) -> [Redis; 3] {
+    let first = start(WITH_FSYNC.theirs);
     let port = first.port.to_string();
     let arguments = [WITH_FSYNC.theirs, &["--replicaof", "127.0.0.1", &port]].concat();
-    let replicas = [(); 2].map(|()| Redis::start(&arguments));
+    let replicas = [(); 2].map(|()| start(&arguments));
     for replica in &replicas {
         wait::until_true("a replica to have caught up", SYNCED_LIMIT, || {
             let state = info_field(replica.port, "replication", "master_link_status");
