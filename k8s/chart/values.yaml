@@ -1,4 +1,5 @@
-# The operator's image.
+# The operator's image. No images are published: push them to your registry, and set image,
+# ringfortImage and traceImage (docs/kubernetes/install.md).
 image: ringfort-operator:0.3.0
 # The server image of stores that do not set spec.image.
 ringfortImage: ringfort:0.3.0
@@ -20,7 +21,7 @@ log: info
 # The operator's resource limits. It holds no data: these are enough for hundreds of stores.
 cpu: 500m
 memory: 128Mi
-# Whether to run a tracer on every machine (docs/tracing.md). The namespace has to allow privileged
+# Whether to run a tracer on every machine (docs/operate/trace.md). The namespace has to allow privileged
 # pods.
 trace: false
 # The tracer's image.

@@ -38,3 +38,21 @@ fn description(text: &str) -> Value {
     let values = lines.filter_map(|line| line.split_once(": "));
     values.map(|(name, value)| (name.to_owned(), Value::from(value))).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Helm refuses to install a chart with a value that its schema lacks.
+    #[test]
+    fn the_schema_has_exactly_the_values() {
+        let file = |name: &str| read(&root().join(FOLDER).join(name)).unwrap();
+        let names = |object: &Value| -> BTreeSet<String> {
+            object.as_object().unwrap().keys().filter(|name| *name != "global").cloned().collect()
+        };
+        let schema: Value = serde_json::from_str(&file("values.schema.json")).unwrap();
+        assert_eq!(names(&schema["properties"]), names(&description(&file("values.yaml"))));
+    }
+}
