@@ -9,6 +9,8 @@ mod clients;
 mod conda;
 mod dashboard;
 mod deny;
+mod docs;
+mod examples;
 mod faults;
 mod flaky;
 mod fuzz;
@@ -30,6 +32,7 @@ mod style_check;
 mod suite;
 mod tools;
 mod verify;
+mod workflows;
 
 use std::process::ExitCode;
 
@@ -44,8 +47,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Checks formatting, lints, imports, generated files and style rules; writes nothing.
+    /// Checks formatting, lints, imports, generated files, style rules and documentation; writes nothing.
     Verify,
+    /// Checks only the documentation's links and sizes, and the workflows.
+    Docs,
     /// Formats the code and regenerates generated files.
     Fix,
     /// Generates the Rust code of the protobuf files.
@@ -137,8 +142,8 @@ enum Task {
         #[arg(long, global = true)]
         dry_run: bool,
     },
-    /// Benchmarks Ringfort, Redis and etcd in interleaved rounds; with RINGFORT_BLESS=1 the results
-    /// are written to docs/performance.md.
+    /// Benchmarks Ringfort, Redis and etcd in interleaved rounds; with RINGFORT_BLESS=1 the scenario
+    /// `summary` writes docs/concepts/performance.md.
     Bench {
         /// Passed on: names of scenarios [default: all], `--rounds N`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -149,6 +154,7 @@ enum Task {
 fn main() -> ExitCode {
     let done = match Cli::parse().task {
         Task::Verify => verify::run(),
+        Task::Docs => docs::check().and_then(|()| workflows::check()),
         Task::Fix => verify::fix(),
         Task::Gen => protobuf::write(),
         Task::Bpf => bpf::write(),

@@ -14,7 +14,7 @@ use crate::shell::{
     Background, Steps, TaskResult, Tested, cargo, command, root, run as run_program, run_tests,
     target,
 };
-use crate::{clients, dashboard, minio, redis, releases, tools};
+use crate::{clients, dashboard, examples, minio, redis, releases, tools};
 
 /// The packages to build and test. Always the same selection, since cargo would rebuild
 /// dependencies for another one. Excludes the protobuf generator, whose compiler takes long to
@@ -111,6 +111,7 @@ fn prepare() -> TaskResult<Background> {
 fn run_others(steps: &mut Steps, retries: &mut Retries) -> TaskResult {
     let simulation = Background::start(tests(&SIMULATION).arg("--quiet"))?;
     steps.run("the dashboard's page", dashboard::test);
+    steps.run("the examples' types", examples::check_types);
     let others = ALONE.into_iter().flat_map(|name| ["--skip", name]);
     steps.run("black-box tests side by side", || first_try(retries, others.chain([SIDE_BY_SIDE])));
     // Even with the lowest priority it would disturb the tests that measure times.

@@ -1,7 +1,7 @@
 //! `cargo xtask verify` and `fix`: checks that need no test run, and their automatic fixes.
 
 use crate::shell::{Steps, TaskResult, cargo, run as run_program};
-use crate::{bpf, imports, protobuf, style_check, suite};
+use crate::{bpf, docs, imports, protobuf, style_check, suite, workflows};
 
 /// The variable that makes a test write its expected file instead of comparing it.
 const BLESS_VARIABLE: &str = "RINGFORT_BLESS";
@@ -12,6 +12,8 @@ pub(crate) fn run() -> TaskResult {
     steps.run("format", || run_program(cargo().args(["fmt", "--all", "--check"])));
     steps.run("imports", imports::check);
     steps.run("style", style_check::check);
+    steps.run("documentation", docs::check);
+    steps.run("workflows", workflows::check);
     steps.run("protobuf code", protobuf::check);
     steps.run("the tracer's eBPF objects", bpf::check);
     steps.run("clippy", clippy);
