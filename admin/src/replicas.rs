@@ -7,7 +7,7 @@ use cluster::Address;
 use cluster::admin::{Admin, proto};
 use cluster::survey::{Survey, Surveyed};
 use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
-use shard::base::settings::shared::is_shared;
+use settings::shared::is_shared;
 use tls::Wire;
 
 use super::survey;

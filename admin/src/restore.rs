@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{Admin, proto};
 use futures::StreamExt;
 use keyspace::Record;
 use keyspace::slot::{SLOTS, slot_of};
 use raft::PAYLOAD_BYTES_MAX;
-use shard::base::clock::unix_ms;
 
 use super::archive;
 use super::names::NameList;

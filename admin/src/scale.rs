@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use base::unix_ms;
 use cluster::admin::{Admin, proto};
 use cluster::load;
 use cluster::overview::progress::Progress;
 use cluster::ring::{SlotMap, SlotMove, Weighted};
 use cluster::survey::Survey;
 use cluster::topology::Refused;
-use shard::base::clock::unix_ms;
 
 use super::print_json;
 use super::survey;

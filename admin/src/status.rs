@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{AdminError, proto};
 use cluster::overview::progress::Progress;
 use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
-use shard::base::clock::unix_ms;
 
 use super::table::aligned;
 

@@ -6,11 +6,11 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
+use base::unix_ms;
 use bytesize::ByteSize;
 use cluster::admin::Admin;
 use cluster::overview::keys::{biggest, hottest, slowest};
 use cluster::overview::{ClusterView, Connections};
-use shard::base::clock::unix_ms;
 
 use super::table::aligned;
 use super::{first_answer, print_json, wire};

@@ -2,6 +2,11 @@
 
 pub mod atomic_file;
 mod backoff;
+mod clock;
+pub mod long_work;
 pub mod random;
+mod supervisor;
 
 pub use backoff::Backoff;
+pub use clock::unix_ms;
+pub use supervisor::Supervisor;

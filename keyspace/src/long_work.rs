@@ -31,7 +31,7 @@ pub enum LongWork {
 }
 
 /// Runs the work that it is given, once and on the same thread.
-type Host = fn(LongWork, &mut dyn FnMut());
+type Host = Box<dyn Fn(LongWork, &mut dyn FnMut()) + Send + Sync>;
 
 /// The host's callback. Without one, long work runs like any other.
 #[derive(Default)]
@@ -67,8 +67,11 @@ impl LongWorkHost {
 impl Keyspace {
     /// Sets the callback that runs long work. It must run what it is given, once and on the same thread. Only the
     /// first call has an effect.
-    pub fn run_long_work_by(&self, host: Host) {
-        let _ = self.long_work.0.set(host);
+    pub fn run_long_work_by(
+        &self,
+        host: impl Fn(LongWork, &mut dyn FnMut()) + Send + Sync + 'static,
+    ) {
+        let _ = self.long_work.0.set(Box::new(host));
     }
 
     /// The bytes of the data on which the time of these commands depends.
@@ -179,11 +182,11 @@ mod tests {
         static TIMES_TOLD: Mutex<usize> = Mutex::new(0);
         static TOLD: Condvar = Condvar::new();
         let (long_work, mutex) = (LongWorkHost::default(), Mutex::new(()));
-        let _ = long_work.0.set(|_, work| {
+        let _ = long_work.0.set(Box::new(|_, work| {
             *TIMES_TOLD.lock() += 1;
             TOLD.notify_one();
             work();
-        });
+        }));
         let held = long_work.lock(&mutex);
         assert_eq!(*TIMES_TOLD.lock(), 0);
         std::thread::scope(|scope| {

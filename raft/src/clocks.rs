@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -49,13 +49,6 @@ struct State {
     passed_on: BTreeMap<NodeId, (Offset, i64)>,
     /// The last median on which at least two clocks agreed.
     confirmed: Option<Offset>,
-}
-
-/// This machine's wall clock, in Unix milliseconds.
-pub fn own_unix_ms() -> u64 {
-    // A clock before 1970 is broken; time 0 lets nothing expire.
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn uptime_ms() -> i64 {
@@ -115,7 +108,7 @@ impl Clocks {
     pub(crate) fn to_pass_on(&self) -> Vec<pb::WallClock> {
         let (state, now_ms) = (self.state.lock(), uptime_ms());
         let others = state.others.iter().map(|(node, clock)| (*node, unix_ms(*clock, now_ms)));
-        let all = others.chain([(self.own, own_unix_ms())]);
+        let all = others.chain([(self.own, base::unix_ms())]);
         all.map(|(node, unix_ms)| pb::WallClock { node, unix_ms }).collect()
     }
 
@@ -181,10 +174,11 @@ mod tests {
     #[test]
     fn a_node_uses_its_own_clock_unless_it_is_outvoted() {
         let clocks = Clocks::new(1);
-        let ahead_ms =
-            || clocks.agreed_ms(own_unix_ms(), 0, || vec![1, 2, 3]) as i64 - own_unix_ms() as i64;
+        let ahead_ms = || {
+            clocks.agreed_ms(base::unix_ms(), 0, || vec![1, 2, 3]) as i64 - base::unix_ms() as i64
+        };
         let answers = |node, by_ms: i64| {
-            clocks.answered(node, own_unix_ms().checked_add_signed(by_ms), uptime());
+            clocks.answered(node, base::unix_ms().checked_add_signed(by_ms), uptime());
         };
         answers(2, 0);
         answers(3, YEAR_MS);
@@ -200,7 +194,7 @@ mod tests {
     fn heartbeats_that_have_waited_do_not_set_the_time() {
         let clocks = Clocks::new(1);
         for late_ms in [9_000, 9_000, 8_000] {
-            let unix_ms = own_unix_ms() - late_ms;
+            let unix_ms = base::unix_ms() - late_ms;
             clocks.passed_on(&[2, 3].map(|node| pb::WallClock { node, unix_ms }));
         }
         assert!(clocks.state.lock().others.is_empty());

@@ -35,7 +35,7 @@ pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
 pub use legacy::records::MemoryStore;
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
-pub use clocks::{CLOCK_TOLERANCE_MS, own_unix_ms};
+pub use clocks::CLOCK_TOLERANCE_MS;
 pub use error::{StorageError, StorageResult};
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::migration::SlotSet;
 use keyspace::slot::slot_of;
-use shard::client_events::{ClientEvents, ClientNotifier};
+use shard::{ClientEvents, ClientNotifier};
 
 use crate::keyspace_notifications::KeyspaceNotifications;
 use crate::tracking::Tracking;

@@ -9,8 +9,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use shard::base::settings::OutputClass;
-use shard::base::stats::count;
+use metrics::stats::count;
+use settings::OutputClass;
 use tls::Socket;
 use tokio::task::{coop, yield_now};
 use tokio::time::{sleep, timeout};
@@ -105,8 +105,8 @@ impl ClientStream {
             }
         }
         out.clear();
-        count(&node.stats.output_bytes, written);
-        count(&node.stats.replies, u64::from(written > 0));
+        count(&node.metrics.stats.output_bytes, written);
+        count(&node.metrics.stats.replies, u64::from(written > 0));
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl ClientStream {
                 biased;
                 writable = &mut writable => {
                     let written_in_time = writable.map_err(|_| {
-                        count(&node.stats.closed_at_output_limit, 1);
+                        count(&node.metrics.stats.closed_at_output_limit, 1);
                         End::Closed
                     });
                     return Ok(written_in_time??);
@@ -149,7 +149,7 @@ impl ClientStream {
             match self.socket.try_write(out) {
                 Ok(bytes) => {
                     out.advance(bytes);
-                    count(&node.stats.output_bytes, bytes as u64);
+                    count(&node.metrics.stats.output_bytes, bytes as u64);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => tokio::select! {
                     writable = self.socket.writable() => writable?,

@@ -13,14 +13,14 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use base::unix_ms;
 use cluster::admin::proto::StatusRequest;
 use cluster::admin::proto::admin_client::AdminClient;
 use keyspace::Spec;
 use keyspace::command::Group as Family;
 use raft::{Group, NodeId};
-use shard::base::clock::unix_ms;
-use shard::base::settings::Redirect;
-use shard::blocked::Ending;
+use settings::Redirect;
+use shard::Ending;
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
@@ -92,13 +92,19 @@ impl Drain {
 /// Drains the node. Afterwards, its groups have stopped and the process can exit.
 pub async fn run(node: &Arc<Node>) {
     let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
-    if node.shard.clustered && !node.shard.is_in_cluster() && node.shard.group.is_archived() {
+    if node.router.is_clustered()
+        && !node.router.is_in_cluster()
+        && node.shard.group().is_archived()
+    {
         tokio::time::sleep(LAST_ENTRIES_WAIT.min(deadline - Instant::now())).await;
     }
     node.drain.begin();
-    node.shard.groups().for_each(Group::abstain);
-    let stay_min =
-        if node.shard.clustered && node.shard.group.leads() { STAY_MIN } else { Duration::ZERO };
+    node.router.groups().for_each(Group::abstain);
+    let stay_min = if node.router.is_clustered() && node.shard.group().leads() {
+        STAY_MIN
+    } else {
+        Duration::ZERO
+    };
     hand_over_all(node, deadline).await;
     let leave_at = (Instant::now() + stay_min).min(deadline);
     let begun_ms = unix_ms();
@@ -126,18 +132,18 @@ pub async fn run(node: &Arc<Node>) {
 /// staying would only keep clients waiting. A shard that was removed from the cluster does not
 /// count.
 fn has_no_successor(node: &Node) -> bool {
-    node.shard.group.leads() && node.shard.is_in_cluster()
+    node.shard.group().leads() && node.router.is_in_cluster()
 }
 
 /// Stops the node's groups.
 pub async fn shut_down(node: &Node) {
-    for group in node.shard.groups() {
+    for group in node.router.groups() {
         group.shutdown().await;
     }
 }
 
 async fn hand_over_all(node: &Node, deadline: Instant) {
-    for group in node.shard.groups() {
+    for group in node.router.groups() {
         hand_over(node, group, deadline).await;
     }
 }
@@ -167,7 +173,7 @@ async fn hand_over(node: &Node, group: &Group, deadline: Instant) {
 async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
     let status = group.status();
     let voters = status.matched.into_iter().filter(|(id, _)| status.voters.contains(id));
-    let others = voters.filter(|(id, _)| *id != node.shard.node_id);
+    let others = voters.filter(|(id, _)| *id != node.router.node_id());
     let asked = others.map(|(id, matched)| async move { (is_ready(node, id).await, matched, id) });
     let answers = futures::future::join_all(asked).await;
     let ready = answers.into_iter().filter(|(ready, ..)| *ready);
@@ -175,7 +181,7 @@ async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
 }
 
 async fn is_ready(node: &Node, other: NodeId) -> bool {
-    let Some(channel) = node.shard.peers.channel(other) else { return false };
+    let Some(channel) = node.router.peers().channel(other) else { return false };
     let mut admin = AdminClient::new(channel);
     let answer = tokio::time::timeout(ASK_TIMEOUT, admin.status(StatusRequest {})).await;
     answer.is_ok_and(|answer| answer.is_ok_and(|answer| answer.get_ref().ready))
@@ -188,16 +194,16 @@ fn redirect_blocked_clients(node: &Node) {
     }
     for client in node.clients.all() {
         if let Some(ticket) = client.blocked_on() {
-            node.shard.end_wait(&ticket, Ending::Stopping);
+            node.router.end_wait(&ticket, Ending::Stopping);
         }
     }
 }
 
 /// Whether clients are redirected to another node.
 fn redirects_clients(node: &Node) -> bool {
-    let other = node.shard.group.leader().is_some_and(|leader| leader != node.shard.node_id);
+    let other = node.shard.group().leader().is_some_and(|leader| leader != node.router.node_id());
     node.drain.has_begun()
-        && node.shard.clustered
+        && node.router.is_clustered()
         && other
         && node.config.settings.redirect() == Redirect::Moved
 }
@@ -213,7 +219,7 @@ fn close_idle_clients(node: &Node, begun_ms: u64) {
     let forwards = node.config.settings.redirect() == Redirect::Forward;
     for client in node.clients.all() {
         match client.blocked_on().filter(|_| forwards) {
-            Some(ticket) => node.shard.end_wait(&ticket, Ending::Stopping),
+            Some(ticket) => node.router.end_wait(&ticket, Ending::Stopping),
             None if client.is_idle_since(since_ms) => client.close_after_replies(),
             None => {}
         }
@@ -228,11 +234,11 @@ pub fn uses_data(spec: &'static Spec) -> bool {
 
 /// Ends all waits and closes all clients.
 async fn close_all_clients(node: &Node) {
-    node.shard.blocked.stop();
+    node.shard.stop_blocking();
     let clients = node.clients.all();
     for client in &clients {
         if let Some(ticket) = client.blocked_on() {
-            node.shard.end_wait(&ticket, Ending::Stopping);
+            node.router.end_wait(&ticket, Ending::Stopping);
         }
     }
     let deadline = Instant::now() + LAST_REPLIES_TIMEOUT;

@@ -11,11 +11,11 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use shard::base::hangups;
-use shard::batch::Batcher;
-use shard::delivery::{Inbox, SegmentReceiver};
-use shard::router::ReplySink;
-use shard::segment::Segment;
+use shard::Hangups;
+use shard::ReplySink;
+use shard::Segment;
+use shard::Shard;
+use shard::{Inbox, SegmentReceiver};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -119,12 +119,12 @@ impl Exchange {
     /// lives.
     pub async fn watch_hangups(self: Arc<Exchange>) {
         loop {
-            sleep(hangups::CHECK_INTERVAL).await;
+            sleep(Hangups::CHECK_INTERVAL).await;
             let (checked_at, clients) = {
                 let connections = self.connections.lock();
                 (connections.checked_at, connections.clients.len())
             };
-            let was_stalled = raft::uptime().saturating_sub(checked_at) > hangups::LONG_WAIT;
+            let was_stalled = raft::uptime().saturating_sub(checked_at) > Hangups::LONG_WAIT;
             if was_stalled {
                 // Wait until the runtime has processed all pending socket events.
                 for _ in 0..1 + clients / EVENTS_PER_POLL {
@@ -139,7 +139,7 @@ impl Exchange {
     /// this thread was stalled and their commands may still be in the sockets.
     fn note_hangups(&self, now: Duration, all: bool) {
         // The command may have begun up to one interval later than noted.
-        let long = hangups::LONG_WAIT + hangups::CHECK_INTERVAL;
+        let long = Hangups::LONG_WAIT + Hangups::CHECK_INTERVAL;
         let mut connections = self.connections.lock();
         for (index, registered) in connections.clients.iter().enumerate() {
             let Some(RegisteredClient { client, in_flight_since }) = registered else { continue };
@@ -187,7 +187,7 @@ impl Exchange {
 
     /// Sends the submitted segments to the batcher, for as long as the thread lives. Being woken
     /// after the tasks that are already ready, it runs after all of them.
-    pub async fn send_outgoing(self: Arc<Exchange>, batcher: Arc<Batcher>) {
+    pub async fn send_outgoing(self: Arc<Exchange>, shard: Arc<Shard>) {
         loop {
             self.outgoing_added.notified().await;
             if self.outgoing.lock().is_empty() {
@@ -196,7 +196,7 @@ impl Exchange {
             // Yield once so that other ready connections join this batch: an entry costs about the
             // same for one segment as for many.
             tokio::task::yield_now().await;
-            batcher.submit(self.outgoing.lock().drain(..));
+            shard.submit(self.outgoing.lock().drain(..));
         }
     }
 
@@ -231,10 +231,10 @@ impl ReplySink for ConnectionReplySink {
         (exchange.return_to(*index), async { Some(exchange.finished(*index).await) })
     }
 
-    fn submit(&self, batcher: &Batcher, segment: Box<Segment>) {
+    fn submit(&self, shard: &Shard, segment: Box<Segment>) {
         match self.0.has_many_clients() {
             true => self.0.submit(segment),
-            false => batcher.submit([segment]),
+            false => shard.submit([segment]),
         }
     }
 

@@ -10,10 +10,9 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::unix_ms;
 use cluster::admin::proto::{HistoryRequest, HistoryStep};
 use parking_lot::Mutex;
-use shard::base::clock::unix_ms;
-use shard::base::measure::recent;
 
 use crate::node::Node;
 
@@ -172,14 +171,14 @@ impl Ring {
 
 impl Record {
     fn of(node: &Node) -> Record {
-        let recent = recent::recent();
+        let recent = node.metrics.recent();
         Record {
             at_ms: unix_ms(),
-            memory_bytes: node.shard.keyspace.memory_bytes() as u64,
+            memory_bytes: node.shard.keyspace().memory_bytes() as u64,
             commands_per_second: recent.rate as f32,
             p99_us: recent.times.percentile(99.0) as f32 / 1_000.0,
             clients: u32::try_from(node.clients.len()).unwrap_or(u32::MAX),
-            leads: node.shard.group.leads(),
+            leads: node.shard.group().leads(),
         }
     }
 

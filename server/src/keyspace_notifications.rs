@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use keyspace::events::{Class, Classes, Event};
-use shard::base::settings::Redirect;
-use shard::client_events::KeyspaceEvent;
+use settings::Redirect;
+use shard::KeyspaceEvent;
 
 use crate::node::Node;
 use crate::pubsub::{Kind, PubSub};
@@ -52,8 +52,8 @@ impl KeyspaceNotifications {
         let notifies_others = is_ours && self.everywhere.load(Ordering::Relaxed);
         let node = self.node.get().and_then(Weak::upgrade).filter(|_| notifies_others);
         let others: Vec<_> = node.as_ref().map_or_else(Vec::new, |node| {
-            let topology = node.shard.topology();
-            let replicas = topology.replicas().filter(|(shard, _)| shard.id != node.shard.id);
+            let topology = node.router.topology();
+            let replicas = topology.replicas().filter(|(shard, _)| shard.id != node.shard.id());
             replicas.map(|(_, replica)| replica.node_id).collect()
         });
         for KeyspaceEvent { name, db, key } in notices {

@@ -16,7 +16,6 @@ mod background;
 mod cli;
 mod client_notifier;
 mod client_stream;
-mod command_hooks;
 mod commands;
 pub mod config;
 mod connection;
@@ -30,6 +29,7 @@ pub mod listener;
 mod log;
 mod monitor;
 pub mod node;
+mod pause;
 mod place;
 mod psync;
 mod pubsub;
@@ -41,7 +41,7 @@ mod sentinel;
 pub mod serve;
 mod session;
 mod shared_settings;
-mod supervisor;
+mod systemd;
 mod tracking;
 mod transaction;
 #[cfg(unix)]
@@ -50,7 +50,7 @@ mod up;
 
 use std::process::ExitCode;
 
-use shard::base::settings::Fsync;
+use settings::Fsync;
 
 use crate::cli::Command;
 use crate::config::{Config, ServeArgs};

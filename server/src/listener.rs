@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use shard::base::clock::unix_ms;
-use shard::base::settings::Settings;
-use shard::base::stats::count;
+use base::unix_ms;
+use metrics::stats::count;
+use settings::Settings;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -148,7 +148,7 @@ pub fn thread_count(settings: &Settings) -> usize {
 /// Starts the I/O threads. A single one is Raft's thread, with another for more clients than may delay heartbeats.
 pub fn start_threads(node: &Arc<Node>) -> io::Result<Vec<IoThread>> {
     match thread_count(&node.config.settings) {
-        1 if node.shard.clustered => Ok(vec![start_here(node), start_thread(0, node)?]),
+        1 if node.router.is_clustered() => Ok(vec![start_here(node), start_thread(0, node)?]),
         1 => Ok(vec![start_here(node)]),
         threads => (0..threads).map(|number| start_thread(number, node)).collect(),
     }
@@ -185,7 +185,7 @@ async fn accept_all(node: &Node, door: Door, threads: &[IoThread]) -> io::Result
 
 /// Passes a connection to the shared thread or to the one with the fewest, or refuses it.
 async fn admit(node: &Node, accepted: Accepted, threads: &[IoThread]) -> io::Result<()> {
-    count(&node.stats.connections, 1);
+    count(&node.metrics.stats.connections, 1);
     // Connections that no thread has taken yet count too: each holds an open file.
     let connected: usize = threads.iter().map(|thread| thread.count.load(Ordering::Relaxed)).sum();
     let refusal = match connected as u64 >= node.config.settings.maxclients() {
@@ -193,7 +193,7 @@ async fn admit(node: &Node, accepted: Accepted, threads: &[IoThread]) -> io::Res
         false => node.is_protected_from(accepted.addr.ip()).then_some(PROTECTED),
     };
     if let Some(refusal) = refusal {
-        count(&node.stats.connections_refused, 1);
+        count(&node.metrics.stats.connections_refused, 1);
         // The error is sent if the socket takes it at once; the connection is closed anyway.
         let _ = (&accepted.stream).write(refusal);
         return Ok(());
@@ -265,7 +265,7 @@ pub fn start_here(node: &Arc<Node>) -> IoThread {
     let (thread, connections) = connection_queue();
     tokio::spawn(serve_clients(node.clone(), connections, thread.count.clone()));
     // A node without peers has no heartbeats.
-    let clients_max = if node.shard.clustered { SHARED_CLIENTS_MAX } else { usize::MAX };
+    let clients_max = if node.router.is_clustered() { SHARED_CLIENTS_MAX } else { usize::MAX };
     IoThread { is_shared: true, clients_max, ..thread }
 }
 
@@ -284,7 +284,7 @@ async fn serve_clients(
     let exchange = Exchange::new();
     tokio::spawn(exchange.clone().run());
     tokio::spawn(exchange.clone().watch_hangups());
-    tokio::spawn(exchange.clone().send_outgoing(node.shard.batcher.clone()));
+    tokio::spawn(exchange.clone().send_outgoing(node.shard.clone()));
     while let Some(accepted) = connections.recv().await {
         let (node, exchange, count) = (node.clone(), exchange.clone(), count.clone());
         tokio::spawn(async move {

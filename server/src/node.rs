@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use base::Supervisor;
+use base::unix_ms;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use keyspace::Order;
+use metrics::Metrics;
+use metrics::stats::Stats;
 use parking_lot::Mutex;
 use resp::Reply;
-use shard::base::clock::unix_ms;
-use shard::base::measure::{self, heat, recent};
-use shard::base::settings::OutputClass;
-use shard::base::stats::Stats;
-use shard::clock_check::ClockCheck;
-use shard::local_clients::{LocalClients, RequestGrouping};
-use shard::local_shard::LocalShard;
+use routing::Router;
+use routing::{LocalClients, RequestGrouping};
+use shard::ClockCheck;
+use shard::Shard;
 
 use crate::acl::Acl;
 use crate::archive_times::ArchiveTimes;
@@ -26,6 +26,7 @@ use crate::history::History;
 use crate::keyspace_notifications::KeyspaceNotifications;
 use crate::listener::Bound;
 use crate::monitor::Monitors;
+use crate::pause::Pause;
 use crate::pubsub::{ClusterBroadcast, Kind, PubSub};
 use crate::redirect::redirection;
 use crate::session::Clients;
@@ -35,7 +36,15 @@ use crate::tracking::Tracking;
 /// One process: one replica of one shard.
 pub struct Node {
     /// Its replica of its shard.
-    pub shard: Arc<LocalShard>,
+    pub shard: Arc<Shard>,
+    /// Gets requests to the leaders of all shards.
+    pub router: Arc<Router>,
+    /// Its background tasks.
+    pub tasks: Supervisor,
+    /// CLIENT PAUSE.
+    pub pause: Pause,
+    /// Unix time in milliseconds when it started.
+    pub started_at_ms: u64,
     /// What it was started with; `config.settings` may change at run time.
     pub config: Config,
     /// The addresses it listens on.
@@ -60,8 +69,8 @@ pub struct Node {
     pub monitors: Arc<Monitors>,
     /// Sends published messages to the other nodes.
     pub cluster_broadcast: ClusterBroadcast,
-    /// Counters for INFO and metrics.
-    pub stats: Arc<Stats>,
+    /// What it counts and times.
+    pub metrics: Arc<Metrics>,
     /// The last checkpoint, and when this node noticed it.
     pub last_save: Mutex<LastCheckpoint>,
     /// Throughput of the last second.
@@ -80,22 +89,15 @@ impl Node {
     /// Passes the settings to the components that keep copies of them. Called at the start and after every
     /// change.
     pub fn settings_changed(&self) {
-        let eviction = self.config.settings.eviction();
-        let counts = eviction.is_some_and(|by| by.order == Order::LeastFrequentlyUsed);
-        self.shard.keyspace.set_lfu(counts);
-        let events = self.config.settings.events();
-        self.notices.choose(events, self.config.settings.events_of_cluster());
-        self.shard.keyspace.set_notification_classes(events);
-        measure::settings_changed(&self.config.settings);
-        let behind = self.config.settings.output_limit(OutputClass::Replica);
-        self.shard.psync.set_bytes_max(behind.hard_bytes);
-        // A lower `maxmemory` may require evictions.
-        self.shard.batcher.wake();
+        let settings = &self.config.settings;
+        self.notices.choose(settings.events(), settings.events_of_cluster());
+        self.metrics.settings_changed(settings);
+        self.shard.settings_changed();
     }
 
     /// What an operator has to mend although the node may be ready, as the rest of a sentence about it.
     pub fn problem(&self) -> Option<String> {
-        let stranger = self.shard.group.strangers().first().map(|node| {
+        let stranger = self.shard.group().strangers().first().map(|node| {
             format!("belongs to another cluster of this name than node {node}: one of them is on the wrong data folder")
         });
         stranger.or_else(|| ClockCheck::of(&self.shard).problem())
@@ -112,7 +114,7 @@ impl Node {
     /// The addresses of the archives that are known, with the time until which each has all writes of the shard, in
     /// Unix milliseconds. Followers know none: what a backup told them before they lost leadership is old.
     pub fn archives(&self) -> Vec<(String, u64)> {
-        if self.shard.group.leads() { self.archives.all() } else { Vec::new() }
+        if self.shard.group().leads() { self.archives.all() } else { Vec::new() }
     }
 
     /// Clients of this node that are blocked, as by BLPOP.
@@ -123,10 +125,10 @@ impl Node {
     /// The last checkpoint. The first call after a new one records its time. [`Node::sample_throughput`]
     /// calls this every second, so that the time is right to a second.
     pub fn saved(&self) -> LastCheckpoint {
-        let checkpoint = self.shard.group.status().checkpoint;
+        let checkpoint = self.shard.group().status().checkpoint;
         let mut saved = self.last_save.lock();
         if saved.checkpoint != checkpoint {
-            let changes = self.stats.changes_pinned.load(Ordering::Relaxed);
+            let changes = self.metrics.stats.changes_pinned.load(Ordering::Relaxed);
             *saved = LastCheckpoint { checkpoint, at_ms: unix_ms(), changes };
         }
         *saved
@@ -141,7 +143,7 @@ impl Node {
         loop {
             ticks.tick().await;
             let Some(node) = node.upgrade() else { return };
-            let keyspace = node.shard.keyspace.clone();
+            let keyspace = node.shard.keyspace().clone();
             let keys: usize = (0..keyspace.databases()).map(|db| keyspace.len(db)).sum();
             if keys <= KEYS_MAX {
                 let counted = tokio::task::spawn_blocking(move || keyspace.take_census());
@@ -158,9 +160,8 @@ impl Node {
             ticks.tick().await;
             let Some(node) = node.upgrade() else { return };
             node.saved();
-            recent::tick();
-            heat::tick();
-            let Stats { commands, input_bytes, output_bytes, .. } = &*node.stats;
+            node.metrics.tick();
+            let Stats { commands, input_bytes, output_bytes, .. } = &node.metrics.stats;
             let now = [commands, input_bytes, output_bytes].map(|n| n.load(Ordering::Relaxed));
             let Throughput { commands, input_bytes, output_bytes } = &node.throughput;
             for ((throughput, now), before) in

@@ -16,7 +16,7 @@ use base::random::random_u64;
 use bytes::{Buf, BytesMut};
 use keyspace::{Needs, RdbTarget, RdbWriter};
 use resp::{ArgVec, Limits, Parser};
-use shard::psync::{BACKLOG_KEPT, Lost, PING_INTERVAL, Position};
+use shard::{BACKLOG_KEPT, PING_INTERVAL, PsyncLost, PsyncPosition};
 use tokio::task::spawn_blocking;
 
 use crate::admin_service::copies::Copying;
@@ -54,7 +54,7 @@ impl Introduction {
 #[derive(Clone, Debug)]
 pub struct SyncRequest {
     /// Where it wants to continue; `None`: it has nothing.
-    pub position: Option<Position>,
+    pub position: Option<PsyncPosition>,
     /// Whether it understands the reply of PSYNC.
     pub is_psync: bool,
 }
@@ -66,7 +66,7 @@ pub async fn serve(
     request: SyncRequest,
 ) -> Result<(), End> {
     let (node, session) = (&dispatch.node, &dispatch.session);
-    let (client, feed) = (session.client.id, &node.shard.psync);
+    let (client, feed) = (session.client.id, node.shard.psync());
     let target = session.replica.target();
     let mut follower = Follower { stream, node, client, can: target.has(), acks: Acks::default() };
     let result = match request.position {
@@ -84,7 +84,7 @@ pub async fn serve(
         tokio::spawn(async move {
             tokio::time::sleep(BACKLOG_KEPT).await;
             if let Some(node) = node.upgrade() {
-                node.shard.psync.end_unused();
+                node.shard.psync().end_unused();
             }
         });
     }
@@ -130,7 +130,7 @@ impl Follower<'_> {
         self.follow(position).await
     }
 
-    async fn send(&mut self, mut file: File, position: &Position) -> Result<(), End> {
+    async fn send(&mut self, mut file: File, position: &PsyncPosition) -> Result<(), End> {
         loop {
             let read = spawn_blocking(move || {
                 let mut piece = Vec::with_capacity(PIECE_BYTES);
@@ -147,8 +147,8 @@ impl Follower<'_> {
     }
 
     /// Sends the stream from a position on.
-    async fn follow(&mut self, mut position: Position) -> Result<(), End> {
-        let feed = &self.node.shard.psync;
+    async fn follow(&mut self, mut position: PsyncPosition) -> Result<(), End> {
+        let feed = self.node.shard.psync();
         loop {
             match feed.next(self.client, &mut position, self.can) {
                 Ok(part) if part.is_empty() => {}
@@ -172,10 +172,10 @@ impl Follower<'_> {
     }
 
     /// Writes all bytes, unless the follower loses its place meanwhile.
-    async fn write(&mut self, bytes: &[u8], position: &Position) -> Result<(), End> {
+    async fn write(&mut self, bytes: &[u8], position: &PsyncPosition) -> Result<(), End> {
         let mut out = BytesMut::from(bytes);
         while !self.stream.write_some(&mut out, self.node).await? {
-            if let Some(lost) = self.node.shard.psync.lost(position, self.can) {
+            if let Some(lost) = self.node.shard.psync().lost(position, self.can) {
                 return Err(ended(lost));
             }
         }
@@ -183,11 +183,13 @@ impl Follower<'_> {
     }
 }
 
-fn ended(lost: Lost) -> End {
+fn ended(lost: PsyncLost) -> End {
     let why = match lost {
-        Lost::Ended => "slots have moved, or this replica's data were replaced",
-        Lost::TooSlow => "it is further behind than client-output-buffer-limit allows for replicas",
-        Lost::TooOld => "it does not know a type of data that is in use now",
+        PsyncLost::Ended => "slots have moved, or this replica's data were replaced",
+        PsyncLost::TooSlow => {
+            "it is further behind than client-output-buffer-limit allows for replicas"
+        }
+        PsyncLost::TooOld => "it does not know a type of data that is in use now",
     };
     tracing::warn!("disconnected a server that followed by PSYNC: {why}");
     End::Closed
@@ -198,14 +200,13 @@ async fn copy(
     node: Arc<Node>,
     client: u64,
     target: RdbTarget,
-) -> Result<(File, u64, Position), String> {
+) -> Result<(File, u64, PsyncPosition), String> {
     let new_id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), client as u32);
     let copying = Copying::begin(&node);
     let shard = &node.shard;
-    let (pin, position) =
-        shard.psync.snapshot(&shard.keyspace, &shard.tracking, (client, new_id)).await;
+    let (pin, position) = shard.psync_snapshot(client, new_id).await;
     let slots = copying.slots(&node)?;
-    let writer = RdbWriter::new(pin, shard.keyspace.databases(), slots, target);
+    let writer = RdbWriter::new(pin, shard.keyspace().databases(), slots, target);
     let written = spawn_blocking(move || {
         let folder = &node.config.data_dir;
         write_file(writer, &folder.join(format!("psync-{client}.rdb")))

@@ -12,12 +12,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::unix_ms;
 use cluster::topology::Side;
 use keyspace::Args;
 use resp::Reply;
-use shard::base::clock::unix_ms;
-use shard::base::settings::Redirect;
-use shard::local_clients::RequestGrouping;
+use routing::RequestGrouping;
+use settings::Redirect;
 
 use crate::node::Node;
 use crate::session::Client;
@@ -41,7 +41,7 @@ pub fn redirection(
     shard: u32,
     grouping: RequestGrouping,
 ) -> Option<Reply<'static>> {
-    let is_ours = shard == node.shard.id;
+    let is_ours = shard == node.shard.id();
     let is_served_here = || {
         !node.drain.has_begun() && !client.is_some_and(|c| knows_former_leader(node, c, grouping))
     };
@@ -49,15 +49,15 @@ pub fn redirection(
         return None;
     }
     let has_no_other_leader =
-        || node.shard.group.leader().is_none_or(|leader| leader == node.shard.node_id);
+        || node.shard.group().leader().is_none_or(|leader| leader == node.router.node_id());
     if is_ours && (grouping == RequestGrouping::Transaction || has_no_other_leader()) {
         return None;
     }
     let may_be_unknown = match node.drain.has_begun() {
         true => node.drain.is_younger_than(DRAIN_GRACE),
         false => {
-            node.shard.topology().migration().is_some()
-                || node.shard.meta.topology.is_younger_than(TOPOLOGY_GRACE)
+            node.router.topology().migration().is_some()
+                || node.router.meta().topology.is_younger_than(TOPOLOGY_GRACE)
         }
     };
     // The segments of tasks, and of other nodes' clients, have no client here.
@@ -73,7 +73,7 @@ fn knows_former_leader(node: &Node, client: &Client, grouping: RequestGrouping) 
     // Nothing has told the client until a single command is redirected, so its other commands wait for that.
     let grace =
         if grouping == RequestGrouping::Alone { TOPOLOGY_GRACE } else { 2 * TOPOLOGY_GRACE };
-    node.shard.blocked.led_until_ms().is_some_and(|led_until_ms| {
+    node.shard.led_until_ms().is_some_and(|led_until_ms| {
         client.connected_at_ms < led_until_ms
             && !client.readonly.load(Ordering::Relaxed)
             && u128::from(unix_ms().saturating_sub(led_until_ms)) > grace.as_millis()
@@ -83,11 +83,11 @@ fn knows_former_leader(node: &Node, client: &Client, grouping: RequestGrouping) 
 /// The `MOVED` reply that names the leader of a slot's shard. `None`: clients on that side cannot reach
 /// it.
 fn moved(node: &Node, slot: u16, shard: u32, side: Side) -> Option<Reply<'static>> {
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     if topology.shard(shard).is_none() {
         return Some(Reply::error("CLUSTERDOWN Hash slot not served"));
     }
-    let address = topology.client_address(shard, node.shard.leader_of(shard), side)?;
+    let address = topology.client_address(shard, node.router.leader_of(shard), side)?;
     // An IPv6 address has no brackets here: clients split at the last colon.
     Some(Reply::Error(format!("MOVED {slot} {}:{}", address.host, address.port).into()))
 }

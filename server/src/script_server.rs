@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use keyspace::Args;
 use keyspace::script::{Published, WRONG_COUNT};
 use resp::Reply;
-use shard::scripts::ScriptServer;
-use shard::user_name::ScriptUser;
+use shard::ScriptServer;
+use shard::ScriptUser;
 
 use crate::acl;
 use crate::commands::{self, Row, ServerCommand, ServerRun};

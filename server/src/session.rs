@@ -14,10 +14,10 @@ use futures::FutureExt;
 use keyspace::Spec;
 use parking_lot::Mutex;
 use resp::Protocol;
-use shard::base::settings::Settings;
-use shard::blocked::Ticket;
-use shard::user_name::{ScriptUser, UserName};
-use shard::watch::Watch;
+use settings::Settings;
+use shard::Ticket;
+use shard::Watch;
+use shard::{ScriptUser, UserName};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 

@@ -12,10 +12,10 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::Message as _;
 use raft::Level;
-use shard::base::settings::shared::SHARED;
-use shard::base::settings::{Id, Settings};
-use shard::meta::{ChangeError, UPGRADE_UNFINISHED};
-use shard::upgrade::ask_status;
+use routing::upgrade::ask_status;
+use routing::{ChangeError, UPGRADE_UNFINISHED};
+use settings::shared::SHARED;
+use settings::{Id, Settings};
 
 use crate::acl;
 use crate::node::Node;
@@ -62,14 +62,18 @@ fn entry(settings: &Settings, id: Id) -> (String, Arc<[u8]>) {
 /// The cluster's settings once it knows this node's file.
 fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
     // A node with data has run with its value, and is being upgraded. It must not get a limit that its data exceed.
-    let has_run = !node.shard.group.began_empty();
+    let has_run = !node.shard.group().began_empty();
     let bytes = |text: &[u8]| {
         str::from_utf8(text).ok()?.parse::<u64>().ok().map(|bytes| bytes.wrapping_sub(1))
     };
     let prevails = |name: &str, own: &[u8], in_force: &[u8]| {
         has_run && name == Id::Maxmemory.row().name && bytes(own) > bytes(in_force)
     };
-    topology.settings().with_file(node.shard.node_id, &node.shared_settings.file.lock(), prevails)
+    topology.settings().with_file(
+        node.router.node_id(),
+        &node.shared_settings.file.lock(),
+        prevails,
+    )
 }
 
 /// Applies the users and settings of a topology.
@@ -98,8 +102,8 @@ pub fn apply(node: &Node, topology: &Topology) {
 
 /// Whether the meta group is known to take settings.
 pub fn is_possible(node: &Node) -> bool {
-    node.shard.clustered
-        && (node.shard.group.level() >= LEVEL || node.shard.topology().settings().version > 0)
+    node.router.is_clustered()
+        && (node.shard.group().level() >= LEVEL || node.router.topology().settings().version > 0)
 }
 
 /// Changes the cluster's settings, and returns the epoch after that.
@@ -109,9 +113,9 @@ async fn change(
 ) -> Result<u64, ChangeError> {
     let mut refusal = ChangeError::Unavailable;
     for _ in 0..ATTEMPTS_MAX {
-        let mut changes = node.shard.meta.topology.changes();
+        let mut changes = node.router.meta().topology.changes();
         let topology = changes.borrow_and_update().clone();
-        match node.shard.meta.change(&Change::SetSettings(edit(&topology))).await {
+        match node.router.meta().change(&Change::SetSettings(edit(&topology))).await {
             Ok(epoch) => return Ok(epoch),
             Err(ChangeError::Unavailable) => return Err(ChangeError::Unavailable),
             Err(refused) => refusal = refused,
@@ -136,7 +140,7 @@ pub async fn set(node: Arc<Node>, values: Values) -> Result<(), String> {
         Err(why) => {
             // This node returns to the cluster's values. If the change was made all the same, it arrives as any other.
             node.shared_settings.applied.lock().extend(values);
-            apply(&node, &node.shard.topology());
+            apply(&node, &node.router.topology());
             return Err(format!("UNKNOWN the cluster's settings may not have been changed: {why}"));
         }
     }
@@ -152,7 +156,7 @@ pub fn present_values(settings: &Settings, names: &[String]) -> Values {
 /// CONFIG REWRITE has written the values in force to the file. They must not count as a change at the next start, when the
 /// cluster may have others.
 pub fn file_was_rewritten(node: &Arc<Node>) {
-    if !node.shard.clustered {
+    if !node.router.is_clustered() {
         return;
     }
     let (settings, mut file) = (&node.config.settings, node.shared_settings.file.lock());
@@ -166,8 +170,8 @@ pub fn file_was_rewritten(node: &Arc<Node>) {
 
 /// Tells the cluster what this node's file says, if that is news and possible. Returns whether the cluster knows it.
 pub async fn report_file(node: &Node) -> bool {
-    let topology = node.shard.topology();
-    if !node.shard.meta.topology.is_confirmed() {
+    let topology = node.router.topology();
+    if !node.router.meta().topology.is_confirmed() {
         return false;
     }
     if with_own_file(node, &topology).says(topology.settings()) {
@@ -185,7 +189,7 @@ pub async fn keep_reporting_file(node: Weak<Node>) {
     loop {
         let Some(node) = node.upgrade() else { return };
         if report_file(&node).await {
-            let in_force = with_own_file(&node, &node.shard.topology()).values;
+            let in_force = with_own_file(&node, &node.router.topology()).values;
             let file = node.shared_settings.file.lock().clone();
             for (name, _) in
                 file.iter().filter(|(name, own)| in_force.get(*name).is_some_and(|now| now != *own))
@@ -205,10 +209,10 @@ pub async fn keep_reporting_file(node: Weak<Node>) {
 pub async fn wait_for_password(node: &Node) {
     let mut has_said_why = false;
     while node.acl.users().default.is_open() {
-        let topology = node.shard.topology();
+        let topology = node.router.topology();
         let others = topology.replicas().map(|(_, replica)| replica.node_id);
-        let others = others.filter(|id| *id != node.shard.node_id);
-        let answers = join_all(others.map(|id| ask_status(&node.shard, id))).await;
+        let others = others.filter(|id| *id != node.router.node_id());
+        let answers = join_all(others.map(|id| ask_status(&node.router, id))).await;
         let Some(other) = answers.into_iter().flatten().find(|status| status.needs_login) else {
             return;
         };

@@ -111,7 +111,7 @@ impl TrackingProgress {
 }
 
 /// For a shard without clients: in tests, and while a backup is restored.
-pub struct NoClients;
+pub(crate) struct NoClients;
 
 impl ClientNotifier for NoClients {
     fn notify(&self, _: &ClientEvents, _: bool) {}

@@ -9,8 +9,8 @@ use keyspace::Keyspace;
 use keyspace::command::BUDGETS;
 use keyspace::entry::EntryWriter;
 
-use crate::base::long_work;
-use crate::base::settings::Settings;
+use base::long_work;
+use settings::Settings;
 
 /// Evicts another thousandth of the limit, so that not every batch has to evict.
 const EXTRA_ONE_IN: u64 = 1_000;
@@ -31,7 +31,7 @@ const BYTES_PER_KEY: usize = 10;
 const KEYS_PER_COMMAND: usize = 1_000;
 
 /// The input of the decision.
-pub struct Evictor<'a> {
+pub(crate) struct Evictor<'a> {
     /// The data.
     pub keyspace: &'a Keyspace,
     /// The limit and the policy.
@@ -45,7 +45,7 @@ pub struct Evictor<'a> {
 impl Evictor<'_> {
     /// Writes the deletion of enough keys to `writer` for `coming` more bytes to fit. Returns the
     /// number of records. `may_evict`: whether a slot's keys can be evicted.
-    pub fn make_room(
+    pub(crate) fn make_room(
         &self,
         coming: usize,
         may_evict: &dyn Fn(u16) -> bool,
@@ -84,7 +84,7 @@ impl Evictor<'_> {
 }
 
 /// Whether a shard's data and another `extra_bytes` exceed `maxmemory`, and nothing may be evicted.
-pub fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> bool {
+pub(crate) fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> bool {
     let limit = settings.maxmemory_bytes();
     limit > 0
         && (keyspace.data_bytes() + extra_bytes) as u64 > limit
@@ -92,7 +92,7 @@ pub fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usize) -> 
 }
 
 /// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a limit.
-pub fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
+pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
     let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0)?;
     match settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction)) {
         true => Some(limit),
@@ -101,7 +101,7 @@ pub fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
 }
 
 /// The limit of [`Keyspace::growth`] for the next entry.
-pub fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
+pub(crate) fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
     let room = room_bytes(settings, keyspace).filter(|_| keyspace.level() >= BUDGETS)?;
     Some(keyspace.growth().saturating_add(room))
 }

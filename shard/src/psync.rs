@@ -75,7 +75,7 @@ pub struct Follower {
 
 /// Where a server is in a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct PsyncPosition {
     /// The stream's id.
     pub id: String,
     /// Bytes of it that the server has.
@@ -84,7 +84,7 @@ pub struct Position {
 
 /// Why a server cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum PsyncLost {
     /// The stream has ended.
     Ended,
     /// It was too slow, and the next bytes are no longer kept.
@@ -162,7 +162,7 @@ impl PsyncFeed {
         keyspace: &Arc<Keyspace>,
         progress: &TrackingProgress,
         (client, new_id): (u64, String),
-    ) -> (Pin, Position) {
+    ) -> (Pin, PsyncPosition) {
         self.is_on.store(true, Ordering::SeqCst);
         // An entry that is being applied may not have seen that.
         let begun = progress.reached_index();
@@ -182,13 +182,13 @@ impl PsyncFeed {
         if backlog.id.is_empty() {
             backlog.id = new_id;
         }
-        let position = Position { id: backlog.id.clone(), offset: backlog.end };
+        let position = PsyncPosition { id: backlog.id.clone(), offset: backlog.end };
         backlog.place(client, position.offset);
         (pin, position)
     }
 
     /// Gives a server that can do this much its place back, if the stream still has what follows.
-    pub fn resume(&self, client: u64, position: &Position, can: Needs) -> bool {
+    pub fn resume(&self, client: u64, position: &PsyncPosition, can: Needs) -> bool {
         let mut backlog = self.backlog.lock();
         let is_kept = !backlog.id.is_empty()
             && position.offset <= backlog.end
@@ -200,7 +200,12 @@ impl PsyncFeed {
     }
 
     /// The next part of the stream for a follower that can do this much; empty if there is none yet.
-    pub fn next(&self, client: u64, position: &mut Position, can: Needs) -> Result<Bytes, Lost> {
+    pub fn next(
+        &self,
+        client: u64,
+        position: &mut PsyncPosition,
+        can: Needs,
+    ) -> Result<Bytes, PsyncLost> {
         let mut backlog = self.backlog.lock();
         if let Some(lost) = backlog.lost(position, can) {
             return Err(lost);
@@ -212,7 +217,7 @@ impl PsyncFeed {
     }
 
     /// Resolves when the backlog may have more than `position`.
-    pub async fn grown(&self, position: &Position) {
+    pub async fn grown(&self, position: &PsyncPosition) {
         let mut changed = std::pin::pin!(self.changed.notified());
         changed.as_mut().enable();
         let has_changed = {
@@ -243,7 +248,7 @@ impl PsyncFeed {
     }
 
     /// Why a follower at this position cannot continue, if so.
-    pub fn lost(&self, position: &Position, can: Needs) -> Option<Lost> {
+    pub fn lost(&self, position: &PsyncPosition, can: Needs) -> Option<PsyncLost> {
         self.backlog.lock().lost(position, can)
     }
 
@@ -269,14 +274,14 @@ impl PsyncFeed {
 }
 
 impl Backlog {
-    fn lost(&self, position: &Position, can: Needs) -> Option<Lost> {
+    fn lost(&self, position: &PsyncPosition, can: Needs) -> Option<PsyncLost> {
         let is_needed = |end: u64| position.offset < end;
         let needs_more = (is_needed(self.field_expiries) && !can.field_expiries)
             || (is_needed(self.modules) && !can.modules);
         match () {
-            () if self.id != position.id => Some(Lost::Ended),
-            () if is_needed(self.start) => Some(Lost::TooSlow),
-            () => needs_more.then_some(Lost::TooOld),
+            () if self.id != position.id => Some(PsyncLost::Ended),
+            () if is_needed(self.start) => Some(PsyncLost::TooSlow),
+            () => needs_more.then_some(PsyncLost::TooOld),
         }
     }
 
@@ -316,8 +321,8 @@ mod tests {
         feed
     }
 
-    fn at(offset: u64) -> Position {
-        Position { id: "one".into(), offset }
+    fn at(offset: u64) -> PsyncPosition {
+        PsyncPosition { id: "one".into(), offset }
     }
 
     const ALL: Needs = Needs { field_expiries: true, modules: true };
@@ -327,16 +332,16 @@ mod tests {
         let feed = feed();
         feed.append(b"first"[..].into(), Needs::default());
         assert!(feed.resume(1, &at(2), ALL) && !feed.resume(1, &at(6), ALL));
-        assert!(!feed.resume(1, &Position { id: "other".into(), offset: 2 }, ALL));
+        assert!(!feed.resume(1, &PsyncPosition { id: "other".into(), offset: 2 }, ALL));
         let mut position = at(2);
         assert_eq!(feed.next(1, &mut position, ALL), Ok(Bytes::from_static(b"rst")));
         assert_eq!(feed.next(1, &mut position, ALL), Ok(Bytes::new()));
         feed.append(b"x"[..].into(), Needs { modules: true, ..Needs::default() });
-        assert_eq!(feed.next(1, &mut position, Needs::default()), Err(Lost::TooOld));
+        assert_eq!(feed.next(1, &mut position, Needs::default()), Err(PsyncLost::TooOld));
         assert!(!feed.resume(1, &position, Needs::default()));
         assert_eq!(feed.next(1, &mut position, ALL), Ok(Bytes::from_static(b"x")));
         feed.end();
-        assert_eq!(feed.next(1, &mut position, ALL), Err(Lost::Ended));
+        assert_eq!(feed.next(1, &mut position, ALL), Err(PsyncLost::Ended));
         assert!(!feed.resume(1, &position, ALL));
     }
 
@@ -352,7 +357,7 @@ mod tests {
         // It has one part, and needs the next seven.
         feed.set_bytes_max(6 * part);
         feed.append(b"y"[..].into(), Needs::default());
-        assert_eq!(feed.next(1, &mut at(part), ALL), Err(Lost::TooSlow));
+        assert_eq!(feed.next(1, &mut at(part), ALL), Err(PsyncLost::TooSlow));
         assert!(feed.resume(2, &at(8 * part), ALL));
     }
 }

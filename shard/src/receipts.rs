@@ -19,26 +19,15 @@ use parking_lot::Mutex;
 use raft::Level;
 use resp::Protocol;
 
-use crate::segment::Segment;
+use crate::request::{Receipt, Request, Response, Segment};
 
 /// The feature level from which on entries have a fence and receipts.
-pub const LEVEL: Level = 3;
-
-/// Identifies a forwarded request in the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Receipt {
-    /// The request.
-    pub id: RequestId,
-    /// It is executed in this term or never.
-    pub term: u64,
-}
+pub(crate) const LEVEL: Level = 3;
 
 /// The forwarded requests in flight. Bounded, since a connection has at most one.
-pub struct Receipts {
+pub(crate) struct Receipts {
     boot: u64,
     last_number: AtomicU64,
-    /// The last entry with a forwarded request that was answered.
-    answered_index: AtomicU64,
     /// Number of expected requests, so that apply skips an entry's receipts while there are none.
     count: AtomicUsize,
     /// By number.
@@ -54,8 +43,8 @@ enum Progress {
 
 /// What the log says about a request.
 pub enum Verdict {
-    /// It was executed, and this segment has its replies.
-    Executed(Box<Segment>),
+    /// It was executed, with this response.
+    Executed(Response),
     /// It was executed and its replies are lost, or a snapshot has replaced the entries that would tell.
     Lost,
 }
@@ -69,21 +58,15 @@ pub struct Expectation<'a> {
 
 impl Receipts {
     /// `boot`: a random number that identifies this process.
-    pub fn new(boot: u64) -> Receipts {
+    pub(crate) fn new(boot: u64) -> Receipts {
         let (last_number, count) = (AtomicU64::new(0), AtomicUsize::new(0));
-        Receipts {
-            boot,
-            last_number,
-            answered_index: AtomicU64::new(0),
-            count,
-            expected: Mutex::default(),
-        }
+        Receipts { boot, last_number, count, expected: Mutex::default() }
     }
 
-    /// Expects a segment that is about to be sent to the leader of `term`.
-    pub fn expect(&self, segment: &Segment, term: u64) -> Expectation<'_> {
+    /// Expects a request that is about to be sent to the leader of `term`.
+    pub(crate) fn expect(&self, request: &Request, term: u64) -> Expectation<'_> {
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
-        let open = Progress::Open(Some(segment.without_writes()));
+        let open = Progress::Open(Some(Segment::of(request.without_writes())));
         let mut expected = self.expected.lock();
         expected.insert(number, open);
         self.count.store(expected.len(), Ordering::Release);
@@ -92,43 +75,35 @@ impl Receipts {
     }
 
     /// Whether any request is expected.
-    pub fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         self.count.load(Ordering::Acquire) > 0
     }
 
-    /// Notes that the request in the entry at `index` was answered.
-    pub fn note_answered(&self, index: u64) {
-        self.answered_index.fetch_max(index, Ordering::Relaxed);
-    }
-
-    /// The last such entry. This replica may not have applied it yet.
-    pub fn answered_index(&self) -> u64 {
-        self.answered_index.load(Ordering::Relaxed)
-    }
-
     /// The client of an expected request, or 0.
-    pub fn client(&self, number: u64) -> u64 {
+    pub(crate) fn client(&self, number: u64) -> u64 {
         match self.expected.lock().get(&number) {
-            Some(Progress::Open(Some(segment))) => segment.client,
+            Some(Progress::Open(Some(segment))) => segment.request.client,
             _ => 0,
         }
     }
 
     /// Whether this process forwarded a request.
-    pub fn is_own(&self, id: RequestId) -> bool {
+    pub(crate) fn is_own(&self, id: RequestId) -> bool {
         id.boot == self.boot
     }
 
     /// The protocol for the reply of a blocked request; `None`: it is not expected, or wants no reply.
-    pub fn encoding(&self, number: u64) -> Option<Protocol> {
+    pub(crate) fn encoding(&self, number: u64) -> Option<Protocol> {
         match self.expected.lock().get(&number)? {
-            Progress::Open(Some(segment)) if !segment.is_silent() => Some(segment.protocol),
+            Progress::Open(Some(segment)) if !segment.request.is_silent() => {
+                Some(segment.request.protocol)
+            }
             _ => None,
         }
     }
 
     /// Lends an expected request's segment to apply, which then calls [`Receipts::reopen`] or [`Receipts::settle`].
-    pub fn take(&self, number: u64) -> Option<Box<Segment>> {
+    pub(crate) fn take(&self, number: u64) -> Option<Box<Segment>> {
         match self.expected.lock().get_mut(&number)? {
             Progress::Open(segment) => segment.take(),
             Progress::Settled(_) => None,
@@ -136,12 +111,12 @@ impl Receipts {
     }
 
     /// Takes back a segment whose command found nothing, and is blocked now.
-    pub fn reopen(&self, number: u64, segment: Box<Segment>) {
+    pub(crate) fn reopen(&self, number: u64, segment: Box<Segment>) {
         self.advance(number, Progress::Open(Some(segment)));
     }
 
     /// Notes what became of a request, if it is still expected.
-    pub fn settle(&self, number: u64, verdict: Verdict) {
+    pub(crate) fn settle(&self, number: u64, verdict: Verdict) {
         self.advance(number, Progress::Settled(verdict));
     }
 
@@ -152,7 +127,7 @@ impl Receipts {
     }
 
     /// Called before a snapshot replaces the state.
-    pub fn lose_all(&self) {
+    pub(crate) fn lose_all(&self) {
         #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
         for progress in self.expected.lock().values_mut() {
             if let Progress::Open(_) = progress {

@@ -9,15 +9,10 @@ use cluster::migration::{SlotSet, Step};
 use keyspace::entry::EntryReader;
 use keyspace::slot::SLOTS;
 use keyspace::{Keyspace, RdbTarget, RdbWriter};
-use raft::{ArchivedEntry, Level, Position, Trouble, UnitId};
+use raft::{ArchivedEntry, Level, Position, StorageError, UnitId};
 
-use crate::base::settings::Settings;
-use crate::batch::Batcher;
-use crate::blocked::Blocked;
-use crate::client_events::NoClients;
-use crate::consistency::Consistency;
-use crate::machine::ShardMachine;
-use crate::migration::{SlotState, Slots};
+use crate::apply::ShardMachine;
+use crate::slots::{SlotState, Slots};
 
 /// When an entry was proposed, in Unix milliseconds; `None`: it does not say.
 pub fn time_of(payload: &Bytes) -> Option<u64> {
@@ -41,17 +36,17 @@ impl Replay {
         databases: u8,
         (at, level): (Position, Level),
         units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
-    ) -> Result<Replay, Trouble> {
-        let keyspace = Arc::new(Keyspace::new(databases));
+    ) -> Result<Replay, StorageError> {
         let slots = if is_clustered { Slots::clustered() } else { Slots::standalone() };
-        let slots = Arc::new(slots);
-        let machine = machine(&keyspace, &slots);
+        // No entry is this process' own, so nobody waits for its replies.
+        let machine = ShardMachine::new(0, (databases, slots), Arc::default(), Arc::default());
+        let (keyspace, slots) = (machine.keyspace.clone(), machine.slots.clone());
         let entries = raft::Replay::begin(Arc::new(machine), at, level, units)?;
         Ok(Replay { entries, keyspace, slots })
     }
 
     /// Applies the next entry.
-    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), Trouble> {
+    pub fn apply(&mut self, entry: &ArchivedEntry) -> Result<(), StorageError> {
         self.entries.apply(entry)
     }
 
@@ -78,26 +73,5 @@ impl Replay {
         let owned = self.slots().iter().map(|state| *state != SlotState::Foreign).collect();
         let pin = self.keyspace.pin(None);
         RdbWriter::new(pin, self.keyspace.databases(), owned, RdbTarget::default())
-    }
-}
-
-/// A replica's machine without clients.
-fn machine(keyspace: &Arc<Keyspace>, slots: &Arc<Slots>) -> ShardMachine {
-    let blocked = Arc::<Blocked>::default();
-    let settings = Arc::new(Settings::default());
-    // No entry is this process' own, so nobody waits for its replies.
-    let batcher =
-        Batcher::new(0, settings, Arc::clone(&blocked), Arc::clone(slots), Arc::clone(keyspace));
-    ShardMachine {
-        keyspace: Arc::clone(keyspace),
-        batcher: Arc::new(batcher),
-        watches: Arc::default(),
-        blocked,
-        slots: Arc::clone(slots),
-        tracking: Arc::default(),
-        notifier: Arc::new(NoClients),
-        psync: Arc::default(),
-        consistency: Arc::new(Consistency::new(Arc::clone(keyspace), Arc::clone(slots))),
-        stats: Arc::default(),
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use raft::{Group, uptime};
 use tokio::runtime::Handle;
 
-use crate::base::settings::Settings;
+use settings::Settings;
 
 /// Measurements within the longest lag allowed. The measured lag exceeds the real one by up to two intervals.
 const MEASUREMENTS: u32 = 16;
@@ -23,7 +23,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(5);
 const INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 /// See the module's documentation.
-pub struct ReplicaLag {
+pub(crate) struct ReplicaLag {
     settings: Arc<Settings>,
     group: Group,
     runtime: Handle,
@@ -35,13 +35,13 @@ pub struct ReplicaLag {
 
 impl ReplicaLag {
     /// `runtime` runs the measurements.
-    pub fn new(settings: Arc<Settings>, group: Group, runtime: Handle) -> ReplicaLag {
+    pub(crate) fn new(settings: Arc<Settings>, group: Group, runtime: Handle) -> ReplicaLag {
         let (is_measured, current_ms) = Default::default();
         ReplicaLag { settings, group, runtime, is_measured, current_ms }
     }
 
     /// Whether READONLY clients may read this replica's data.
-    pub fn allows_reads(self: &Arc<Self>) -> bool {
+    pub(crate) fn allows_reads(self: &Arc<Self>) -> bool {
         let lag_ms_max = self.settings.replica_lag_ms_max();
         if lag_ms_max == 0 {
             return true;

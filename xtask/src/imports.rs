@@ -1,5 +1,5 @@
 //! Compares the tables in ARCHITECTURE.md with the code: which crate may depend on which, according to
-//! `cargo metadata`, and which module of a crate may import which.
+//! `cargo metadata`. Also checks that the modules of some crates form no circle.
 //!
 //! Each is a Markdown table after a marker comment. A dependency that the tables do not allow is an
 //! error, and so is a row for a crate or module that does not exist. Unused permissions are fine.
@@ -12,7 +12,9 @@ use crate::shell::{TaskResult, cargo, command, output, read, root};
 
 const IMPORTS_MARKER: &str = "<!-- table: imports -->";
 const FENCES_MARKER: &str = "<!-- table: fences -->";
-const FLOORS_MARKER: &str = "<!-- table: floors -->";
+
+/// The crates whose modules must not import each other in a circle. A folder counts as one module.
+const ACYCLIC: [&str; 3] = ["shard", "routing", "server"];
 
 /// A crate of the workspace, and the names of the packages that it depends on, including for tests.
 struct Member {
@@ -53,58 +55,65 @@ pub(crate) fn check() -> TaskResult {
             }
         }
     }
-    check_floors(&text, &mut wrong)?;
+    for name in ACYCLIC {
+        let circle = find_circle(&module_imports(name)?);
+        wrong.extend(
+            circle.map(|circle| {
+                format!("modules of `{name}` form a circle: {}", circle.join(" -> "))
+            }),
+        );
+    }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
 }
 
-/// Notes every `crate::` path that leads to a higher floor.
-fn check_floors(text: &str, wrong: &mut Vec<String>) -> TaskResult {
-    let floors = Floors::of(rows(text, FLOORS_MARKER)?);
-    let files = output(command("git").args(["ls-files", "-co", "--exclude-standard", "*.rs"]))?;
-    let files: Vec<&str> = files
-        .lines()
-        .filter(|file| root().join(file).exists() && floors.get(file).is_some())
-        .collect();
-    let exists = |module: &str| files.iter().any(|file| contains(module, file));
-    for (module, _) in floors.0.iter().filter(|(module, _)| !exists(module)) {
-        wrong.push(format!("the table of floors names `{module}`, which does not exist"));
+/// The modules at the top of a crate, each with the names that it imports from there.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+fn module_imports(name: &str) -> TaskResult<Imports> {
+    let source = format!("{name}/src/");
+    let files = output(command("git").args(["ls-files", "-co", "--exclude-standard", &source]))?;
+    let is_code =
+        |file: &&str| file.ends_with(".rs") && !is_test(file) && root().join(file).exists();
+    let mut imports = Imports::new();
+    for file in files.lines().filter(is_code) {
+        let path = &file[source.len()..file.len() - ".rs".len()];
+        let module = path.split('/').next().unwrap_or(path);
+        // In a file at the top, and in a folder's `mod.rs`, `super` is the crate.
+        let is_top = path == module || path.strip_prefix(module) == Some("/mod");
+        let code = read(&root().join(file))?;
+        let code = if is_top { code.replace("super::", "crate::") } else { code };
+        let others = imported(&code).into_iter().filter(|other| other != module);
+        imports.entry(module.to_owned()).or_default().extend(others);
     }
-    for file in files.iter().filter(|file| !is_test(file)) {
-        let Some((source, _)) = file.split_once("/src/") else { continue };
-        for name in imported(&read(&root().join(file))?) {
-            let module = format!("{source}/src/{name}");
-            // What is not a module is an item of the crate's root.
-            let root_file = || format!("{source}/src/lib.rs");
-            let module = if exists(&module) { module } else { root_file() };
-            if floors.get(&module) > floors.get(file) {
-                wrong.push(format!("`{file}` imports `crate::{name}` from a higher floor"));
-            }
+    // What is not a module is an item of the crate's root.
+    let modules: BTreeSet<String> = imports.keys().cloned().collect();
+    let module_of =
+        |name: &String| if modules.contains(name) { name.clone() } else { "lib".into() };
+    for (module, names) in &mut imports {
+        *names = names.iter().map(module_of).filter(|other| other != module).collect();
+    }
+    Ok(imports)
+}
+
+/// Some modules that import each other in turn, with the first one again at the end.
+fn find_circle(imports: &Imports) -> Option<Vec<String>> {
+    // Only circles and what leads to them remain.
+    let mut left = imports.clone();
+    let is_leaf = |left: &Imports, module: &String| {
+        left[module].iter().all(|other| !left.contains_key(other))
+    };
+    while let Some(leaf) = left.keys().find(|module| is_leaf(&left, module)).cloned() {
+        left.remove(&leaf);
+    }
+    let mut path = vec![left.keys().next()?.clone()];
+    loop {
+        let next = left[path.last()?].iter().find(|other| left.contains_key(*other))?.clone();
+        let seen = path.iter().position(|module| *module == next);
+        path.push(next);
+        if let Some(first) = seen {
+            return Some(path.split_off(first));
         }
     }
-    Ok(())
-}
-
-/// Folders and modules with their floors, 0 being the lowest.
-struct Floors(Vec<(String, usize)>);
-
-impl Floors {
-    fn of(rows: Vec<Row>) -> Floors {
-        let of_row = |(floor, row): (usize, Row)| row.0.into_iter().map(move |name| (name, floor));
-        Floors(rows.into_iter().enumerate().flat_map(of_row).collect())
-    }
-
-    /// The floor of a file or module: that of the longest name that contains it.
-    fn get(&self, path: &str) -> Option<usize> {
-        let containing = self.0.iter().filter(|(module, _)| contains(module, path));
-        containing.max_by_key(|(module, _)| module.len()).map(|(_, floor)| *floor)
-    }
-}
-
-/// Whether a folder or module contains a file or module, or is the same.
-fn contains(module: &str, path: &str) -> bool {
-    let name = |path: &str| path.strip_suffix(".rs").unwrap_or(path).to_owned();
-    let rest = name(path).strip_prefix(&name(module)).map(str::to_owned);
-    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Whether a file is compiled only for tests.
@@ -222,13 +231,13 @@ mod tests {
     }
 
     #[test]
-    fn a_module_is_on_the_floor_of_the_longest_name_that_contains_it() {
-        let row =
-            |names: &[&str]| (names.iter().map(|&name| name.to_owned()).collect(), Vec::new());
-        let floors =
-            Floors::of(vec![row(&["s/src/base"]), row(&["s/src"]), row(&["s/src/cli.rs"])]);
-        let all =
-            ["s/src/base/a.rs", "s/src/baseless.rs", "s/src/cli", "s/src/cli/a.rs", "t/src/a.rs"];
-        assert_eq!(all.map(|path| floors.get(path)), [Some(0), Some(1), Some(2), Some(2), None]);
+    fn a_circle_is_found_behind_other_modules() {
+        let imports = |edges: &[(&str, &str)]| -> Imports {
+            let names = |names: &str| names.split_whitespace().map(String::from).collect();
+            edges.iter().map(|(module, others)| ((*module).to_owned(), names(others))).collect()
+        };
+        assert_eq!(find_circle(&imports(&[("a", "b c"), ("b", "c"), ("c", "")])), None);
+        let circle = find_circle(&imports(&[("a", "b c"), ("b", ""), ("c", "b d"), ("d", "c")]));
+        assert_eq!(circle.unwrap(), ["c", "d", "c"]);
     }
 }

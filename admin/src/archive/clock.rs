@@ -1,7 +1,8 @@
 //! The archive's clock: follows the cluster's clocks, but ignores short jumps.
 
 use archive::CLOCKS_DIFFER_MS;
-use shard::base::clock::{unix_ms, uptime_ms};
+use base::unix_ms;
+use shard::uptime_ms;
 
 /// A jump of all clocks that lasts this long is accepted as a deliberate change.
 const SETTLED_MS: u64 = 60_000;

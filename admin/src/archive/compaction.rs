@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use archive::{Archive, ArchiveError, CLOCKS_DIFFER_MS, Catalog, Join, LedgerWriter, RecordWriter};
 use base::random::random_u64;
+use base::unix_ms;
 use cluster::admin::proto::ArchivedEntry;
 use futures::StreamExt;
 use prost::Message;
-use shard::base::clock::unix_ms;
-use shard::replay::time_of;
+use shard::time_of;
 
 use super::{millis, shown_span};
 use crate::error::Result;

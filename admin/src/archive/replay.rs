@@ -12,7 +12,7 @@ use futures::StreamExt;
 use keyspace::DATABASES_MAX;
 use prost::Message;
 use raft::{Position, UnitId};
-use shard::replay::{Replay, time_of};
+use shard::{Replay, time_of};
 use tokio::sync::mpsc;
 
 use super::cutoff::Cutoff;

@@ -13,7 +13,7 @@ use cluster::admin::proto::Configuration;
 use cluster::migration::SlotSet;
 use futures::StreamExt;
 use keyspace::slot::SLOTS;
-use shard::migration::SlotState;
+use shard::SlotState;
 
 use super::replay::{next, replay, write};
 use super::{OpenBackup, shown_span};

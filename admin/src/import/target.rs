@@ -13,7 +13,7 @@ use cluster::admin::{Admin, AdminError};
 use keyspace::slot::SLOTS;
 use keyspace::{COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args};
 use resp::{ReplyDecoder, Value};
-use shard::forward::MESSAGE_BYTES_MAX;
+use shard::MESSAGE_BYTES_MAX;
 use tls::Wire;
 
 use crate::error::{Error, Result};

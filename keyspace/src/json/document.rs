@@ -1,7 +1,7 @@
 //! The value type of JSON keys: a value with the count of its heap bytes.
 
 use super::codec;
-use super::effort::Effort;
+use super::document_budget::DocumentBudget;
 use super::node::Node;
 use super::path::{Location, Step};
 use super::place::Place;
@@ -31,13 +31,13 @@ impl Document {
     }
 
     /// What a command that names it once may do with it.
-    pub(super) fn effort<'b>(&self, budget: &'b Budget) -> Effort<'b> {
-        Effort::new(budget, self.content_bytes())
+    pub(super) fn effort<'b>(&self, budget: &'b Budget) -> DocumentBudget<'b> {
+        DocumentBudget::new(budget, self.content_bytes())
     }
 
     /// The same for a command with several keys, which has named it before unless `is_first`.
-    pub(super) fn effort_if<'b>(&self, is_first: bool, budget: &'b Budget) -> Effort<'b> {
-        if is_first { self.effort(budget) } else { Effort::new(budget, 0) }
+    pub(super) fn effort_if<'b>(&self, is_first: bool, budget: &'b Budget) -> DocumentBudget<'b> {
+        if is_first { self.effort(budget) } else { DocumentBudget::new(budget, 0) }
     }
 
     /// The value at a location, to be changed; `None` if there is none any more.

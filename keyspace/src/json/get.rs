@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use resp::Reply;
 
-use super::effort::Effort;
+use super::document_budget::DocumentBudget;
 use super::node::Node;
 use super::parse::NOT_UTF8;
 use super::path::{self, Path};
@@ -79,7 +79,7 @@ fn put(
     printer: &mut Printer<'_>,
     root: &Node,
     path: &Path,
-    effort: &Effort<'_>,
+    effort: &DocumentBudget<'_>,
 ) -> Result<Option<()>, Reply<'static>> {
     let found = path.select(root, effort)?;
     match (path.is_legacy, found.first()) {
@@ -96,7 +96,7 @@ fn put_many(
     printer: &mut Printer<'_>,
     root: &Node,
     paths: &[&[u8]],
-    effort: &Effort<'_>,
+    effort: &DocumentBudget<'_>,
     budget: &Budget,
 ) -> Result<(), Reply<'static>> {
     let are_legacy = !paths.iter().any(|path| path::is_jsonpath(path));

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use resp::Reply;
 
-use super::effort::{Effort, Excess, REPLY_BYTES};
+use super::document_budget::{DocumentBudget, LimitExceeded, REPLY_BYTES};
 use super::matches::read_each;
 use super::node::Node;
 use super::object::lenient_path;
@@ -76,7 +76,7 @@ fn resp<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 }
 
 /// The first element of an array or an object says which of them it is.
-fn as_reply<'d>(node: &'d Node, effort: &Effort<'_>) -> Result<Reply<'d>, Excess> {
+fn as_reply<'d>(node: &'d Node, effort: &DocumentBudget<'_>) -> Result<Reply<'d>, LimitExceeded> {
     effort.visit(1)?;
     let status = |text: &'static str| Reply::Status(Cow::Borrowed(text));
     Ok(match node {
@@ -110,7 +110,11 @@ fn as_reply<'d>(node: &'d Node, effort: &Effort<'_>) -> Result<Reply<'d>, Excess
 }
 
 /// An array with its first element, and room for so many more.
-fn begin<'d>(first: Reply<'d>, more: usize, effort: &Effort<'_>) -> Result<Vec<Reply<'d>>, Excess> {
+fn begin<'d>(
+    first: Reply<'d>,
+    more: usize,
+    effort: &DocumentBudget<'_>,
+) -> Result<Vec<Reply<'d>>, LimitExceeded> {
     effort.spend_bytes((1 + more) * REPLY_BYTES)?;
     let mut replies = Vec::with_capacity(1 + more);
     replies.push(first);

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::effort::{Effort, Excess, REPLY_BYTES};
+use super::document_budget::{DocumentBudget, LimitExceeded, REPLY_BYTES};
 use super::node::Node;
 use super::path::{self, Locations, Path};
 use super::place::Place;
@@ -65,7 +65,7 @@ fn locate(
     path: &Path,
     effect: Effect,
     budget: &Budget,
-) -> Result<Locations, Excess> {
+) -> Result<Locations, LimitExceeded> {
     let effort = document.effort(budget);
     let locations = path.locate(document.root(), &effort)?;
     if let Effect::Resizes(added_bytes) = effect {
@@ -121,7 +121,7 @@ pub(super) fn read_each<'d>(
     document: &'d Document,
     missing: Reply<'d>,
     wrong_type: impl FnOnce(&Node) -> Reply<'static>,
-    mut each: impl FnMut(&'d Node, &Effort<'_>) -> Result<Option<Reply<'d>>, Reply<'static>>,
+    mut each: impl FnMut(&'d Node, &DocumentBudget<'_>) -> Result<Option<Reply<'d>>, Reply<'static>>,
 ) -> Result<Reply<'d>, Reply<'static>> {
     let effort = document.effort(view.budget());
     let found = path.select(document.root(), &effort)?;

@@ -11,7 +11,7 @@ mod codec;
 mod debug;
 mod delete;
 mod document;
-mod effort;
+mod document_budget;
 mod fields;
 mod get;
 mod inspect;

@@ -2,7 +2,7 @@
 //!
 //! Functions may recurse into it: a document is never nested deeper than [`DEPTH_MAX`].
 
-use super::effort::{Effort, Excess};
+use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::fields::{Field, Fields};
 
 /// How deep arrays and objects may be nested: as deep as the parser reads them, so that every document can be restored.
@@ -125,8 +125,8 @@ impl Node {
         &self,
         other: &Node,
         equality: Equality,
-        effort: &Effort<'_>,
-    ) -> Result<bool, Excess> {
+        effort: &DocumentBudget<'_>,
+    ) -> Result<bool, LimitExceeded> {
         effort.visit(1)?;
         Ok(match (self, other) {
             (Node::Null, Node::Null) => true,

@@ -2,7 +2,7 @@
 
 use resp::Reply;
 
-use super::effort::REPLY_BYTES;
+use super::document_budget::REPLY_BYTES;
 use super::matches::{no_key, read_each, wrong_type};
 use super::node::Node;
 use super::path::{self, Path};

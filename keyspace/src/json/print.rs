@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use super::effort::{Effort, Excess};
+use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::node::Node;
 use crate::string::STRING_BYTES_MAX;
 
@@ -31,13 +31,13 @@ pub(super) struct Printer<'a> {
     out: Vec<u8>,
     is_unlimited: bool,
     /// `None`: the text is not charged, since it has each value only once and no layout.
-    effort: Option<&'a Effort<'a>>,
+    effort: Option<&'a DocumentBudget<'a>>,
     /// How much of the text has been charged.
     spent_bytes: usize,
 }
 
 /// A value as text without spaces.
-pub(super) fn text(node: &Node) -> Result<Vec<u8>, Excess> {
+pub(super) fn text(node: &Node) -> Result<Vec<u8>, LimitExceeded> {
     let mut printer = Printer::default();
     printer.value(node)?;
     Ok(printer.finish())
@@ -51,7 +51,7 @@ pub(super) fn unlimited_text(node: &Node) -> Vec<u8> {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) fn new(layout: Layout<'a>, effort: &'a Effort<'a>) -> Printer<'a> {
+    pub(super) fn new(layout: Layout<'a>, effort: &'a DocumentBudget<'a>) -> Printer<'a> {
         Printer { layout, effort: Some(effort), ..Printer::default() }
     }
 
@@ -61,9 +61,9 @@ impl<'a> Printer<'a> {
     }
 
     /// Writes a value. Fails if the text is longer than a reply can be.
-    pub(super) fn value(&mut self, node: &Node) -> Result<(), Excess> {
+    pub(super) fn value(&mut self, node: &Node) -> Result<(), LimitExceeded> {
         if self.out.len() as u64 > STRING_BYTES_MAX && !self.is_unlimited {
-            return Err(Excess::Values);
+            return Err(LimitExceeded::Values);
         }
         match node {
             Node::Null => self.out.extend_from_slice(b"null"),
@@ -95,7 +95,7 @@ impl<'a> Printer<'a> {
     pub(super) fn array<'n>(
         &mut self,
         items: impl IntoIterator<Item = &'n Node>,
-    ) -> Result<(), Excess> {
+    ) -> Result<(), LimitExceeded> {
         self.parts([b'[', b']'], items.into_iter(), Printer::value)
     }
 
@@ -103,8 +103,8 @@ impl<'a> Printer<'a> {
     pub(super) fn object<'n, T>(
         &mut self,
         fields: impl Iterator<Item = (&'n str, T)>,
-        mut value: impl FnMut(&mut Printer<'a>, T) -> Result<(), Excess>,
-    ) -> Result<(), Excess> {
+        mut value: impl FnMut(&mut Printer<'a>, T) -> Result<(), LimitExceeded>,
+    ) -> Result<(), LimitExceeded> {
         self.parts([b'{', b'}'], fields, |printer, (name, part)| {
             printer.name(name)?;
             value(printer, part)
@@ -115,8 +115,8 @@ impl<'a> Printer<'a> {
         &mut self,
         [opening, closing]: [u8; 2],
         parts: impl Iterator<Item = T>,
-        mut put: impl FnMut(&mut Printer<'a>, T) -> Result<(), Excess>,
-    ) -> Result<(), Excess> {
+        mut put: impl FnMut(&mut Printer<'a>, T) -> Result<(), LimitExceeded>,
+    ) -> Result<(), LimitExceeded> {
         self.out.push(opening);
         self.depth += 1;
         let mut is_empty = true;
@@ -136,7 +136,7 @@ impl<'a> Printer<'a> {
         self.spend(0)
     }
 
-    fn name(&mut self, name: &str) -> Result<(), Excess> {
+    fn name(&mut self, name: &str) -> Result<(), LimitExceeded> {
         put_text(name, &mut self.out);
         self.out.push(b':');
         if !self.layout.space.is_empty() {
@@ -146,7 +146,7 @@ impl<'a> Printer<'a> {
         Ok(())
     }
 
-    fn begin_line(&mut self) -> Result<(), Excess> {
+    fn begin_line(&mut self) -> Result<(), LimitExceeded> {
         let Layout { indent, newline, .. } = self.layout;
         if indent.is_empty() && newline.is_empty() {
             return Ok(());
@@ -160,7 +160,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Spends the text so far, and the bytes that are written next.
-    fn spend(&mut self, next_bytes: usize) -> Result<(), Excess> {
+    fn spend(&mut self, next_bytes: usize) -> Result<(), LimitExceeded> {
         let Some(effort) = self.effort else { return Ok(()) };
         let bytes = self.out.len() + next_bytes;
         effort.spend_bytes(bytes - std::mem::replace(&mut self.spent_bytes, bytes))

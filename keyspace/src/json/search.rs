@@ -3,7 +3,7 @@
 use resp::Reply;
 
 use super::array::{clamped, index};
-use super::effort::{Effort, Excess};
+use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::matches::{no_key, read_each, wrong_type};
 use super::node::{Equality, Node};
 use super::path::{self, Path};
@@ -61,8 +61,8 @@ fn position(
     items: &[Node],
     value: &Node,
     (start, stop): (i64, i64),
-    effort: &Effort<'_>,
-) -> Result<Option<usize>, Excess> {
+    effort: &DocumentBudget<'_>,
+) -> Result<Option<usize>, LimitExceeded> {
     let start = clamped(start, items.len()).min(items.len().saturating_sub(1));
     let end = if stop == 0 { items.len() } else { clamped(stop, items.len()) };
     for (index, item) in items.iter().enumerate().take(end).skip(start) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use resp::Reply;
 
-use super::effort::Effort;
+use super::document_budget::DocumentBudget;
 use super::matches;
 use super::node::Node;
 use super::path::{self, Ending, Locations, Path};
@@ -202,7 +202,7 @@ impl Target {
         root: &Node,
         path: &Path,
         condition: Condition,
-        effort: &Effort<'_>,
+        effort: &DocumentBudget<'_>,
     ) -> Result<Target, Reply<'static>> {
         let locations = path.locate(root, effort)?;
         if !locations.is_empty() && condition != Condition::New {
@@ -226,7 +226,7 @@ impl Target {
     }
 
     /// Checks the limits of the document and of the command.
-    fn check(&self, value: &Node, effort: &Effort<'_>) -> Result<(), Reply<'static>> {
+    fn check(&self, value: &Node, effort: &DocumentBudget<'_>) -> Result<(), Reply<'static>> {
         let (locations, more) = match self {
             Target::Nothing | Target::Key => return Ok(()),
             Target::Values(locations) => (locations, 0),

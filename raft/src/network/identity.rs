@@ -149,6 +149,13 @@ impl Identity {
         }
     }
 
+    /// A call to another node that concerns no group, with this node's identity and the callee's id.
+    pub fn request<T>(&self, to: NodeId, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        self.stamp(request.metadata_mut(), to, None);
+        request
+    }
+
     /// Admits a call of this cluster that is meant for this node; refuses and logs any other.
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
         let peer = request.extensions().get::<tls::Peer>();

@@ -27,7 +27,7 @@ use crate::pb::snapshot_part::Part;
 use crate::state_machine::{Snapshot, SnapshotMeta};
 use crate::types::{LogId, TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{Group, GroupId, NodeId, StorageError, StorageResult, own_unix_ms, pb};
+use crate::{Group, GroupId, NodeId, StorageError, StorageResult, pb};
 
 /// The groups a node hosts, by id; cheap to clone.
 #[derive(Clone)]
@@ -205,7 +205,7 @@ impl Raft for Receiver {
         let result = heartbeat::append(&group, request).await?;
         note_leader(&group, &result);
         group.clocks().passed_on(&clocks);
-        let unix_ms = Some(own_unix_ms());
+        let unix_ms = Some(base::unix_ms());
         Ok(Response::new(pb::AppendReply { unix_ms, ..append_reply(&group, result) }))
     }
 
@@ -220,7 +220,7 @@ impl Raft for Receiver {
             group.has_voted(term);
         }
         Ok(Response::new(pb::VoteReply {
-            unix_ms: Some(own_unix_ms()),
+            unix_ms: Some(base::unix_ms()),
             ..wire::vote_reply(&reply)
         }))
     }
@@ -232,7 +232,7 @@ impl Raft for Receiver {
         let (request, group) = self.candidacy(request)?;
         let reply = group.raft()?.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(pb::VoteReply {
-            unix_ms: Some(own_unix_ms()),
+            unix_ms: Some(base::unix_ms()),
             ..wire::vote_reply(&reply)
         }))
     }

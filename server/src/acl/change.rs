@@ -12,9 +12,8 @@ use cluster::meta::proto::{self, ObeyRequest};
 use cluster::topology::{Change, USERS_BYTES_MAX, UserList, UserRecord};
 use prost::Message as _;
 use raft::NodeId;
-use shard::forward::stamped;
-use shard::meta::{ChangeError, TopologyCache};
-use shard::user_name::DEFAULT;
+use routing::{ChangeError, TopologyCache};
+use shard::DEFAULT_USER;
 
 use super::configured::digest_of_password;
 use super::{Acl, Configured, User};
@@ -138,12 +137,12 @@ async fn make_change<T>(
         let all_channels = node.config.settings.all_channels_by_default();
         let mut draft = UsersDraft { list: seen.clone(), all_channels };
         let answer = edit(&mut draft)?;
-        if !node.shard.clustered {
+        if !node.router.is_clustered() {
             save_and_apply(&node, seen.version, draft.list).await?;
             return Ok(answer);
         }
         let wanted = Change::SetUsers { version: seen.version, users: draft.list };
-        match node.shard.meta.change(&wanted).await {
+        match node.router.meta().change(&wanted).await {
             Ok(epoch) => {
                 wait_for_all_nodes(&node, epoch).await;
                 return Ok(answer);
@@ -155,7 +154,7 @@ async fn make_change<T>(
                 // Either another change came first: then it arrives here, and the loop retries. Or
                 // the change itself was refused: then nothing arrives, and the client gets the
                 // reason.
-                let mut changes = node.shard.meta.topology.changes();
+                let mut changes = node.router.meta().topology.changes();
                 let newer = changes.wait_for(|now| now.users().version > seen.version);
                 let newer = tokio::time::timeout(CONFLICT_TIMEOUT, newer).await;
                 let epoch =
@@ -207,9 +206,9 @@ pub fn start(config: &Config, known: &TopologyCache) -> Result<Acl, String> {
 /// Waits until every node has applied the users and settings of this epoch, or is found to be unreachable.
 pub async fn wait_for_all_nodes(node: &Node, epoch: u64) {
     node.acl.wait_until_applied(epoch).await;
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     let others = topology.replicas().map(|(_, replica)| replica.node_id);
-    let others = others.filter(|id| *id != node.shard.node_id);
+    let others = others.filter(|id| *id != node.router.node_id());
     let asked = others.map(|id| async move {
         if let Err(why) = request_apply(node, id, epoch).await {
             tracing::warn!(
@@ -225,8 +224,8 @@ async fn request_apply(node: &Node, id: NodeId, epoch: u64) -> Result<(), String
     let mut why = String::new();
     for _ in 0..APPLY_ATTEMPTS {
         let mut client =
-            MetaClient::new(node.shard.peers.channel(id).ok_or("no address is known")?);
-        let asked = client.obey(stamped(node.shard.peers.identity(), id, ObeyRequest { epoch }));
+            MetaClient::new(node.router.peers().channel(id).ok_or("no address is known")?);
+        let asked = client.obey(node.router.peers().identity().request(id, ObeyRequest { epoch }));
         match tokio::time::timeout(APPLY_TIMEOUT, asked).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) => why = status.message().to_owned(),
@@ -247,13 +246,13 @@ impl Acl {
 
 /// Applies the users and settings that the meta group sends, as long as the node lives.
 pub async fn follow(node: Weak<Node>) {
-    let Some(mut changes) = node.upgrade().map(|node| node.shard.meta.topology.changes()) else {
+    let Some(mut changes) = node.upgrade().map(|node| node.router.meta().topology.changes()) else {
         return;
     };
     loop {
         let Some(node) = node.upgrade() else { return };
         let topology = changes.borrow_and_update().clone();
-        if node.shard.meta.topology.is_confirmed() {
+        if node.router.meta().topology.is_confirmed() {
             shared_settings::apply(&node, &topology);
             node.acl.applied_epoch.send_replace(topology.epoch());
         }
@@ -267,7 +266,7 @@ pub async fn follow(node: Weak<Node>) {
 /// Called before a node accepts clients: fetches the newest users, and imports this node's
 /// configuration if it was not imported before.
 pub async fn sync_before_serving(node: &Arc<Node>) {
-    if node.shard.clustered && !fetch_before_serving(node).await {
+    if node.router.is_clustered() && !fetch_before_serving(node).await {
         return;
     }
     let configured = node.acl.configured.clone();
@@ -299,7 +298,7 @@ async fn fetch_before_serving(node: &Node) -> bool {
     let joins = node.config.cluster.as_ref().is_some_and(|cluster| !cluster.join.is_empty());
     while tokio::time::timeout(START_TIMEOUT, fetch_newest(node)).await.is_err() {
         // The file of a node that joins need not have the password.
-        if !joins || node.shard.meta.topology.is_from_cluster() {
+        if !joins || node.router.meta().topology.is_from_cluster() {
             tracing::warn!(
                 "the meta group does not answer: using the users that this node saved last"
             );
@@ -309,7 +308,7 @@ async fn fetch_before_serving(node: &Node) -> bool {
             "this node accepts no clients until it has the cluster's users and settings"
         );
     }
-    if joins && node.shard.group.began_empty() {
+    if joins && node.shard.group().began_empty() {
         shared_settings::wait_for_password(node).await;
     }
     true
@@ -341,14 +340,14 @@ fn not_in_force(configured: &Configured) -> &'static str {
 
 /// Fetches the newest users from the meta group. A node's saved copy may be outdated.
 async fn fetch_newest(node: &Node) {
-    let mut changes = node.shard.meta.topology.changes();
+    let mut changes = node.router.meta().topology.changes();
     // The sender lives as long as the node.
-    let _ = changes.wait_for(|_| node.shard.meta.topology.is_confirmed()).await;
+    let _ = changes.wait_for(|_| node.router.meta().topology.is_confirmed()).await;
     loop {
         // Proposing the known users changes nothing, and is refused if they are outdated.
-        let users = node.shard.topology().users().clone();
+        let users = node.router.topology().users().clone();
         let no_change = Change::SetUsers { version: users.version, users };
-        if let Ok(epoch) = node.shard.meta.change(&no_change).await {
+        if let Ok(epoch) = node.router.meta().change(&no_change).await {
             return node.acl.wait_until_applied(epoch).await;
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -357,7 +356,7 @@ async fn fetch_newest(node: &Node) {
 
 /// Sets the default user's only password, as `requirepass` does; empty: no password is needed.
 pub fn set_password(draft: &mut UsersDraft, password: &str) {
-    let mut user = draft.user(DEFAULT).unwrap_or_else(|| User::default_user(""));
+    let mut user = draft.user(DEFAULT_USER).unwrap_or_else(|| User::default_user(""));
     user.set_only_password(password);
     draft.put(&user);
     draft.mark_imported(digest_of_password(password));
@@ -365,7 +364,7 @@ pub fn set_password(draft: &mut UsersDraft, password: &str) {
 
 #[cfg(test)]
 mod tests {
-    use shard::base::settings::Settings;
+    use settings::Settings;
 
     use super::*;
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use base::atomic_file::{self, Readers};
 use cluster::topology::{UserList, UserRecord};
-use shard::base::settings::{Settings, printable};
-use shard::user_name::DEFAULT;
+use settings::{Settings, printable};
+use shard::DEFAULT_USER;
 
 use super::sha256::sha256_u64;
 use super::user::{RuleError, User, has_spaces, join_selectors, words};
@@ -69,7 +69,7 @@ fn of_lines(settings: &Settings, lines: &[Vec<Vec<u8>>]) -> Result<UserList, Str
     for words in lines {
         let user = user_of_words(&words[0], &words[1..], settings.all_channels_by_default())?;
         match users.iter_mut().find(|known| known.name == user.name) {
-            Some(known) if known.name == DEFAULT => *known = user,
+            Some(known) if known.name == DEFAULT_USER => *known = user,
             Some(_) => {
                 let name = String::from_utf8_lossy(&user.name);
                 return Err(format!("the user '{name}' is configured twice"));
@@ -109,7 +109,7 @@ pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
             + "WARNING: ACL errors detected, no change to the previously active ACL rules was \
                performed");
     }
-    if !users.iter().any(|user| user.name == DEFAULT) {
+    if !users.iter().any(|user| user.name == DEFAULT_USER) {
         users.push(User::default_user(""));
     }
     let mut users: Vec<UserRecord> = users.iter().map(User::to_record).collect();

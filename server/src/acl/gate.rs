@@ -5,11 +5,11 @@
 
 use std::sync::LazyLock;
 
+use base::unix_ms;
 use keyspace::command::Flags;
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::base::clock::unix_ms;
-use shard::user_name::UserName;
+use shard::UserName;
 
 use super::log::{Context, Event, Reason};
 use super::selector::{AccessRequest, Denied};

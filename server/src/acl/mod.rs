@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::topology::{UserList, UserRecord};
 use parking_lot::{Mutex, RwLock};
-use shard::user_name::{DEFAULT, UserName};
+use shard::{DEFAULT_USER, UserName};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -63,10 +63,10 @@ impl Users {
         let user = |record| unchanged(record).unwrap_or_else(|| Arc::new(User::of_record(record)));
         let by_name: BTreeMap<_, _> =
             list.users.iter().map(|record| (record.name.clone(), user(record))).collect();
-        let default = by_name.get(DEFAULT).cloned();
+        let default = by_name.get(DEFAULT_USER).cloned();
         // Every list has a default user; if it were missing, no one could use a connection without
         // AUTH.
-        let default = default.unwrap_or_else(|| Arc::new(User::new(DEFAULT, 0, false)));
+        let default = default.unwrap_or_else(|| Arc::new(User::new(DEFAULT_USER, 0, false)));
         Users { list, by_name, default }
     }
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use base::unix_ms;
 use bytes::{Bytes, BytesMut};
 use cluster::admin::proto::{
     ArchiveCheckpointRequest, ArchiveLogRequest, ArchivePiece, ArchiveStart, ArchivedEntry,
@@ -13,10 +14,9 @@ use cluster::admin::proto::{
 use futures::Stream;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use raft::{ArchivedCheckpoint, Group, Position, Trouble};
+use raft::{ArchivedCheckpoint, Group, Position, StorageError};
 use ring::digest;
-use shard::base::clock::unix_ms;
-use shard::replay::time_of;
+use shard::time_of;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -43,13 +43,13 @@ const HASH_BYTES: usize = 16;
 /// A stream for an archive.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<ArchivePiece, Status>> + Send>>;
 
-fn unavailable(trouble: &Trouble) -> Status {
+fn unavailable(trouble: &StorageError) -> Status {
     Status::unavailable(trouble.to_string())
 }
 
 /// Streams everything that is committed by now after the last entry in the archive.
 pub(super) async fn log(node: &Arc<Node>, request: ArchiveLogRequest) -> Result<Pieces, Status> {
-    let group = node.shard.group.clone();
+    let group = node.shard.group().clone();
     let leads = node.shard.read_barrier().await;
     leads.map_err(|_| Status::failed_precondition("the node does not lead its shard"))?;
     let now_ms = node.shard.now_ms();
@@ -161,7 +161,7 @@ pub(super) async fn checkpoint(
     node: &Arc<Node>,
     request: ArchiveCheckpointRequest,
 ) -> Result<Pieces, Status> {
-    let group = node.shard.group.clone();
+    let group = node.shard.group().clone();
     let checkpoint = group.archived_checkpoint().await.map_err(|trouble| unavailable(&trouble))?;
     let start = describe(&group, &checkpoint).await?;
     let (pieces, taken) = mpsc::channel(PIECES_MAX);

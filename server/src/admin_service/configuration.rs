@@ -6,7 +6,7 @@ use cluster::admin::proto::{Configuration, NodeSetting};
 use cluster::meta::proto::Users;
 use cluster::topology::UserList;
 use prost::Message;
-use shard::base::settings::shared::{SHARED, is_shared};
+use settings::shared::{SHARED, is_shared};
 
 use crate::node::Node;
 use crate::{acl, shared_settings};
@@ -43,7 +43,7 @@ pub(super) async fn set(node: &Arc<Node>, wanted: Configuration) -> Result<(), S
         }
     }
     node.settings_changed();
-    if names.is_empty() || !node.shard.clustered {
+    if names.is_empty() || !node.router.is_clustered() {
         return Ok(());
     }
     if !shared_settings::is_possible(node) {

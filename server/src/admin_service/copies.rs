@@ -10,9 +10,10 @@ use cluster::admin::proto::{BackupPiece, RestoreRequest, RestoreResponse, Restor
 use futures::Stream;
 use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{RdbTarget, RdbWriter};
-use shard::migration::Admission;
-use shard::router::{self, TaskReplySink};
-use shard::segment::Segment;
+use resp::Value;
+use shard::Admission;
+use shard::TaskReplySink;
+use shard::{Outcome, RunAs, Segment};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -37,9 +38,9 @@ pub(super) fn backup(node: &Arc<Node>, target: &str) -> Result<Pieces, Status> {
         target => target.parse().map_err(Status::invalid_argument)?,
     };
     let copying = Copying::begin(node);
-    let pin = node.shard.keyspace.pin(None);
+    let pin = node.shard.keyspace().pin(None);
     let owned = copying.slots(node).map_err(Status::failed_precondition)?;
-    let mut writer = RdbWriter::new(pin, node.shard.keyspace.databases(), owned, target);
+    let mut writer = RdbWriter::new(pin, node.shard.keyspace().databases(), owned, target);
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     let keys_sent = Arc::new(AtomicU64::new(0));
     *node.backup.lock() = Arc::downgrade(&keys_sent);
@@ -79,19 +80,19 @@ pub(crate) struct Copying(Admission);
 impl Copying {
     /// Call it before the data are pinned.
     pub(crate) fn begin(node: &Node) -> Copying {
-        Copying(node.shard.slots.gate().admission())
+        Copying(node.shard.gate().admission())
     }
 
     /// Which slots belong to the copy. Call it after the data were pinned. Fails if they may be incomplete.
     pub(crate) fn slots(&self, node: &Node) -> Result<Box<[bool]>, &'static str> {
-        let slots = &node.shard.slots;
-        let owned = (0..SLOTS).map(|slot| !node.shard.clustered || slots.gate().serves(slot));
+        let shard = &node.shard;
+        let owned = (0..SLOTS).map(|slot| !node.router.is_clustered() || shard.gate().serves(slot));
         let owned = owned.collect();
         // A restore or move that has ended since the pin has outdated the admission.
-        if slots.is_restoring() {
+        if shard.is_restoring() {
             return Err("the replica is being restored from a snapshot: try again later");
         }
-        if slots.is_moving() || slots.gate().admission() != self.0 {
+        if shard.is_moving() || shard.gate().admission() != self.0 {
             return Err("slots are moving: wait until they have moved");
         }
         Ok(owned)
@@ -105,7 +106,7 @@ pub(super) async fn restore(
 ) -> Result<RestoreResponse, Status> {
     let mut segments: BTreeMap<u32, Box<Segment>> = BTreeMap::new();
     for key in &request.keys {
-        let has = node.shard.databases();
+        let has = node.router.databases();
         let database = u8::try_from(key.database).ok().filter(|db| *db < has);
         let database = database.ok_or_else(|| {
             let wanted = key.database;
@@ -113,11 +114,11 @@ pub(super) async fn restore(
                 "there is no database {wanted}: the number of databases is {has}"
             ))
         })?;
-        let segment = segments.entry(node.shard.owner(slot_of(&key.key))).or_default();
+        let segment = segments.entry(node.router.owner(slot_of(&key.key))).or_default();
         put_key(segment, database, key, request.replace);
     }
     if !request.libraries.is_empty() {
-        let topology = node.shard.topology();
+        let topology = node.router.topology();
         for shard in topology.shards() {
             let segment = segments.entry(shard.id).or_default();
             request.libraries.iter().for_each(|text| put_library(segment, text, request.replace));
@@ -126,9 +127,12 @@ pub(super) async fn restore(
     let carried = segments.into_iter().map(|(shard, segment)| execute(node, shard, segment));
     let mut existing = 0;
     for segment in futures::future::join_all(carried).await {
-        for line in segment.out[..].split(|byte| *byte == b'\n') {
-            let Some(error) = line.strip_prefix(b"-") else { continue };
-            let text = String::from_utf8_lossy(error.trim_ascii_end());
+        // Without replies, nothing else would tell.
+        if let Outcome::Unknown(cause) = segment.response.outcome {
+            return Err(Status::aborted(cause.text()));
+        }
+        for reply in segment.response.into_replies() {
+            let Value::Error(text) = reply else { continue };
             if text.starts_with("BUSYKEY") {
                 existing += 1;
             } else if request.replace || !is_existing_library(&text) {
@@ -147,13 +151,13 @@ pub(super) async fn execute(
     mut segment: Box<Segment>,
 ) -> Box<Segment> {
     let restore = keyspace::lookup(&[b"restore"]).expect("it is a command");
-    if shard == node.shard.id
+    if shard == node.shard.id()
         && let Some(refusal) = node.shard.refuses_write(&restore.spec)
     {
-        segment.refuse(&refusal);
+        segment.refuse(Outcome::Done, &refusal, &node.metrics.errors);
         return segment;
     }
-    router::execute(&node.shard, &TaskReplySink, shard, segment).await
+    node.router.execute(&TaskReplySink, shard, segment).await
 }
 
 /// Whether an error says that a library already exists. This is common, since each file of a backup has all
@@ -169,7 +173,7 @@ fn put_key(segment: &mut Segment, database: u8, key: &RestoredKey, replace: bool
     if replace {
         args.push(b"REPLACE");
     }
-    segment.write(database, &args, false);
+    segment.request.write(database, &args, false);
 }
 
 fn put_library(segment: &mut Segment, text: &[u8], replace: bool) {
@@ -178,8 +182,7 @@ fn put_library(segment: &mut Segment, text: &[u8], replace: bool) {
         args.push(b"REPLACE");
     }
     args.push(text);
-    segment.write(0, &args, false);
-    segment.has_scripts = true;
+    segment.request.script(0, &args, false, RunAs(None));
 }
 
 #[cfg(test)]

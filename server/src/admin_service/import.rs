@@ -8,8 +8,8 @@ use cluster::admin::proto::{ImportCommand, ImportRequest, ImportResponse};
 use keyspace::command::{Coverage, Flags, Spec};
 use keyspace::slot::slot_of;
 use resp::{Protocol, ReplyDecoder, Value};
-use shard::forward::MESSAGE_BYTES_MAX;
-use shard::segment::Segment;
+use shard::MESSAGE_BYTES_MAX;
+use shard::{RunAs, Segment};
 use tonic::Status;
 
 use super::copies;
@@ -33,24 +33,23 @@ pub(super) async fn import(
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_import = |spec: &Spec| spec.flags.has(Flags::INTERNAL.and(Flags::KEPT_REPLIES));
         let db = check(node, command, &args, is_import)?;
-        let shard = by_shard.entry(node.shard.owner(slot_of(args[1]))).or_default();
-        shard.segment.write(db, &args, false);
+        let shard = by_shard.entry(node.router.owner(slot_of(args[1]))).or_default();
+        shard.segment.request.write(db, &args, false);
         shard.places.push(place);
     }
     for (place, command) in (commands.len()..).zip(for_all_shards) {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_about_functions = |spec: &Spec| matches!(spec.coverage, Coverage::Scripts);
         let db = check(node, command, &args, is_about_functions)?;
-        for shard in node.shard.topology().shards() {
+        for shard in node.router.topology().shards() {
             let shard = by_shard.entry(shard.id).or_default();
-            shard.segment.write(db, &args, false);
-            shard.segment.has_scripts = true;
+            shard.segment.request.script(db, &args, false, RunAs(None));
             shard.places.push(place);
         }
     }
     let run = by_shard.into_iter().map(async |(shard, ShardCommands { mut segment, places })| {
-        segment.protocol = Protocol::Resp3;
-        (copies::execute(node, shard, segment).await.out, places)
+        segment.request.protocol = Protocol::Resp3;
+        (copies::execute(node, shard, segment).await.response.out, places)
     });
     let mut replies = vec![Bytes::new(); commands.len() + for_all_shards.len()];
     for (out, places) in futures::future::join_all(run).await {
@@ -76,13 +75,13 @@ fn check(
     let row = keyspace::lookup(args).filter(|row| is_allowed(&row.spec));
     let row = row.filter(|row| row.spec.accepts(args.len()));
     let row = row.ok_or_else(|| Status::invalid_argument("not a command of an import"))?;
-    if row.spec.is_too_new(args, node.shard.keyspace.level()) {
+    if row.spec.is_too_new(args, node.shard.keyspace().level()) {
         let why = "nodes of an older version may still be started: `ringfort admin upgrade --finish` ends that";
         return Err(Status::failed_precondition(why));
     }
     let db = u8::try_from(command.database).ok();
-    db.filter(|db| *db < node.shard.databases()).ok_or_else(|| {
-        let (wanted, has) = (command.database, node.shard.databases());
+    db.filter(|db| *db < node.router.databases()).ok_or_else(|| {
+        let (wanted, has) = (command.database, node.router.databases());
         Status::failed_precondition(format!(
             "there is no database {wanted}: the number of databases is {has}"
         ))

@@ -2,13 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use base::unix_ms;
 use bytes::Bytes;
 use cluster::admin::proto;
 use keyspace::{BigKey, TypeSize};
-use shard::base::clock::unix_ms;
-use shard::base::measure::command_log::Reason;
-use shard::base::measure::heat::{self, HotKey};
-use shard::base::measure::recent;
+use metrics::command_log::Reason;
+use metrics::heat::HotKey;
 
 use super::keys;
 use crate::node::Node;
@@ -23,19 +22,19 @@ const SLOW_COMMANDS_MAX: usize = 32;
 
 /// The node's own answer to `Admin.Measurements`.
 pub(crate) fn measurements(node: &Node, per_slot: bool) -> proto::MeasurementsResponse {
-    let recent = recent::recent();
+    let recent = node.metrics.recent();
     let us = |percent| recent.times.percentile(percent) as f64 / 1_000.0;
-    let rates = heat::slot_rates(false);
+    let rates = node.metrics.heat.slots.rates(false);
     proto::MeasurementsResponse {
         commands_per_second: recent.rate,
         p50_us: us(50.0),
         p99_us: us(99.0),
         cells: rates.chunks(CELL_SLOTS).map(|cell| cell.iter().sum()).collect(),
-        slots: if per_slot { heat::slot_rates(true) } else { Vec::new() },
-        hot_keys: heat::hot_keys(HOT_KEYS_MAX).into_iter().map(hot_key).collect(),
-        big_keys: node.shard.keyspace.big_keys(BIG_KEYS_MAX).into_iter().map(big_key).collect(),
-        types: node.shard.keyspace.type_sizes().into_iter().map(type_size).collect(),
-        slow_commands: slow_commands(),
+        slots: if per_slot { node.metrics.heat.slots.rates(true) } else { Vec::new() },
+        hot_keys: node.metrics.heat.hot_keys(HOT_KEYS_MAX).into_iter().map(hot_key).collect(),
+        big_keys: node.shard.keyspace().big_keys(BIG_KEYS_MAX).into_iter().map(big_key).collect(),
+        types: node.shard.keyspace().type_sizes().into_iter().map(type_size).collect(),
+        slow_commands: slow_commands(node),
         backup: backup(node),
     }
 }
@@ -73,8 +72,8 @@ fn backup(node: &Node) -> Option<proto::BackupProgress> {
     Some(proto::BackupProgress { keys_sent: running.load(Ordering::Relaxed), keys: keys(node) })
 }
 
-fn slow_commands() -> Vec<proto::SlowCommand> {
-    let latest = Reason::Slow.log().latest(SLOW_COMMANDS_MAX);
+fn slow_commands(node: &Node) -> Vec<proto::SlowCommand> {
+    let latest = node.metrics.log(Reason::Slow).latest(SLOW_COMMANDS_MAX);
     let slow = latest.into_iter().map(|entry| proto::SlowCommand {
         at_ms: entry.at_s * 1_000,
         us: entry.amount,

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use base::unix_ms;
 use cluster::Address;
 use cluster::admin::proto;
 use cluster::admin::proto::admin_server::{Admin, AdminServer};
@@ -18,12 +19,11 @@ use cluster::ring::Weighted;
 use cluster::topology::{Change, Migration, MoveState, Replica};
 use keyspace::Keyspace;
 use keyspace::slot::SLOTS;
-use shard::base::clock::unix_ms;
-use shard::databases::DatabaseNeed;
-use shard::forward::MESSAGE_BYTES_MAX;
-use shard::meta::ChangeError;
-use shard::replicas::{self, ReplicaError};
-use shard::upgrade::{self, UpgradeStatus};
+use routing::ChangeError;
+use routing::DatabaseNeed;
+use routing::replicas::{self, ReplicaError};
+use routing::upgrade::{self, UpgradeStatus};
+use shard::MESSAGE_BYTES_MAX;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::measurements::{CELL_SLOTS, history, measurements};
@@ -66,8 +66,8 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::TransferLeaderResponse>, Status> {
         let node = self.node()?;
         let proto::TransferLeaderRequest { shard, to } = request.into_inner();
-        if shard != node.shard.id || !node.shard.group.leads() {
-            let (id, leads) = (node.shard.node_id, "does not lead shard");
+        if shard != node.shard.id() || !node.shard.group().leads() {
+            let (id, leads) = (node.router.node_id(), "does not lead shard");
             return Err(Status::failed_precondition(format!("node {id} {leads} {shard}")));
         }
         let to = match to {
@@ -75,9 +75,9 @@ impl Admin for AdminService {
             None => least_lagging(&node)
                 .ok_or_else(|| Status::failed_precondition("the shard has no other replica"))?,
         };
-        if to != node.shard.node_id {
+        if to != node.router.node_id() {
             tracing::info!(shard, to, "transferring leadership, as requested by an operator");
-            let moved = node.shard.group.transfer_leader(to).await;
+            let moved = node.shard.group().transfer_leader(to).await;
             moved.map_err(|error| Status::failed_precondition(error.to_string()))?;
         }
         Ok(Response::new(proto::TransferLeaderResponse { leader: to }))
@@ -90,15 +90,15 @@ impl Admin for AdminService {
         let node = self.node()?;
         let proto::DigestRequest { per_slot, applied_min } = request.into_inner();
         wait_applied(&node, applied_min).await?;
-        let before = node.shard.group.status().applied;
-        let keyspace = node.shard.keyspace.clone();
+        let before = node.shard.group().status().applied;
+        let keyspace = node.shard.keyspace().clone();
         let slots = tokio::task::spawn_blocking(move || slot_digests(&keyspace))
             .await
             .map_err(|error| Status::internal(error.to_string()))?;
-        let after = node.shard.group.status().applied;
+        let after = node.shard.group().status().applied;
         Ok(Response::new(proto::DigestResponse {
             applied: after,
-            exact: before == after && !node.shard.slots.is_restoring(),
+            exact: before == after && !node.shard.is_restoring(),
             digest: combined_digest(&slots),
             slots: if per_slot { slots } else { Vec::new() },
             keys: keys(&node),
@@ -130,7 +130,7 @@ impl Admin for AdminService {
         _request: Request<proto::CancelScaleRequest>,
     ) -> Result<Response<proto::CancelScaleResponse>, Status> {
         let node = self.node()?;
-        let topology = node.shard.topology();
+        let topology = node.router.topology();
         let migration = topology.migration();
         let migration =
             migration.ok_or_else(|| Status::failed_precondition("no slots are moving"))?;
@@ -152,7 +152,7 @@ impl Admin for AdminService {
             peer: parsed(&replica.peer)?,
             http: parsed(&replica.http)?,
         };
-        let reserved = replicas::reserve(&node.shard, shard, replica).await;
+        let reserved = replicas::reserve(&node.router, shard, replica).await;
         let node_id = reserved.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::ReserveReplicaResponse { node_id }))
     }
@@ -162,7 +162,7 @@ impl Admin for AdminService {
         request: Request<proto::AddReplicaRequest>,
     ) -> Result<Response<proto::AddReplicaResponse>, Status> {
         let node = self.clustered()?;
-        let added = replicas::add(&node.shard, request.into_inner().node_id).await;
+        let added = replicas::add(&node.router, request.into_inner().node_id).await;
         added.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::AddReplicaResponse {}))
     }
@@ -172,7 +172,7 @@ impl Admin for AdminService {
         request: Request<proto::RemoveReplicaRequest>,
     ) -> Result<Response<proto::RemoveReplicaResponse>, Status> {
         let node = self.clustered()?;
-        let removed = replicas::remove(&node.shard, request.into_inner().node_id).await;
+        let removed = replicas::remove(&node.router, request.into_inner().node_id).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::RemoveReplicaResponse {}))
     }
@@ -211,7 +211,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<proto::FinishUpgradeRequest>,
     ) -> Result<Response<proto::FinishUpgradeResponse>, Status> {
-        let finished = upgrade::finish(&self.node()?.shard).await;
+        let finished = upgrade::finish(&self.node()?.router).await;
         finished.map_err(Status::failed_precondition)?;
         Ok(Response::new(proto::FinishUpgradeResponse {}))
     }
@@ -221,7 +221,7 @@ impl Admin for AdminService {
         request: Request<proto::ChangeMemberRequest>,
     ) -> Result<Response<proto::ChangeMemberResponse>, Status> {
         let node = self.clustered()?;
-        let changed = replicas::change_member(&node.shard, request.get_ref()).await;
+        let changed = replicas::change_member(&node.router, request.get_ref()).await;
         let changed = changed.map_err(|error| refused(&error))?;
         let leader = changed.err().flatten();
         Ok(Response::new(proto::ChangeMemberResponse { made: changed.is_ok(), leader }))
@@ -251,7 +251,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::KeepLogRequest>,
     ) -> Result<Response<proto::KeepLogResponse>, Status> {
-        let kept = self.node()?.shard.group.keep_log_for_archive(request.get_ref().from).await;
+        let kept = self.node()?.shard.group().keep_log_for_archive(request.get_ref().from).await;
         kept.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
         Ok(Response::new(proto::KeepLogResponse {}))
     }
@@ -300,9 +300,9 @@ impl Admin for AdminService {
         _request: Request<proto::CheckpointRequest>,
     ) -> Result<Response<proto::CheckpointResponse>, Status> {
         let node = self.node()?;
-        let made = node.shard.group.checkpoint_now().await;
+        let made = node.shard.group().checkpoint_now().await;
         made.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
-        let index = node.shard.group.status().checkpoint;
+        let index = node.shard.group().status().checkpoint;
         Ok(Response::new(proto::CheckpointResponse { index }))
     }
 
@@ -310,7 +310,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<proto::AcceptDataRequest>,
     ) -> Result<Response<proto::AcceptDataResponse>, Status> {
-        let accepted = self.clustered()?.shard.group.accept_data().await;
+        let accepted = self.clustered()?.shard.group().accept_data().await;
         let accepted = accepted.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
         Ok(Response::new(proto::AcceptDataResponse { accepted }))
     }
@@ -324,7 +324,8 @@ impl AdminService {
     fn clustered(&self) -> Result<Arc<Node>, Status> {
         let alone =
             || Status::failed_precondition("this is a standalone node, not part of a cluster");
-        self.node().and_then(|node| if node.shard.clustered { Ok(node) } else { Err(alone()) })
+        self.node()
+            .and_then(|node| if node.router.is_clustered() { Ok(node) } else { Err(alone()) })
     }
 }
 
@@ -332,25 +333,25 @@ impl AdminService {
 pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
     let not_ready = ready::check(node).await.err();
     // A leader may be ready without a lease: then a quorum has just confirmed it.
-    let is_led = not_ready.is_none() || ready::has_working_leader(&node.shard.group);
-    let (upgrade, need) = (UpgradeStatus::of(&node.shard), DatabaseNeed::of(&node.shard));
+    let is_led = not_ready.is_none() || ready::has_working_leader(node.shard.group());
+    let (upgrade, need) = (UpgradeStatus::of(&node.router), DatabaseNeed::of(&node.router));
     proto::StatusResponse {
         version: env!("CARGO_PKG_VERSION").into(),
-        node_id: node.shard.node_id,
-        shard: node.shard.id,
+        node_id: node.router.node_id(),
+        shard: node.shard.id(),
         topology: Some(topology(node)),
         group: Some(group(node, is_led)),
         keys: keys(node),
-        memory_bytes: node.shard.keyspace.memory_bytes() as u64,
+        memory_bytes: node.shard.keyspace().memory_bytes() as u64,
         clients: node.clients.len() as u64,
-        uptime_ms: node.shard.uptime_ms(),
-        founding: Some(node.shard.group.founding()),
+        uptime_ms: node.router.uptime_ms(),
+        founding: Some(node.shard.group().founding()),
         now_ms: node.shard.now_ms(),
-        evicted_keys: node.shard.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
+        evicted_keys: node.metrics.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
         ready: not_ready.is_none(),
         not_ready: not_ready.unwrap_or_default(),
         supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),
-        difference: node.shard.consistency.difference(),
+        difference: node.shard.status().difference,
         level_max: upgrade.level_max,
         level: upgrade.level,
         stays: upgrade.stays,
@@ -380,7 +381,7 @@ fn archive((address, until_ms): (String, u64)) -> proto::ArchiveProgress {
 }
 
 async fn wait_applied(node: &Node, index: u64) -> Result<(), Status> {
-    let applied = tokio::time::timeout(APPLY_TIMEOUT, node.shard.group.wait_applied(index)).await;
+    let applied = tokio::time::timeout(APPLY_TIMEOUT, node.shard.group().wait_applied(index)).await;
     applied
         .map_err(|_| Status::deadline_exceeded("the replica lags too far behind"))?
         .map_err(|trouble| Status::unavailable(trouble.to_string()))
@@ -398,12 +399,12 @@ fn refused(error: &ReplicaError) -> Status {
 fn weights_to_set(node: &Node, shards: u32, named: Vec<u32>) -> Result<Vec<u32>, Status> {
     /// Nodes of older versions ignore weights in a request.
     const LEVEL: u32 = 2;
-    let understood = UpgradeStatus::of(&node.shard).level >= LEVEL;
+    let understood = UpgradeStatus::of(&node.router).level >= LEVEL;
     if !named.is_empty() {
         let why = "other weights need a finished upgrade: see `ringfort admin upgrade`";
         return if understood { Ok(named) } else { Err(Status::failed_precondition(why)) };
     }
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     let kept = topology.shards().iter().take(shards as usize);
     let kept: Vec<Weighted> =
         kept.map(|shard| Weighted { shard: shard.id, weight: shard.weight }).collect();
@@ -413,7 +414,7 @@ fn weights_to_set(node: &Node, shards: u32, named: Vec<u32>) -> Result<Vec<u32>,
 
 /// A shard that would give or get slots, but has no leader that is ready. Moves would wait for it forever.
 async fn shard_without_leader(node: &Node, shards: u32, weights: &[u32]) -> Option<u32> {
-    let now = node.shard.topology();
+    let now = node.router.topology();
     let moves = now.moves_to(shards, weights);
     if moves.is_empty() || now.migration().is_some() {
         // The meta group checks the request and answers.
@@ -427,12 +428,12 @@ async fn shard_without_leader(node: &Node, shards: u32, weights: &[u32]) -> Opti
 
 /// Changes the topology, through the meta group's leader.
 async fn change_topology(node: &Node, change: &Change) -> Result<u64, Status> {
-    if !node.shard.clustered {
+    if !node.router.is_clustered() {
         return Err(Status::failed_precondition(
             "this is a standalone node, not part of a cluster",
         ));
     }
-    node.shard.meta.change(change).await.map_err(|error| match error {
+    node.router.meta().change(change).await.map_err(|error| match error {
         ChangeError::Refused(why) => Status::failed_precondition(why),
         ChangeError::Unavailable => Status::deadline_exceeded(error.to_string()),
     })
@@ -459,7 +460,7 @@ fn migration(migration: &Migration) -> proto::Migration {
 }
 
 pub(crate) fn topology(node: &Node) -> proto::Topology {
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     let shards = topology.shards().iter().map(|shard| proto::Shard {
         id: shard.id,
         weight: shard.weight,
@@ -486,19 +487,19 @@ pub(crate) fn topology(node: &Node) -> proto::Topology {
         slots_checksum: topology.slots().checksum(),
         migration: topology.migration().map(migration),
         next_node_id: topology.next_node_id(),
-        confirmed: node.shard.meta.topology.is_confirmed(),
+        confirmed: node.router.meta().topology.is_confirmed(),
         announced: topology
             .announced()
             .map(|(node_id, at)| proto::Announced { node_id, address: at.to_string() })
             .collect(),
         migrations_over: topology.migrations_over(),
-        databases: node.shard.databases().into(),
+        databases: node.router.databases().into(),
         cross_slot_command: topology.cross_slot_command().unwrap_or_default().into(),
     }
 }
 
 fn group(node: &Node, is_led: bool) -> proto::Group {
-    let status = node.shard.group.status();
+    let status = node.shard.group().status();
     proto::Group {
         term: status.term,
         leader: status.leader.filter(|_| is_led),
@@ -518,17 +519,17 @@ fn group(node: &Node, is_led: bool) -> proto::Group {
 
 /// The follower whose log is known to be the longest.
 fn least_lagging(node: &Node) -> Option<u64> {
-    let matched = node.shard.group.status().matched;
+    let matched = node.shard.group().status().matched;
     matched
         .iter()
-        .filter(|(id, _)| *id != node.shard.node_id)
+        .filter(|(id, _)| *id != node.router.node_id())
         .max_by_key(|(_, index)| *index)
         .map(|(id, _)| *id)
 }
 
 /// Keys in all databases.
 fn keys(node: &Node) -> u64 {
-    (0..node.shard.keyspace.databases()).map(|db| node.shard.keyspace.len(db) as u64).sum()
+    (0..node.shard.keyspace().databases()).map(|db| node.shard.keyspace().len(db) as u64).sum()
 }
 
 /// Without the last databases if they are empty, since replicas of an older version do not have them.

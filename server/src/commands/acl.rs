@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::user_name::DEFAULT;
+use shard::DEFAULT_USER;
 
 use super::server::BASE;
 use super::{EVERY_NODE, REGISTRY, Scope, ServerCommand, ServerRun, errors, registry};
@@ -240,7 +240,7 @@ fn setuser(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'s
 
 fn deluser(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     let names: Vec<Vec<u8>> = args[2..].iter().map(|name| name.to_vec()).collect();
-    if names.iter().any(|name| name == DEFAULT) {
+    if names.iter().any(|name| name == DEFAULT_USER) {
         let refusal = Reply::error("ERR The 'default' user cannot be removed");
         return std::future::ready(refusal).boxed();
     }
@@ -414,7 +414,7 @@ fn log(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         },
         _ => return errors::wrong_form("ACL", args),
     };
-    let now_ms = shard::base::clock::unix_ms();
+    let now_ms = base::unix_ms();
     let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let entry = |acl::Entry { id, count, first_at_ms, latest }: acl::Entry| {
         let age = now_ms.saturating_sub(latest.at_ms) as f64 / 1000.0;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use keyspace::{Args, Keyspace};
 use resp::{Protocol, Reply};
-use shard::user_name::DEFAULT;
+use shard::DEFAULT_USER;
 
 use super::client::valid_name;
 use super::{Scope, errors, module};
@@ -51,7 +51,7 @@ pub(super) fn auth(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 fn credentials<'a>(users: &Users, args: Args<'a>) -> Result<(&'a [u8], &'a [u8]), Reply<'static>> {
     match args {
         [_, _] if users.default.any_password => Err(NOTHING_CONFIGURED),
-        [_, password] => Ok((DEFAULT, password)),
+        [_, password] => Ok((DEFAULT_USER, password)),
         [_, user, password] => Ok((user, password)),
         _ => Err(errors::SYNTAX),
     }
@@ -81,7 +81,7 @@ pub(super) fn hello(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let mode = if scope.node.config.settings.cluster_enabled() { "cluster" } else { "standalone" };
     let role = if super::replication::is_master(scope.node) { "master" } else { "replica" };
     let zone = scope.node.config.settings.availability_zone().borrow().clone();
-    hello_reply(scope.session, &scope.node.shard.keyspace, [mode, role], &zone)
+    hello_reply(scope.session, scope.node.shard.keyspace(), [mode, role], &zone)
 }
 
 /// Applies HELLO: either all its changes, or none if anything is wrong. `refused` is set to the

@@ -5,12 +5,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::pause::Paused;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::base::clock::uptime_ms;
-use shard::blocked::Ending;
-use shard::pause::Paused;
+use shard::Ending;
+use shard::uptime_ms;
 
 use super::connection::BASE;
 use super::{
@@ -237,7 +237,8 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             ..BASE
         },
         run: ServerRun::Ordered(|scope, _| {
-            scope.node.shard.pause.end();
+            scope.node.pause.end();
+            scope.node.shard.pause_expiry(0);
             Reply::OK
         }),
     },
@@ -317,7 +318,7 @@ fn unblock(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let Some(ticket) = client.and_then(|client| client.blocked_on()) else {
         return Reply::Integer(0);
     };
-    scope.node.shard.end_wait(&ticket, ending);
+    scope.node.router.end_wait(&ticket, ending);
     Reply::Integer(1)
 }
 
@@ -336,7 +337,8 @@ fn pause(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let Ok(timeout_ms) = u64::try_from(timeout_ms) else {
         return Reply::error("ERR timeout is negative");
     };
-    scope.node.shard.pause.start(paused, uptime_ms().saturating_add(timeout_ms));
+    scope.node.pause.start(paused, uptime_ms().saturating_add(timeout_ms));
+    scope.node.shard.pause_expiry(scope.node.pause.until_ms());
     Reply::OK
 }
 

@@ -89,14 +89,14 @@ fn parse_filter(
     args: Args<'_>,
 ) -> Result<ClientFilter, Reply<'static>> {
     let users = scope.node.acl.users();
-    let databases = scope.node.shard.databases();
+    let databases = scope.node.router.databases();
     let known = Known { is_user: &|name| users.get(name).is_some(), databases };
     ClientFilter::parse(command, &args[2..], &known)
 }
 
 /// The description of a client for ACL LOG.
 pub fn client_line(client: &Client, command: &str) -> String {
-    line(client, command, shard::base::clock::unix_ms()).trim_end().to_owned()
+    line(client, command, base::unix_ms()).trim_end().to_owned()
 }
 
 /// The description of a client: one line with Redis' fields.

@@ -346,7 +346,7 @@ fn is_already_so(node: &Node, name: &str, args: Args<'_>) -> bool {
         "SAVECONFIG" => true,
         "SETSLOT" => {
             let is_stable = args.len() == 4 && args[3].eq_ignore_ascii_case(b"stable");
-            is_stable && slot(args[2]).is_ok() && node.shard.topology().migration().is_none()
+            is_stable && slot(args[2]).is_ok() && node.router.topology().migration().is_none()
         }
         _ => false,
     }
@@ -366,8 +366,8 @@ fn query(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         return DISABLED;
     }
     let subcommand = args[1].to_ascii_lowercase();
-    let topology = node.shard.topology();
-    let (keyspace, db) = (&node.shard.keyspace, scope.session.db);
+    let topology = node.router.topology();
+    let (keyspace, db) = (node.shard.keyspace(), scope.session.db);
     let view = || View::of(node, &topology, scope.session.client.entrance.side);
     let answer = match subcommand.as_slice() {
         b"count-failure-reports" => view().find(args[2]).map(|_| Reply::Integer(0)),
@@ -381,9 +381,9 @@ fn query(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             let full_coverage = node.config.settings.requires_full_coverage();
             Ok(Reply::Verbatim("txt", view().info(full_coverage).into()))
         }
-        b"links" => Ok(view().links(node.shard.started_at_ms)),
-        b"myid" => Ok(text(node.shard.topology().node_name(node.shard.node_id))),
-        b"myshardid" => Ok(text(node.shard.topology().shard_name(node.shard.id))),
+        b"links" => Ok(view().links(node.started_at_ms)),
+        b"myid" => Ok(text(node.router.topology().node_name(node.router.node_id()))),
+        b"myshardid" => Ok(text(node.router.topology().shard_name(node.shard.id()))),
         b"nodes" => Ok(Reply::Verbatim("txt", view().nodes().into())),
         b"replicas" | b"slaves" => view().replicas(args[2]),
         b"shards" => Ok(view().shards()),

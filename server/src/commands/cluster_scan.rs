@@ -9,7 +9,7 @@ use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::across;
+use routing::multi_shard;
 
 use super::cluster::{BASE, DISABLED};
 use super::{Scope, ServerCommand, ServerRun, errors, slot_stats};
@@ -44,7 +44,7 @@ fn cluster_scan(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Rep
     match step {
         Ok(Step { slot, args }) => {
             let slots = slot.map_or(0..SLOTS, |slot| slot..slot + 1);
-            across::scan(&scope.node.shard, scope.session.db, slots, args)
+            multi_shard::scan(&scope.node.router, scope.session.db, slots, args)
         }
         Err(error) => std::future::ready(error).boxed(),
     }

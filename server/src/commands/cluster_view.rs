@@ -15,7 +15,7 @@ use cluster::Address;
 use cluster::ring::{SLOTS, SlotRange};
 use cluster::topology::{Replica, Shard, Side, Topology, join_ranges};
 use resp::Reply;
-use shard::leaders::Presence;
+use routing::Presence;
 
 use crate::http::ready;
 use crate::node::Node;
@@ -68,28 +68,28 @@ struct Knowledge<'k> {
 impl<'a> View<'a> {
     /// The cluster as `node` knows it now, with the addresses for clients of that side.
     pub(super) fn of(node: &Node, topology: &'a Topology, side: Side) -> View<'a> {
-        let status = node.shard.group.status();
+        let status = node.shard.group().status();
         let offset = |id: u64| {
-            if id == node.shard.node_id {
+            if id == node.router.node_id() {
                 return status.applied;
             }
             let matched = status.matched.iter().find(|(follower, _)| *follower == id);
             matched.and_then(|(_, index)| *index).unwrap_or(0)
         };
         let known = Knowledge {
-            me: node.shard.node_id,
-            leader_of: &|shard| node.shard.leader_of(shard),
+            me: node.router.node_id(),
+            leader_of: &|shard| node.router.leader_of(shard),
             offset_of: &offset,
-            presence_of: &|id| node.shard.leaders.presence(id),
-            zone_of: &|id| match id == node.shard.node_id {
+            presence_of: &|id| node.router.leaders().presence(id),
+            zone_of: &|id| match id == node.router.node_id() {
                 true => node.config.settings.availability_zone().borrow().clone(),
-                false => node.shard.leaders.zone(id),
+                false => node.router.leaders().zone(id),
             },
         };
         let mut view = View::new(topology, side, &known);
-        let own = topology.shards().iter().position(|shard| shard.id == node.shard.id);
+        let own = topology.shards().iter().position(|shard| shard.id == node.shard.id());
         if let Some(own) = own {
-            view.shards[own].has_leader = ready::has_working_leader(&node.shard.group);
+            view.shards[own].has_leader = ready::has_working_leader(node.shard.group());
         }
         view
     }

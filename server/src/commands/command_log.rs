@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
+use metrics::command_log::{Entry, Reason};
 use resp::Reply;
-use shard::base::measure::command_log::{Entry, Reason};
 
 use super::server::BASE;
 use super::{EVERY_NODE, ServerCommand, ServerRun, errors};
@@ -66,8 +66,8 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: TIPS_OF_GET,
             ..BASE
         },
-        run: ServerRun::Node(|_, args| match (entry_count(args[2]), reason(args[3])) {
-            (Ok(count), Ok(reason)) => latest(reason, count),
+        run: ServerRun::Node(|node, args| match (entry_count(args[2]), reason(args[3])) {
+            (Ok(count), Ok(reason)) => latest(node, reason, count),
             (Err(error), _) | (_, Err(error)) => error,
         }),
     },
@@ -93,7 +93,9 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: TIPS_OF_LEN,
             ..BASE
         },
-        run: ServerRun::Node(|_, args| reason(args[2]).map_or_else(|error| error, len)),
+        run: ServerRun::Node(|node, args| {
+            reason(args[2]).map_or_else(|error| error, |reason| len(node, reason))
+        }),
     },
     ServerCommand {
         spec: Spec {
@@ -107,7 +109,9 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Node(|_, args| reason(args[2]).map_or_else(|error| error, reset)),
+        run: ServerRun::Node(|node, args| {
+            reason(args[2]).map_or_else(|error| error, |reason| reset(node, reason))
+        }),
     },
 ];
 
@@ -147,7 +151,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             tips: TIPS_OF_LEN,
             ..BASE
         },
-        run: ServerRun::Node(|_, _| len(Reason::Slow)),
+        run: ServerRun::Node(|node, _| len(node, Reason::Slow)),
     },
     ServerCommand {
         spec: Spec {
@@ -160,7 +164,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Node(|_, _| reset(Reason::Slow)),
+        run: ServerRun::Node(|node, _| reset(node, Reason::Slow)),
     },
 ];
 
@@ -189,13 +193,13 @@ const HELP_OF_SLOWLOG: &[&str] = &[
     "    Delete all entries.",
 ];
 
-fn get_slow(_: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
+fn get_slow(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
     let count = match args {
         [_, _] => Ok(DEFAULT_COUNT),
         [_, _, count] => entry_count(count),
         _ => Err(errors::wrong_form("SLOWLOG", args)),
     };
-    count.map_or_else(|error| error, |count| latest(Reason::Slow, count))
+    count.map_or_else(|error| error, |count| latest(node, Reason::Slow, count))
 }
 
 /// How many entries to return; -1: all.
@@ -220,16 +224,16 @@ fn reason(word: &[u8]) -> Result<Reason, Reply<'static>> {
     }
 }
 
-fn latest(reason: Reason, count: usize) -> Reply<'static> {
-    Reply::Array(reason.log().latest(count).into_iter().map(entry).collect())
+fn latest(node: &Node, reason: Reason, count: usize) -> Reply<'static> {
+    Reply::Array(node.metrics.log(reason).latest(count).into_iter().map(entry).collect())
 }
 
-fn len(reason: Reason) -> Reply<'static> {
-    Reply::Integer(reason.log().count() as i64)
+fn len(node: &Node, reason: Reason) -> Reply<'static> {
+    Reply::Integer(node.metrics.log(reason).count() as i64)
 }
 
-fn reset(reason: Reason) -> Reply<'static> {
-    reason.log().reset();
+fn reset(node: &Node, reason: Reason) -> Reply<'static> {
+    node.metrics.log(reason).reset();
     Reply::OK
 }
 

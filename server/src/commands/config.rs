@@ -10,12 +10,10 @@ use futures::future::BoxFuture;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::limits::{LIMITS, Limit, Limits};
 use keyspace::{Args, Spec};
+use proto::forward::ConfigureRequest;
 use resp::Reply;
-use shard::base::measure;
-use shard::base::settings::{CheckedValues, Settings, limits as names, shared};
-use shard::forward::configure_others;
-use shard::forward::proto::ConfigureRequest;
-use shard::limits;
+use routing::configure_others;
+use settings::{CheckedValues, Settings, limits as names, shared};
 use tokio::task::JoinHandle;
 
 use super::server::BASE;
@@ -122,7 +120,7 @@ const NOT_SHARED: [&str; 4] =
 fn get(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let node = scope.node;
     let mut reply =
-        matching_settings(&node.config.settings, node.shard.keyspace.limits(), &args[2..]);
+        matching_settings(&node.config.settings, node.shard.keyspace().limits(), &args[2..]);
     if let Reply::Map(pairs) = &mut reply {
         for (name, value) in pairs {
             let Reply::Bulk(name) = name else { continue };
@@ -181,7 +179,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
             Err(error) => return error,
         };
         if !sizes.is_empty() {
-            let reply = limits::propose(&node.shard, &sizes).await;
+            let reply = routing::set_limits(&node.router, &sizes).await;
             if reply != Reply::OK {
                 return reply;
             }
@@ -205,7 +203,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
         if shared.settings.is_empty() {
             return Reply::OK;
         }
-        configure_others(&node.shard, shared)
+        configure_others(&node.router, shared)
             .await
             .map_or_else(|text| Reply::Error(text.into()), |()| Reply::OK)
     }
@@ -261,7 +259,7 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.config.settings.is_single_redis() {
                 tokio::spawn(async move {
-                    if let Err(why) = configure_others(&node.shard, shared).await {
+                    if let Err(why) = configure_others(&node.router, shared).await {
                         tracing::warn!("CONFIG SET in a transaction: {why}");
                     }
                 });
@@ -332,7 +330,7 @@ fn change(settings: &Settings, args: Args<'_>) -> Result<Change, Reply<'static>>
 }
 
 fn resetstat(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    let stats = &scope.node.stats;
+    let stats = &scope.node.metrics.stats;
     let counters = [
         &stats.connections,
         &stats.connections_refused,
@@ -354,7 +352,7 @@ fn resetstat(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     for counter in counters {
         counter.store(0, Ordering::Relaxed);
     }
-    measure::reset();
+    scope.node.metrics.reset();
     Reply::OK
 }
 
@@ -364,7 +362,7 @@ fn rewrite(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'stat
         let Some(path) = node.config.file.clone() else {
             return Reply::error("ERR The server is running without a config file");
         };
-        let limits = node.shard.keyspace.limits();
+        let limits = node.shard.keyspace().limits();
         let settings = node.config.settings.clone();
         let is_redis = node.config.startup.is_redis;
         let written = tokio::task::spawn_blocking(move || {

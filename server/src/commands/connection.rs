@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::databases;
 
 use super::{Scope, ServerCommand, ServerRun, TOO_NEW, auth, client, client_tracking, errors};
 
@@ -185,7 +184,7 @@ fn quit(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 
 fn reset(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     if let Some(watch) = scope.session.watch.take() {
-        scope.node.shard.forget_watch(&watch);
+        scope.node.router.forget_watch(&watch);
     }
     client_tracking::stop(scope);
     scope.node.monitors.remove(&scope.session.client);
@@ -199,17 +198,17 @@ fn reset(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 }
 
 fn select(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let shard = &scope.node.shard;
-    match database(args[1], shard.databases(), shard.settings.cluster_enabled()) {
+    let (node, settings) = (scope.node, &scope.node.config.settings);
+    match database(args[1], node.router.databases(), settings.cluster_enabled()) {
         Ok(db) => {
             scope.session.select(db);
             Reply::OK
         }
         // The cluster will have the database once the upgrade from a version with a single one is finished.
         Err(_)
-            if shard.clustered
-                && shard.keyspace.level() < databases::LEVEL
-                && database(args[1], shard.settings.cluster_databases(), true).is_ok() =>
+            if node.router.is_clustered()
+                && node.shard.keyspace().level() < routing::DATABASES_LEVEL
+                && database(args[1], settings.cluster_databases(), true).is_ok() =>
         {
             Reply::error(TOO_NEW)
         }

@@ -2,7 +2,6 @@
 //!
 //! Leaves out everything that changes data without the log, or ends the process.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -10,10 +9,10 @@ use futures::future::BoxFuture;
 use keyspace::command::Flags;
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Call, Spec};
+use proto::forward::ConfigureRequest;
 use resp::Reply;
-use shard::base::settings::DebugAccess;
-use shard::forward::configure_others;
-use shard::forward::proto::ConfigureRequest;
+use routing::configure_others;
+use settings::DebugAccess;
 
 use super::server::BASE;
 use super::{Scope, ServerCommand, ServerRun, errors};
@@ -58,12 +57,12 @@ const HELP: &[&str] = &[
 
 /// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis passes a change of that on.
 fn debug_everywhere(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
-    let (reply, local) = (debug(scope, args), scope.node.shard.clone());
+    let (reply, router) = (debug(scope, args), scope.node.router.clone());
+    let active_expire = args.get(2).map(|on| *on == b"1");
     let is_passed_on = reply == Reply::OK && args[1].eq_ignore_ascii_case(b"set-active-expire");
     async move {
-        let active_expire = Some(local.expires.load(Ordering::Relaxed));
         let request = ConfigureRequest { settings: Vec::new(), active_expire };
-        if is_passed_on && let Err(text) = configure_others(&local, request).await {
+        if is_passed_on && let Err(text) = configure_others(&router, request).await {
             return Reply::Error(text.into());
         }
         reply
@@ -90,7 +89,7 @@ fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         (b"object", [key]) => object(scope, key),
         (b"protocol", [kind]) => value(&kind.to_ascii_lowercase()),
         (b"set-active-expire", [on @ (b"0" | b"1")]) => {
-            scope.node.shard.expires.store(*on == b"1", Ordering::Relaxed);
+            scope.node.shard.set_active_expiry(*on == b"1");
             Reply::OK
         }
         (b"sleep", [seconds]) => {
@@ -104,7 +103,7 @@ fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 }
 
 fn digest(scope: &Scope<'_>) -> Reply<'static> {
-    let keyspace = &scope.node.shard.keyspace;
+    let keyspace = scope.node.shard.keyspace();
     let digests = (0..keyspace.databases())
         .flat_map(|db| (0..SLOTS).map(move |slot| (db, slot)))
         .filter(|(db, _)| !keyspace.is_empty(*db))
@@ -126,7 +125,7 @@ fn object(scope: &Scope<'_>, key: &[u8]) -> Reply<'static> {
         scope
             .node
             .shard
-            .keyspace
+            .keyspace()
             .read(&[call], scope.node.shard.now_ms(), &mut |reply| answer = reply.into_owned());
         answer
     };

@@ -5,8 +5,8 @@
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Spec};
+use metrics::heat::session::{Active, SessionOptions, SessionReport};
 use resp::Reply;
-use shard::base::measure::heat::session::{self, Active, SessionOptions, SessionReport};
 
 use super::server::BASE;
 use super::{EVERY_NODE, ServerCommand, ServerRun, errors, slot_stats};
@@ -45,7 +45,9 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Ordered(|_, _| session::report().map_or(Reply::Null, get)),
+        run: ServerRun::Ordered(|scope, _| {
+            scope.node.metrics.heat.sessions.report().map_or(Reply::Null, get)
+        }),
     },
     ServerCommand {
         spec: Spec {
@@ -68,7 +70,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Ordered(|_, _| match session::forget() {
+        run: ServerRun::Ordered(|scope, _| match scope.node.metrics.heat.sessions.forget() {
             Ok(()) => Reply::OK,
             Err(Active) => Reply::error("ERR hotkeys tracking is active: stop it first"),
         }),
@@ -96,7 +98,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Ordered(|_, _| match session::stop() {
+        run: ServerRun::Ordered(|scope, _| match scope.node.metrics.heat.sessions.stop() {
             true => Reply::OK,
             false => Reply::Null,
         }),
@@ -140,7 +142,9 @@ const HELP: &[&str] = &[
 ];
 
 fn start(node: &Node, args: Args<'_>) -> Reply<'static> {
-    match parse(&args[2..], node.config.settings.cluster_enabled()).map(session::start) {
+    match parse(&args[2..], node.config.settings.cluster_enabled())
+        .map(|options| node.metrics.heat.sessions.start(options))
+    {
         Ok(Ok(())) => Reply::OK,
         Ok(Err(Active)) => Reply::error("ERR hotkeys tracking is already active"),
         Err(error) => error,

@@ -9,12 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base::unix_ms;
 use keyspace::{Args, Lookups};
 use resp::Reply;
-use shard::base::clock::unix_ms;
-use shard::base::measure::{errors, table};
-use shard::migration::MoveProgress;
-use shard::scripts;
+use shard::MoveProgress;
 
 use super::process::{Process, main_thread_seconds, os};
 use super::{info_commands, info_keys, replication, server};
@@ -22,7 +20,7 @@ use crate::acl::Reason;
 use crate::node::Node;
 use crate::pubsub::Kind;
 use crate::session::Client;
-use crate::supervisor;
+use crate::systemd;
 
 /// A section: its title, when it is shown, and the function that writes its lines. The order is
 /// Redis'.
@@ -46,8 +44,8 @@ const SECTIONS: &[Section] = &[
     ("Replication", Shown::Always, |node, _, lines| replication::info(node, lines)),
     ("CPU", Shown::Always, cpu),
     ("Modules", Shown::Always, modules),
-    ("Commandstats", Shown::WithAll, |_, _, lines| info_commands::counts(lines)),
-    ("Errorstats", Shown::Always, |_, _, lines| info_commands::errors(lines)),
+    ("Commandstats", Shown::WithAll, |node, _, lines| info_commands::counts(node, lines)),
+    ("Errorstats", Shown::Always, |node, _, lines| info_commands::errors(node, lines)),
     ("Latencystats", Shown::WithAll, |node, _, lines| info_commands::times(node, lines)),
     ("Cluster", Shown::Always, cluster),
     ("Keyspace", Shown::Always, info_keys::keyspace),
@@ -80,7 +78,7 @@ fn is_selected(title: &str, shown: Shown, names: Args<'_>) -> bool {
 }
 
 fn modules(node: &Node, _: u64, lines: &mut String) {
-    for (name, version) in node.shard.keyspace.redis_modules() {
+    for (name, version) in node.shard.keyspace().redis_modules() {
         let described =
             format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]");
         field(lines, "module", described);
@@ -88,10 +86,10 @@ fn modules(node: &Node, _: u64, lines: &mut String) {
 }
 
 fn server_section(node: &Node, _: u64, lines: &mut String) {
-    let uptime_seconds = node.shard.uptime_ms() / 1000;
+    let uptime_seconds = node.router.uptime_ms() / 1000;
     // A clock before 1970 is wrong; it is reported as 1970.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    field(lines, "redis_version", node.shard.keyspace.redis_version());
+    field(lines, "redis_version", node.shard.keyspace().redis_version());
     field(lines, "ringfort_version", env!("CARGO_PKG_VERSION"));
     field(lines, "redis_git_sha1", commit());
     field(lines, "redis_git_dirty", 0);
@@ -101,7 +99,7 @@ fn server_section(node: &Node, _: u64, lines: &mut String) {
     field(lines, "os", os());
     field(lines, "arch_bits", usize::BITS);
     field(lines, "process_id", std::process::id());
-    field(lines, "process_supervised", if supervisor::is_present() { "systemd" } else { "no" });
+    field(lines, "process_supervised", if systemd::is_present() { "systemd" } else { "no" });
     field(lines, "run_id", &node.run_id);
     field(lines, "tcp_port", node.bound.client.port());
     field(lines, "server_time_usec", now.as_micros());
@@ -138,7 +136,7 @@ fn clients(node: &Node, _: u64, lines: &mut String) {
 
 fn memory(node: &Node, _: u64, lines: &mut String) {
     let process = Process::now();
-    let used = node.shard.keyspace.memory_bytes() as u64;
+    let used = node.shard.keyspace().memory_bytes() as u64;
     let limit = node.config.settings.maxmemory_bytes();
     memory_field(lines, "used_memory", used);
     memory_field(lines, "used_memory_rss", process.resident_bytes);
@@ -152,25 +150,25 @@ fn memory(node: &Node, _: u64, lines: &mut String) {
     field(lines, "used_memory_dataset", used);
     field(lines, "used_memory_dataset_perc", percent(used, process.resident_bytes));
     memory_field(lines, "total_system_memory", process.machine_bytes);
-    let [of_scripts, of_functions] = scripts::memory_bytes();
+    let [of_scripts, of_functions] = node.shard.status().script_memory_bytes;
     memory_field(lines, "used_memory_lua", of_scripts);
     field(lines, "used_memory_vm_eval", of_scripts);
     field(lines, "used_memory_vm_functions", of_functions);
     memory_field(lines, "used_memory_vm_total", of_scripts + of_functions);
     memory_field(lines, "maxmemory", limit);
     field(lines, "maxmemory_policy", setting(node, "maxmemory-policy"));
-    let [scripts, libraries, functions] = node.shard.keyspace.known_scripts();
+    let [scripts, libraries, functions] = node.shard.keyspace().known_scripts();
     field(lines, "number_of_cached_scripts", scripts);
     field(lines, "number_of_functions", functions);
     field(lines, "number_of_libraries", libraries);
     let ratio = process.resident_bytes as f64 / used.max(1) as f64;
     field(lines, "mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(used));
-    field(lines, "mem_not_counted_for_evict", node.shard.keyspace.kept_replies_bytes());
+    field(lines, "mem_not_counted_for_evict", node.shard.keyspace().kept_replies_bytes());
     field(lines, "mem_clients_normal", client_bytes(node));
     field(lines, "mem_allocator", "mimalloc");
-    field(lines, "lazyfree_pending_objects", node.stats.discarded.load(Ordering::Acquire));
-    field(lines, "lazyfreed_objects", node.stats.freed.load(Ordering::Relaxed));
+    field(lines, "lazyfree_pending_objects", node.metrics.stats.discarded.load(Ordering::Acquire));
+    field(lines, "lazyfreed_objects", node.metrics.stats.freed.load(Ordering::Relaxed));
 }
 
 /// Bytes in the buffers of all clients.
@@ -185,7 +183,7 @@ pub(super) fn client_bytes(node: &Node) -> u64 {
 
 fn persistence(node: &Node, _: u64, lines: &mut String) {
     let saved = node.saved();
-    let changes = node.stats.changes.load(Ordering::Relaxed);
+    let changes = node.metrics.stats.changes.load(Ordering::Relaxed);
     field(lines, "loading", 0);
     field(lines, "async_loading", 0);
     field(lines, "rdb_changes_since_last_save", changes.saturating_sub(saved.changes));
@@ -207,35 +205,36 @@ fn persistence(node: &Node, _: u64, lines: &mut String) {
 
 fn stats(node: &Node, _: u64, lines: &mut String) {
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    field(lines, "total_connections_received", read(&node.stats.connections));
-    field(lines, "total_commands_processed", read(&node.stats.commands));
+    field(lines, "total_connections_received", read(&node.metrics.stats.connections));
+    field(lines, "total_commands_processed", read(&node.metrics.stats.commands));
     field(lines, "instantaneous_ops_per_sec", read(&node.throughput.commands));
-    field(lines, "total_net_input_bytes", read(&node.stats.input_bytes));
-    field(lines, "total_net_output_bytes", read(&node.stats.output_bytes));
+    field(lines, "total_net_input_bytes", read(&node.metrics.stats.input_bytes));
+    field(lines, "total_net_output_bytes", read(&node.metrics.stats.output_bytes));
     let kilobytes = |bytes| format!("{:.2}", read(bytes) as f64 / 1024.0);
     field(lines, "instantaneous_input_kbps", kilobytes(&node.throughput.input_bytes));
     field(lines, "instantaneous_output_kbps", kilobytes(&node.throughput.output_bytes));
-    field(lines, "rejected_connections", read(&node.stats.connections_refused));
+    field(lines, "rejected_connections", read(&node.metrics.stats.connections_refused));
     // Replicas follow the log; there is no SYNC or PSYNC to count.
     field(lines, "sync_full", 0);
     field(lines, "sync_partial_ok", 0);
     field(lines, "sync_partial_err", 0);
-    field(lines, "expired_subkeys", read(&node.stats.expired_fields));
-    field(lines, "expired_keys", read(&node.stats.expired));
-    field(lines, "evicted_keys", read(&node.stats.evicted));
+    field(lines, "expired_subkeys", read(&node.metrics.stats.expired_fields));
+    field(lines, "expired_keys", read(&node.metrics.stats.expired));
+    field(lines, "evicted_keys", read(&node.metrics.stats.evicted));
     field(lines, "evicted_clients", 0);
-    let Lookups { hits, misses } = table::lookups();
+    let Lookups { hits, misses } = node.metrics.commands.lookups();
     field(lines, "keyspace_hits", hits);
     field(lines, "keyspace_misses", misses);
-    field(lines, "total_error_replies", errors::total());
-    field(lines, "total_reads_processed", read(&node.stats.reads));
-    field(lines, "total_writes_processed", read(&node.stats.replies));
-    let [input, output] = [&node.stats.closed_at_input_limit, &node.stats.closed_at_output_limit];
+    field(lines, "total_error_replies", node.metrics.errors.total());
+    field(lines, "total_reads_processed", read(&node.metrics.stats.reads));
+    field(lines, "total_writes_processed", read(&node.metrics.stats.replies));
+    let [input, output] =
+        [&node.metrics.stats.closed_at_input_limit, &node.metrics.stats.closed_at_output_limit];
     field(lines, "client_query_buffer_limit_disconnections", read(input));
     field(lines, "client_output_buffer_limit_disconnections", read(output));
-    field(lines, "total_forwarded_requests", read(&node.stats.forwarded));
-    field(lines, "total_entries_applied", read(&node.stats.entries));
-    field(lines, "total_writes_applied", read(&node.stats.writes));
+    field(lines, "total_forwarded_requests", read(&node.metrics.stats.forwarded));
+    field(lines, "total_entries_applied", read(&node.metrics.stats.entries));
+    field(lines, "total_writes_applied", read(&node.metrics.stats.writes));
     field(lines, "pubsub_channels", node.pubsub.count(Kind::Channel));
     field(lines, "pubsub_patterns", node.pubsub.count(Kind::Pattern));
     field(lines, "pubsubshard_channels", node.pubsub.count(Kind::Shard));
@@ -271,14 +270,14 @@ fn cpu(_: &Node, _: u64, lines: &mut String) {
 /// moves to other shards: all zero unless it leads a shard that does so.
 fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "cluster_enabled", u8::from(node.config.settings.cluster_enabled()));
-    if !node.shard.clustered {
+    if !node.router.is_clustered() {
         return;
     }
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     field(lines, "cluster_epoch", topology.epoch());
     field(lines, "cluster_shards", topology.shards().len());
     field(lines, "cluster_databases", topology.databases());
-    if let Some(leader) = node.shard.meta.host.as_ref().and_then(|host| host.group.leader()) {
+    if let Some(leader) = node.router.meta().host.as_ref().and_then(|host| host.group.leader()) {
         field(lines, "cluster_meta_leader", leader);
     }
     let migration = topology.migration();
@@ -294,7 +293,7 @@ fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
         let seconds_left = left_ms.map_or("-1".into(), |ms| ms.div_ceil(1000).to_string());
         field(lines, "migration_seconds_left", seconds_left);
     }
-    let progress = node.shard.moving.progress();
+    let progress = node.shard.status().moves;
     let MoveProgress { slots_total, done, totals, flights, .. } = &progress;
     field(lines, "slots_to_give", slots_total.saturating_sub(done.slots));
     field(lines, "slots_to_give_seconds", progress.left_ms().map_or(0, |ms| ms.div_ceil(1000)));
@@ -306,8 +305,8 @@ fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "slots_given_attempts_failed", totals.failed_attempts);
     field(lines, "slot_freezes", totals.freezes);
     field(lines, "slot_freeze_usec_max", totals.frozen_us_max);
-    field(lines, "slots_coming_bytes", node.shard.slots.staging_bytes());
-    field(lines, "slots_foreign_writes", node.shard.slots.refused());
+    field(lines, "slots_coming_bytes", node.shard.status().incoming_bytes);
+    field(lines, "slots_foreign_writes", node.shard.status().foreign_writes);
 }
 
 /// A setting's value, as CONFIG GET shows it.

@@ -1,14 +1,12 @@
 //! INFO's sections about commands: calls, times and errors.
 
-use shard::base::measure::errors;
-
 use super::info::field;
 use super::registry;
 use crate::node::Node;
 
 /// Commandstats
-pub(super) fn counts(lines: &mut String) {
-    for total in registry::totals() {
+pub(super) fn counts(node: &Node, lines: &mut String) {
+    for total in registry::totals(node) {
         let us = total.ns / 1000;
         let each = total.ns as f64 / 1000.0 / total.calls.max(1) as f64;
         let (calls, rejected, failed) = (total.calls, total.rejected, total.failed);
@@ -21,8 +19,8 @@ pub(super) fn counts(lines: &mut String) {
 }
 
 /// Errorstats
-pub(super) fn errors(lines: &mut String) {
-    for (code, count) in errors::by_code() {
+pub(super) fn errors(node: &Node, lines: &mut String) {
+    for (code, count) in node.metrics.errors.by_code() {
         field(lines, &format!("errorstat_{code}"), format_args!("count={count}"));
     }
 }
@@ -30,7 +28,7 @@ pub(super) fn errors(lines: &mut String) {
 /// Latencystats
 pub(super) fn times(node: &Node, lines: &mut String) {
     let percentiles = node.config.settings.percentiles();
-    for total in registry::totals().into_iter().filter(|total| total.times.count() > 0) {
+    for total in registry::totals(node).into_iter().filter(|total| total.times.count() > 0) {
         let one = |(word, percent): &(String, f64)| {
             let us = total.times.percentile(*percent) as f64 / 1000.0;
             format!("p{word}={us:.3}")

@@ -15,13 +15,13 @@ const SAMPLE_MAX: usize = 1_000;
 
 /// Writes the section.
 pub(super) fn keyspace(node: &Node, now_ms: u64, lines: &mut String) {
-    for db in 0..node.shard.keyspace.databases() {
-        let keys = node.shard.keyspace.len(db);
+    for db in 0..node.shard.keyspace().databases() {
+        let keys = node.shard.keyspace().len(db);
         if keys > 0 {
-            let expires = node.shard.keyspace.volatile_len(db);
+            let expires = node.shard.keyspace().volatile_len(db);
             let average_ttl_ms =
-                if expires > 0 { average_ttl_ms(&node.shard.keyspace, db, now_ms) } else { 0 };
-            let subexpiry = node.shard.keyspace.hashes_with_expiries(db);
+                if expires > 0 { average_ttl_ms(node.shard.keyspace(), db, now_ms) } else { 0 };
+            let subexpiry = node.shard.keyspace().hashes_with_expiries(db);
             let value = format_args!(
                 "keys={keys},expires={expires},avg_ttl={average_ttl_ms},subexpiry={subexpiry}"
             );

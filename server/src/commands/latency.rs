@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
+use base::unix_ms;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
+use metrics::latency::Event;
+use metrics::table::Total;
 use resp::Reply;
-use shard::base::clock::unix_ms;
-use shard::base::measure::latency::{self, Event};
-use shard::base::measure::table::Total;
 
 use super::registry;
 use super::server::BASE;
@@ -70,7 +70,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
         "Deletes the latency spikes of events, or of all events.",
         -2,
         &[Arg::new("event", ArgKind::String).multiple().optional()],
-        |_, args| Reply::Integer(latency::reset(&args[2..]) as i64),
+        |scope, args| Reply::Integer(scope.node.metrics.latency.reset(&args[2..]) as i64),
     )
     .with_tips(&["request_policy:all_nodes", "response_policy:agg_sum"]),
 ];
@@ -114,21 +114,21 @@ fn text(text: impl Into<Vec<u8>>) -> Reply<'static> {
     Reply::Bulk(text.into().into())
 }
 
-fn latest(_: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
+fn latest(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     let line = |(name, event): (&'static str, Event)| {
         let (second, ms) = event.samples.back().copied().unwrap_or_default();
         Reply::Array(vec![text(name), number(second), number(ms), number(event.max_ms)])
     };
-    Reply::Array(latency::all().into_iter().map(line).collect())
+    Reply::Array(scope.node.metrics.latency.all().into_iter().map(line).collect())
 }
 
-fn event(args: Args<'_>) -> Option<(&'static str, Event)> {
+fn event(scope: &Scope<'_>, args: Args<'_>) -> Option<(&'static str, Event)> {
     let is_named = |(name, _): &(&str, Event)| args[2].eq_ignore_ascii_case(name.as_bytes());
-    latency::all().into_iter().find(is_named)
+    scope.node.metrics.latency.all().into_iter().find(is_named)
 }
 
-fn history(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let samples = event(args).map(|(_, event)| event.samples).unwrap_or_default();
+fn history(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+    let samples = event(scope, args).map(|(_, event)| event.samples).unwrap_or_default();
     let pair = |(second, ms)| Reply::Array(vec![number(second), number(ms)]);
     Reply::Array(samples.into_iter().map(pair).collect())
 }
@@ -138,8 +138,8 @@ const GRAPH_ROWS: u64 = 5;
 /// The most samples in a graph; the latest are shown.
 const GRAPH_COLUMNS: usize = 80;
 
-fn graph(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    match event(args) {
+fn graph(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+    match event(scope, args) {
         Some((name, event)) => {
             Reply::Verbatim("txt", draw_graph(name, &event, unix_ms() / 1000).into())
         }
@@ -198,7 +198,7 @@ fn age(seconds: u64) -> String {
 
 fn doctor(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     let threshold_ms = scope.node.config.settings.latency_threshold().as_millis();
-    let events = latency::all();
+    let events = scope.node.metrics.latency.all();
     let mut page = String::new();
     // Writing to a String cannot fail.
     if threshold_ms == 0 {
@@ -230,7 +230,7 @@ fn doctor(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     Reply::Verbatim("txt", page.into())
 }
 
-fn histogram(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+fn histogram(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let wanted = |total: &Total| {
         let is_named = |name: &&[u8]| {
             // A container's name selects all its subcommands.
@@ -248,7 +248,7 @@ fn histogram(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         ]);
         (text(total.name), value)
     };
-    Reply::Map(registry::totals().into_iter().filter(wanted).map(one).collect())
+    Reply::Map(registry::totals(scope.node).into_iter().filter(wanted).map(one).collect())
 }
 
 #[cfg(test)]

@@ -32,11 +32,11 @@ const SIZE: (i32, i32) = (57, 25);
 const SHARD_CHARS: &[u8] = b"#o+x*=%@";
 
 fn lolwut(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     let sign = |slot| char::from(SHARD_CHARS[topology.owner(slot) as usize % SHARD_CHARS.len()]);
     let picture = ring(sign);
     let version = env!("CARGO_PKG_VERSION");
-    let redis_version = node.shard.keyspace.redis_version();
+    let redis_version = node.shard.keyspace().redis_version();
     let text = format!("{picture}\nRingfort {version}. Redis ver. {redis_version}\n");
     Reply::Verbatim("txt", text.into())
 }

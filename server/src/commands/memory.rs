@@ -60,12 +60,12 @@ const HELP: &[&str] = &[
 ];
 
 fn keys(node: &Node) -> u64 {
-    (0..node.shard.keyspace.databases()).map(|db| node.shard.keyspace.len(db) as u64).sum()
+    (0..node.shard.keyspace().databases()).map(|db| node.shard.keyspace().len(db) as u64).sum()
 }
 
 fn stats(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
     let process = Process::now();
-    let data = node.shard.keyspace.memory_bytes() as u64;
+    let data = node.shard.keyspace().memory_bytes() as u64;
     let (resident, peak) = (process.resident_bytes, process.resident_bytes_peak);
     let keys = keys(node);
     let number = |value: u64| Reply::Integer(i64::try_from(value).unwrap_or(i64::MAX));
@@ -91,7 +91,7 @@ fn stats(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
 const DATA_BYTES_MIN: u64 = 64 << 20;
 
 fn doctor(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
-    let data = node.shard.keyspace.memory_bytes() as u64;
+    let data = node.shard.keyspace().memory_bytes() as u64;
     let report = diagnosis(data, node.config.settings.maxmemory_bytes(), &Process::now());
     Reply::Verbatim("txt", report.into())
 }

@@ -87,7 +87,7 @@ const fn refused(
 }
 
 fn list(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    described(scope.node.shard.keyspace.redis_modules())
+    described(scope.node.shard.keyspace().redis_modules())
 }
 
 /// Modules with their versions, as MODULE LIST and HELLO show them.

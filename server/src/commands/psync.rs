@@ -3,7 +3,7 @@
 use keyspace::command::{Arg, ArgKind, Flags, Group};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::psync::Position;
+use shard::PsyncPosition;
 
 use super::{Scope, ServerCommand, ServerRun};
 use crate::psync::SyncRequest;
@@ -68,7 +68,7 @@ fn psync(scope: &mut Scope<'_>, args: Args<'_>) -> Vec<Reply<'static>> {
     // It names the first byte that it lacks.
     let offset = u64::try_from(next).ok().and_then(|next| next.checked_sub(1));
     let id = String::from_utf8_lossy(args[1]).into_owned();
-    let position = offset.map(|offset| Position { id, offset });
+    let position = offset.map(|offset| PsyncPosition { id, offset });
     start(scope, SyncRequest { position, is_psync: true })
 }
 

@@ -9,9 +9,10 @@ use std::sync::LazyLock;
 
 use keyspace::command::{self, CommandId, Flags, NameIndex};
 use keyspace::{Args, Run, Spec};
-use shard::base::measure::table::{self, COMMANDS_MAX, Total};
+use metrics::table::{COMMANDS_MAX, Total};
 
 use super::{Row, SUBCOMMANDS_OF_DATA_CONTAINERS, ServerCommand, ServerRun, describe, families};
+use crate::node::Node;
 
 /// Redis' oldest ACL categories, in the order of ACL CAT. The others are found in the rows.
 const CATEGORIES: [&str; 21] = [
@@ -220,8 +221,10 @@ pub(super) fn subcommands(row: Row) -> impl ExactSizeIterator<Item = Row> {
 }
 
 /// The counters of every command that was called since the last reset.
-pub fn totals() -> Vec<Total> {
-    table::totals(REGISTRY.entries.iter().map(|entry| (&*entry.name, entry.row.spec().id)))
+pub fn totals(node: &Node) -> Vec<Total> {
+    node.metrics
+        .commands
+        .totals(REGISTRY.entries.iter().map(|entry| (&*entry.name, entry.row.spec().id)))
 }
 
 /// A command's full name, as COMMAND and errors print it: for a subcommand `container|subcommand`.

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use keyspace::Args;
 use raft::{GroupStatus, NodeId};
 use resp::Reply;
-use shard::base::settings::Fsync;
+use settings::Fsync;
 use tokio::time::Instant;
 
 use super::{Scope, errors};
@@ -25,13 +25,13 @@ const WAIT_POLL: Duration = Duration::from_millis(1);
 /// Whether this node calls itself a master. Every node of a single Redis does, since it takes writes: some clients
 /// refuse to send any to a replica.
 pub(super) fn is_master(node: &Node) -> bool {
-    node.shard.group.leads() || node.config.settings.is_single_redis()
+    node.shard.group().leads() || node.config.settings.is_single_redis()
 }
 
 /// ROLE
 pub(super) fn role(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     let node = scope.node;
-    let status = node.shard.group.status();
+    let status = node.shard.group().status();
     if is_master(node) {
         let replicas = followers(node, &status).into_iter().map(|follower| {
             Reply::Array(vec![
@@ -47,7 +47,7 @@ pub(super) fn role(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
         ]);
     }
     let master = status.leader.and_then(|leader| address_of(node, leader));
-    let state = if has_working_leader(&node.shard.group) { "connected" } else { "connect" };
+    let state = if has_working_leader(node.shard.group()) { "connected" } else { "connect" };
     let (host, port) = master.map_or(("?".to_owned(), 0), |master| (master.host, master.port));
     Reply::Array(vec![
         text("slave"),
@@ -74,7 +74,7 @@ pub(super) fn wait_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'sta
 /// WAIT and WAITAOF in a script, which cannot block and has written nothing yet: return how many replicas
 /// respond.
 pub fn wait_in_script(node: &Node, args: Args<'_>) -> Reply<'static> {
-    let group = &node.shard.group;
+    let group = node.shard.group();
     let count = replicas_with(&group.status(), group.leads(), 0);
     let answered = match args.len() {
         3 => wait_arguments(args).map(|_| Reply::Integer(count)),
@@ -112,7 +112,8 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
     let deadline = (timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(timeout_ms));
     async move {
         loop {
-            let count = replicas_with(&node.shard.group.status(), node.shard.group.leads(), index);
+            let count =
+                replicas_with(&node.shard.group().status(), node.shard.group().leads(), index);
             let timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
             if count >= wanted || timed_out || client.has_left() {
                 return count;
@@ -123,7 +124,7 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
 }
 
 fn replicas_now(scope: &Scope<'_>) -> i64 {
-    let group = &scope.node.shard.group;
+    let group = scope.node.shard.group();
     replicas_with(&group.status(), group.leads(), scope.session.last_write_index)
 }
 
@@ -172,7 +173,7 @@ fn replicas_with(status: &GroupStatus, leads: bool, index: u64) -> i64 {
 
 /// INFO's section `Replication`.
 pub(super) fn info(node: &Node, section: &mut String) {
-    let status = node.shard.group.status();
+    let status = node.shard.group().status();
     let is_master = is_master(node);
     let mut line = |key: &str, value: &dyn std::fmt::Display| {
         // Writing to a String cannot fail.
@@ -191,7 +192,7 @@ pub(super) fn info(node: &Node, section: &mut String) {
         }
     } else {
         let master = status.leader.and_then(|leader| address_of(node, leader));
-        let link = if has_working_leader(&node.shard.group) { "up" } else { "down" };
+        let link = if has_working_leader(node.shard.group()) { "up" } else { "down" };
         let (host, port) = master.map_or(("?".to_owned(), 0), |master| (master.host, master.port));
         line("master_host", &host);
         line("master_port", &port);
@@ -199,7 +200,7 @@ pub(super) fn info(node: &Node, section: &mut String) {
         line("master_last_io_seconds_ago", if link == "up" { &0 } else { &-1 });
         line("master_sync_in_progress", &0);
         if link == "down" {
-            let since = node.shard.group.leader_heard_ago();
+            let since = node.shard.group().leader_heard_ago();
             let seconds = since.and_then(|since| i64::try_from(since.as_secs()).ok());
             line("master_link_down_since_seconds", &seconds.unwrap_or(-1));
         }
@@ -211,14 +212,14 @@ pub(super) fn info(node: &Node, section: &mut String) {
         line("connected_slaves", &0);
     }
     line("master_failover_state", &"no-failover");
-    line("master_replid", &node.shard.topology().shard_name(node.shard.id));
+    line("master_replid", &node.router.topology().shard_name(node.shard.id()));
     line("master_replid2", &"0".repeat(40));
     line("master_repl_offset", &status.applied);
     line("second_repl_offset", &-1);
     line("repl_backlog_active", &1);
     line("repl_backlog_first_byte_offset", &(status.purged + 1));
     line("repl_backlog_histlen", &status.last_log.saturating_sub(status.purged));
-    line("raft_role", if node.shard.group.leads() { &"leader" } else { &"follower" });
+    line("raft_role", if node.shard.group().leads() { &"leader" } else { &"follower" });
     line("raft_term", &status.term);
     line("raft_leader", &status.leader.map_or("none".to_owned(), |leader| leader.to_string()));
     line("raft_voters", &status.voters.len());
@@ -226,7 +227,7 @@ pub(super) fn info(node: &Node, section: &mut String) {
     line("raft_committed_index", &status.committed);
     line("raft_applied_index", &status.applied);
     line("raft_checkpoint_index", &status.checkpoint);
-    let (end, servers) = node.shard.psync.followers();
+    let (end, servers) = node.shard.psync().followers();
     for (number, (client, server)) in servers.into_iter().enumerate() {
         let address = node.clients.get(client).map(|client| client.addr.to_string());
         let (address, executed) = (address.unwrap_or_default(), server.executed);
@@ -254,7 +255,7 @@ fn followers(node: &Node, status: &GroupStatus) -> Vec<Follower> {
 }
 
 fn address_of(node: &Node, id: NodeId) -> Option<Address> {
-    node.shard.topology().replica(id).map(|(_, replica)| replica.client.clone())
+    node.router.topology().replica(id).map(|(_, replica)| replica.client.clone())
 }
 
 fn text(text: impl Into<String>) -> Reply<'static> {

@@ -6,7 +6,7 @@
 use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use shard::base::settings::Redirect;
+use settings::Redirect;
 
 use super::{Scope, ServerCommand, ServerRun, errors};
 use crate::sentinel::{Instance, Master, View};
@@ -142,7 +142,7 @@ const NO_MASTER: Reply<'static> = Reply::error("ERR No such master with that nam
 
 fn view(scope: &Scope<'_>) -> Result<View, Reply<'static>> {
     let node = scope.node;
-    match node.shard.clustered && node.config.settings.redirect() != Redirect::Forward {
+    match node.router.is_clustered() && node.config.settings.redirect() != Redirect::Forward {
         true => Err(REDIRECTS),
         false => Ok(View::of_client(node, &scope.session.client)),
     }
@@ -283,7 +283,7 @@ fn is_down(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 }
 
 fn myid(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    text(scope.node.shard.topology().node_name(scope.node.shard.node_id))
+    text(scope.node.router.topology().node_name(scope.node.router.node_id()))
 }
 
 fn refuse(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {

@@ -196,7 +196,7 @@ fn time(node: &crate::node::Node) -> Reply<'static> {
     // A clock before 1970 is wrong; it is reported as 1970.
     let own = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let own_ms = u64::try_from(own.as_millis()).unwrap_or(u64::MAX);
-    let agreed_ms = node.shard.group.agreed_ms(own_ms, node.shard.keyspace.last_now_ms());
+    let agreed_ms = node.shard.group().agreed_ms(own_ms, node.shard.keyspace().last_now_ms());
     let now = if agreed_ms == own_ms { own } else { std::time::Duration::from_millis(agreed_ms) };
     let digits = |number: String| Reply::Bulk(number.into_bytes().into());
     Reply::Array(vec![digits(now.as_secs().to_string()), digits(now.subsec_micros().to_string())])
@@ -213,7 +213,7 @@ fn monitor(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 fn save(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     let node = scope.node.clone();
     async move {
-        match node.shard.group.checkpoint_now().await {
+        match node.shard.group().checkpoint_now().await {
             Ok(()) => Reply::OK,
             Err(error) => Reply::Error(format!("ERR the checkpoint failed: {error}").into()),
         }
@@ -237,7 +237,7 @@ fn start_save(scope: &Scope<'_>, started: &'static str) -> Reply<'static> {
     }
     let node = scope.node.clone();
     tokio::spawn(async move {
-        if let Err(error) = node.shard.group.checkpoint_now().await {
+        if let Err(error) = node.shard.group().checkpoint_now().await {
             tracing::error!("the background checkpoint failed: {error}");
         }
         SAVE_IN_PROGRESS.store(false, Ordering::Release);

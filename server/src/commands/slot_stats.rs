@@ -8,8 +8,8 @@ use std::sync::Arc;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Spec};
+use metrics::heat::Cost;
 use resp::Reply;
-use shard::base::measure::heat::{self, Cost};
 
 use super::cluster::{BASE, DISABLED};
 use super::{ServerCommand, ServerRun, errors};
@@ -92,11 +92,11 @@ fn slot_stats(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
         Ok(selection) => selection,
         Err(error) => return error,
     };
-    let topology = node.shard.topology();
-    let is_own =
-        |slot: &u16| node.shard.slots.owner(node.shard.id, &topology, *slot) == node.shard.id;
+    let topology = node.router.topology();
+    let is_own = |slot: &u16| node.shard.owner(&topology, *slot) == node.shard.id();
     let stats = selection.slots().filter(is_own).map(|slot| {
-        let (keys, cost) = (node.shard.keyspace.slot_len_of_all(slot), heat::slot_counts(slot));
+        let (keys, cost) =
+            (node.shard.keyspace().slot_len_of_all(slot), node.metrics.heat.slots.counts(slot));
         (slot, METRICS.each_ref().map(|metric| (metric.value)(keys, &cost)))
     });
     let ordered = selection.order(stats.collect());

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use shard::base::settings;
 
 use super::line::of_arguments;
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use shard::base::settings::Settings;
-use shard::base::settings::startup::{self, REDIS_DEFAULTS};
+use settings::Settings;
+use settings::startup::{self, REDIS_DEFAULTS};
 
 use super::cluster_section::{FileCluster, validate_cluster};
 use super::reader::{Reader, read_file};

@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::path::{Component, Path, PathBuf};
 
 use keyspace::glob;
-use shard::base::settings::{self, Kind, Settings, Unfit, printable, startup, text_row};
+use settings::{Kind, Settings, Unfit, printable, startup, text_row};
 
 use super::ConfigError;
 use super::given::FileConfig;

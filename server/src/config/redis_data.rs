@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use shard::base::settings::Settings;
+use settings::Settings;
 
 /// A sentence for each such file, with the command that loads its keys into the node with this peer address.
 pub(crate) fn notices(settings: &Settings, peer: Option<SocketAddr>) -> Vec<String> {

@@ -1,11 +1,11 @@
-//! What the settings of [`shard::base::settings::startup`] mean: where a node listens, which files it uses,
+//! What the settings of [`settings::startup`] mean: where a node listens, which files it uses,
 //! and how its process runs.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
-use shard::base::settings::Settings;
+use settings::Settings;
 use tls::CredentialFiles;
 
 use super::defaults;

@@ -4,14 +4,15 @@ use keyspace::command::Flags;
 use keyspace::slot::slot_of;
 use keyspace::{Args, Command, Run, Spec, inner_command};
 use resp::Reply;
-use shard::across;
-use shard::any_slots::SLOTS_SPREAD;
-use shard::base::settings::Redirect;
-use shard::local_clients::RequestGrouping;
-use shard::migration::SlotState;
+use routing::RequestGrouping;
+use routing::SLOTS_SPREAD;
+use routing::multi_shard;
+use settings::Redirect;
+use shard::SlotState;
 
 use super::Dispatch;
 use crate::commands::{self, Row, TOO_NEW};
+use crate::node::Node;
 use crate::redirect::{is_last, redirection};
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -50,8 +51,8 @@ impl Dispatch {
     /// The shards that a request is for. Fails if no shard can execute it, or if the client has to ask another node.
     pub(super) fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
         (self.owned, self.needs_all_slots) = (true, false);
-        if !self.node.shard.clustered {
-            return Ok(Target::Shard(self.node.shard.id));
+        if !self.node.router.is_clustered() {
+            return Ok(Target::Shard(self.node.shard.id()));
         }
         let spec = row.spec();
         let mut slots = Slots::default();
@@ -70,8 +71,8 @@ impl Dispatch {
         if slots.are_several || first_queued.is_some_and(|first| first != slot) {
             return self.target_of_several_slots(row, args);
         }
-        self.owned = self.node.shard.slots.gate().serves(slot);
-        let shard = self.node.shard.owner(slot);
+        self.owned = self.node.shard.gate().serves(slot);
+        let shard = self.node.router.owner(slot);
         let grouping = match spec.flags.has(Flags::NEVER_FORWARDED) {
             true => RequestGrouping::Alone,
             false => self.grouping(args),
@@ -85,26 +86,26 @@ impl Dispatch {
     /// The shard of the open transaction. Fails with the reply if its slots have moved since it was queued.
     pub(super) fn transaction_target(&mut self) -> Result<u32, Reply<'static>> {
         let multi = self.session.multi.as_ref().expect("the caller checked");
-        let local = &self.node.shard;
+        let Node { shard: local, router, .. } = &*self.node;
         if multi.needs_all_slots {
-            let shard = local.any_slots.shard().ok_or(SLOTS_SPREAD)?;
+            let shard = router.any_slots().shard().ok_or(SLOTS_SPREAD)?;
             self.all_slots_of(shard);
             return Ok(shard);
         }
-        if let Some(watch) = self.session.watch.as_ref().filter(|_| local.clustered) {
+        if let Some(watch) = self.session.watch.as_ref().filter(|_| router.is_clustered()) {
             let mut slots = watch.keys.iter().map(|(_, key)| slot_of(key)).chain(multi.slot);
             let first = slots.next();
             if slots.any(|slot| Some(slot) != first) {
                 // It runs on any shard that has these slots, but a second one may get some of them.
-                local.any_slots.admit("watch");
+                router.any_slots().admit("watch");
             }
         }
         let Some(slot) = multi.slot else {
-            self.owned = !local.slots.is_moving();
-            return Ok(local.id);
+            self.owned = !local.is_moving();
+            return Ok(local.id());
         };
-        self.owned = local.slots.gate().serves(slot);
-        let (shard, client) = (local.owner(slot), Some(&*self.session.client));
+        self.owned = local.gate().serves(slot);
+        let (shard, client) = (router.owner(slot), Some(&*self.session.client));
         redirection(&self.node, client, slot, shard, RequestGrouping::Transaction)
             .map_or(Ok(shard), Err)
     }
@@ -125,30 +126,32 @@ impl Dispatch {
             slots.add(spec, args);
         }
         let (spec, args) = inner.unwrap_or((spec, args));
-        self.node.shard.any_slots.check(spec, args).map_err(|refusal| self.refusal(refusal))
+        self.node.router.any_slots().check(spec, args).map_err(|refusal| self.refusal(refusal))
     }
 
     fn target_without_keys(&mut self, row: Row) -> Result<Target, Reply<'static>> {
-        let local = &self.node.shard;
+        let Node { shard: local, router, .. } = &*self.node;
         // FLUSHALL covers every slot, including those that are moving.
-        self.owned = !(row.spec().flags.has(Flags::WRITE) && local.slots.is_moving());
+        self.owned = !(row.spec().flags.has(Flags::WRITE) && local.is_moving());
         let command = match row {
-            Row::Data(command) if self.forwards() && across::covers_all_shards(command) => command,
+            Row::Data(command) if self.forwards() && multi_shard::covers_all_shards(command) => {
+                command
+            }
             // A script may access any key, also at the node of a shard that has no slots yet.
             Row::Data(Command { run: Run::Draft(_), .. }) => {
-                let owner = local.any_slots.shard().filter(|owner| *owner != local.id);
-                let own = Target::Shard(local.id);
+                let owner = router.any_slots().shard().filter(|owner| *owner != local.id());
+                let own = Target::Shard(local.id());
                 return Ok(owner.map_or(own, |owner| self.all_slots_of(owner)));
             }
-            _ => return Ok(Target::Shard(local.id)),
+            _ => return Ok(Target::Shard(local.id())),
         };
         if self.session.multi.is_some() {
             let shard =
-                local.any_slots.admit("multi").ok_or_else(|| self.refusal(ACROSS_IN_MULTI))?;
+                router.any_slots().admit("multi").ok_or_else(|| self.refusal(ACROSS_IN_MULTI))?;
             return Ok(self.all_slots_of(shard));
         }
         // A single Redis runs the command itself, so that MONITOR and the statistics show it.
-        match local.any_slots.shard().filter(|_| local.settings.is_single_redis()) {
+        match router.any_slots().shard().filter(|_| self.node.config.settings.is_single_redis()) {
             Some(shard) => Ok(self.all_slots_of(shard)),
             None => Ok(Target::Several(command)),
         }
@@ -161,12 +164,12 @@ impl Dispatch {
     ) -> Result<Target, Reply<'static>> {
         let is_queued = self.session.multi.is_some();
         let name = if is_queued { "multi" } else { row.spec().name };
-        if let Some(shard) = self.node.shard.any_slots.admit(name) {
+        if let Some(shard) = self.node.router.any_slots().admit(name) {
             return Ok(self.all_slots_of(shard));
         }
         match row {
             Row::Data(command)
-                if self.forwards() && !is_queued && across::is_split(command, args) =>
+                if self.forwards() && !is_queued && multi_shard::is_split(command, args) =>
             {
                 Ok(Target::Several(command))
             }
@@ -177,7 +180,7 @@ impl Dispatch {
     /// Notes that the request, and the transaction that it is queued for, need all slots, which `shard` owns.
     fn all_slots_of(&mut self, shard: u32) -> Target {
         self.needs_all_slots = true;
-        self.owned = self.node.shard.slots.gate().state_of_all(None) == SlotState::Served;
+        self.owned = self.node.shard.gate().state_of_all(None) == SlotState::Served;
         if let Some(multi) = &mut self.session.multi {
             multi.needs_all_slots = true;
         }
@@ -186,7 +189,7 @@ impl Dispatch {
 
     /// The reply for one of a cluster's rules. A single Redis names the true cause while it is being upgraded.
     fn refusal(&self, rule: &'static str) -> Reply<'static> {
-        Reply::error(if self.node.shard.any_slots.awaits_upgrade() { TOO_NEW } else { rule })
+        Reply::error(if self.node.router.any_slots().awaits_upgrade() { TOO_NEW } else { rule })
     }
 
     fn forwards(&self) -> bool {

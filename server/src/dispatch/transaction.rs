@@ -1,16 +1,40 @@
 //! MULTI, DISCARD, WATCH and EXEC.
 
+use keyspace::Args;
+use keyspace::command::Flags;
 use resp::Reply;
-use shard::watch::Watch;
+use shard::{RunAs, Watch};
 
 use super::target::CROSSSLOT;
 use super::{Action, Dispatch, Exec};
 use crate::acl;
-use crate::commands::Transaction;
-use crate::transaction::{Multi, Queued};
-use keyspace::Args;
+use crate::commands::{Row, Transaction};
+use crate::transaction::{Multi, Queued, QueuedRun};
+
+const QUEUED: Reply<'static> = Reply::Status(std::borrow::Cow::Borrowed("QUEUED"));
 
 impl Dispatch {
+    /// Queues a command for EXEC.
+    pub(super) fn queue(&mut self, row: Row, args: Args<'_>) -> Action {
+        let run = match row {
+            Row::Data(command) if !command.spec.flags.has(Flags::NO_MULTI) => {
+                QueuedRun::Data(command)
+            }
+            Row::Server(command) if command.may_queue() => QueuedRun::Server(command),
+            Row::Data(_) | Row::Server(_) => {
+                return self.refuse(Reply::error("ERR Command not allowed inside a transaction"));
+            }
+        };
+        let db = self.session.db;
+        let multi = self.session.multi.as_mut().expect("the caller checked");
+        if !multi.push(run, db, args, self.node.router.databases()) {
+            return self.refuse(Reply::error("ERR the transaction is too large"));
+        }
+        let queued = i32::try_from(multi.queued.len()).unwrap_or(i32::MAX);
+        self.session.client.note_queued(queued);
+        self.reply(&QUEUED)
+    }
+
     /// Runs MULTI, DISCARD, WATCH or EXEC.
     pub(super) fn run_transaction(
         &mut self,
@@ -39,10 +63,10 @@ impl Dispatch {
                 self.reply(&Reply::error("ERR WATCH inside MULTI is not allowed"))
             }
             // The client's own earlier writes must be applied first, or they would break the watch.
-            Transaction::Watch if !self.segment.is_empty() => Action::Flush,
+            Transaction::Watch if !self.segment.request.is_empty() => Action::Flush,
             Transaction::Watch => {
                 if let Some(watch) = self.session.watch.as_ref().filter(|w| w.shard != shard) {
-                    if !watch.has_moved(&self.node.shard, shard) {
+                    if !self.node.router.has_watch_moved(watch, shard) {
                         return self.reply(&Reply::error(CROSSSLOT));
                     }
                     // EXEC will abort, so these keys need no watch.
@@ -63,7 +87,7 @@ impl Dispatch {
         };
         let data = multi.queued.iter().filter(|queued| queued.is_data()).count();
         let merged = data < multi.queued.len();
-        if !self.segment.is_empty() && (merged || self.session.watch.is_some()) {
+        if !self.segment.request.is_empty() && (merged || self.session.watch.is_some()) {
             return Action::Flush;
         }
         let shard = match self.transaction_target() {
@@ -75,7 +99,7 @@ impl Dispatch {
                 return self.reply(&moved);
             }
         };
-        if !self.segment.is_empty() && self.shard != shard {
+        if !self.segment.request.is_empty() && self.shard != shard {
             return Action::Flush;
         }
         let multi = self.leave_multi().expect("checked above");
@@ -88,14 +112,13 @@ impl Dispatch {
         let watch = self.session.watch.take();
         // Without data commands, only the watch determines the shard.
         let shard = watch.as_ref().filter(|_| data == 0).map_or(shard, |watch| watch.shard);
-        if let Some(watch) =
-            watch.as_ref().filter(|watch| watch.shard != shard || watch.is_broken(&self.node.shard))
-        {
-            let crossed = watch.shard != shard && !watch.has_moved(&self.node.shard, shard);
-            self.session.client.note_watched(0);
-            self.node.shard.forget_watch(watch);
-            let reply = if crossed { Reply::error(CROSSSLOT) } else { Reply::NullArray };
-            return self.reply(&reply);
+        if let Some(watch) = watch.as_ref().filter(|watch| watch.shard != shard) {
+            if !self.node.router.has_watch_moved(watch, shard) {
+                self.session.client.note_watched(0);
+                self.node.router.forget_watch(watch);
+                return self.reply(&Reply::error(CROSSSLOT));
+            }
+            watch.flag.set();
         }
         self.open_segment(shard);
         // Merging needs the replies even if the client does not.
@@ -124,11 +147,18 @@ impl Dispatch {
             .filter(|queued| queued.is_data())
             .map(|queued| (queued.db, queued.args.iter().map(Vec::as_slice).collect()))
             .collect();
-        let writes = watch.is_some() || queued.iter().any(Queued::writes);
-        self.segment.transaction(writes, watch, &commands, silent);
-        if queued.iter().any(Queued::is_script) {
-            self.segment.has_scripts = true;
-            self.segment.script_user = self.session.script_user();
+        let writes = queued.iter().any(Queued::writes);
+        let scripts =
+            queued.iter().any(Queued::is_script).then(|| RunAs(self.session.script_user()));
+        let transaction = shard::Transaction { commands: &commands, writes, scripts, watch };
+        self.segment.request.transaction(transaction, silent);
+    }
+
+    /// Removes the watch.
+    pub fn unwatch(&mut self) {
+        if let Some(watch) = self.session.watch.take() {
+            self.node.router.forget_watch(&watch);
+            self.session.client.note_watched(0);
         }
     }
 

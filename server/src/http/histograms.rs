@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use metrics::table::Total;
 use raft::Times;
-use shard::base::measure::table::Total;
 
 use crate::commands;
 use crate::node::Node;
@@ -24,8 +24,8 @@ struct Series {
 
 /// All histograms of a node.
 pub(super) fn page(node: &Node) -> String {
-    let labels = format!("shard=\"{}\",node=\"{}\"", node.shard.id, node.shard.node_id);
-    let commands = commands::totals().iter().map(|total| of_command(&labels, total)).collect();
+    let labels = format!("shard=\"{}\",node=\"{}\"", node.shard.id(), node.router.node_id());
+    let commands = commands::totals(node).iter().map(|total| of_command(&labels, total)).collect();
     histogram(
         "ringfort_command_duration_seconds",
         "Execution time of commands, without replication and network.",

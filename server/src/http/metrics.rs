@@ -6,10 +6,9 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cluster::topology::Migration;
-use shard::base::measure::errors;
-use shard::base::settings::files;
-use shard::clock_check::ClockCheck;
-use shard::migration::MoveProgress;
+use settings::files;
+use shard::ClockCheck;
+use shard::MoveProgress;
 
 use super::ready;
 use crate::node::Node;
@@ -49,12 +48,12 @@ pub(super) fn sample(node: &Node) -> Sample {
     metrics.extend(accidents(node));
     metrics.extend(certificate(node));
     metrics.extend(process());
-    if node.shard.clustered {
+    if node.router.is_clustered() {
         metrics.extend(topology(node));
         metrics.extend(moves(node));
         metrics.extend(comparisons(node));
     }
-    let place = Some((node.shard.id, node.shard.node_id));
+    let place = Some((node.shard.id(), node.router.node_id()));
     Sample { place, metrics, archives: node.archives() }
 }
 
@@ -88,7 +87,7 @@ fn has_leader(has_leader: bool) -> Metric {
 }
 
 fn counters(node: &Node) -> Vec<Metric> {
-    let stats = &node.stats;
+    let stats = &node.metrics.stats;
     let counter = |name, help, value: &AtomicU64| Metric {
         name,
         kind: Kind::Counter,
@@ -121,7 +120,7 @@ fn counters(node: &Node) -> Vec<Metric> {
             name: "ringfort_errors_total",
             kind: Kind::Counter,
             help: "Error replies sent to clients.",
-            value: errors::total() as f64,
+            value: node.metrics.errors.total() as f64,
         },
         counter(
             "ringfort_forwarded_total",
@@ -144,15 +143,15 @@ fn counters(node: &Node) -> Vec<Metric> {
 }
 
 fn gauges(node: &Node) -> Vec<Metric> {
-    let group = node.shard.group.status();
+    let group = node.shard.group().status();
     let gauge =
         |name, help, value: u64| Metric { name, kind: Kind::Gauge, help, value: value as f64 };
     let all = |count: &dyn Fn(u8) -> usize| {
-        (0..node.shard.keyspace.databases()).map(|db| count(db) as u64).sum()
+        (0..node.shard.keyspace().databases()).map(|db| count(db) as u64).sum()
     };
-    let keyspace = &node.shard.keyspace;
-    let uptime_ms = node.shard.uptime_ms();
-    let leads = u64::from(group.leader == Some(node.shard.node_id));
+    let keyspace = node.shard.keyspace();
+    let uptime_ms = node.router.uptime_ms();
+    let leads = u64::from(group.leader == Some(node.router.node_id()));
     vec![
         gauge("ringfort_connected_clients", "Clients connected.", node.clients.len() as u64),
         gauge(
@@ -183,7 +182,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         ),
         gauge("ringfort_raft_term", "The current term.", group.term),
         gauge("ringfort_raft_is_leader", "Whether this replica leads.", leads),
-        has_leader(ready::has_working_leader(&node.shard.group)),
+        has_leader(ready::has_working_leader(node.shard.group())),
         gauge("ringfort_raft_last_log_index", "The last entry in the log.", group.last_log),
         gauge(
             "ringfort_raft_committed_index",
@@ -194,7 +193,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         gauge(
             "ringfort_raft_lag_entries",
             "Entries that the shard has committed and this replica has not applied.",
-            node.shard.group.lag(),
+            node.shard.group().lag(),
         ),
         gauge(
             "ringfort_raft_checkpoint_index",
@@ -210,7 +209,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
 /// What shows an accident: a wrong clock, a disk that hangs, a wrong data folder.
 fn accidents(node: &Node) -> [Metric; 4] {
     let gauge = |name, help, value: f64| Metric { name, kind: Kind::Gauge, help, value };
-    let (clocks, group) = (ClockCheck::of(&node.shard), &node.shard.group);
+    let (clocks, group) = (ClockCheck::of(&node.shard), node.shard.group());
     [
         gauge(
             "ringfort_clock_offset_seconds",
@@ -265,10 +264,10 @@ fn process() -> impl Iterator<Item = Metric> {
 
 /// The last topology that this node received, and the progress of the whole migration.
 fn topology(node: &Node) -> Vec<Metric> {
-    let topology = node.shard.topology();
+    let topology = node.router.topology();
     let (slots, resolved) = topology.migration().map_or((0, 0), Migration::progress);
-    let is_confirmed = f64::from(u8::from(node.shard.meta.topology.is_confirmed()));
-    let leads = node.shard.meta.host.as_ref().is_some_and(|host| host.group.leads());
+    let is_confirmed = f64::from(u8::from(node.router.meta().topology.is_confirmed()));
+    let leads = node.router.meta().host.as_ref().is_some_and(|host| host.group.leads());
     let leads = f64::from(u8::from(leads));
     let gauge = |name, help, value: f64| Metric { name, kind: Kind::Gauge, help, value };
     vec![
@@ -299,7 +298,7 @@ fn topology(node: &Node) -> Vec<Metric> {
 
 /// Slots that this node's shard sends and receives.
 fn moves(node: &Node) -> Vec<Metric> {
-    let MoveProgress { slots_total, done, flights, totals, .. } = node.shard.moving.progress();
+    let MoveProgress { slots_total, done, flights, totals, .. } = node.shard.status().moves;
     let metric = |kind| move |name, help, value: f64| Metric { name, kind, help, value };
     let (counter, gauge) = (metric(Kind::Counter), metric(Kind::Gauge));
     let seconds = |us: u64| us as f64 / 1e6;
@@ -345,12 +344,12 @@ fn moves(node: &Node) -> Vec<Metric> {
         gauge(
             "ringfort_slots_coming_bytes",
             "Bytes received of slots that this shard does not serve yet.",
-            node.shard.slots.staging_bytes() as f64,
+            node.shard.status().incoming_bytes as f64,
         ),
         counter(
             "ringfort_slots_foreign_writes_total",
             "Logged writes to slots that the shard did not own; must be 0.",
-            node.shard.slots.refused() as f64,
+            node.shard.status().foreign_writes as f64,
         ),
     ]
 }
@@ -358,7 +357,7 @@ fn moves(node: &Node) -> Vec<Metric> {
 /// Comparisons of this replica's data with the other replicas'.
 fn comparisons(node: &Node) -> [Metric; 3] {
     let metric = |kind, name, help, value: u64| Metric { name, kind, help, value: value as f64 };
-    let differs = !node.shard.consistency.difference().is_empty();
+    let differs = !node.shard.status().difference.is_empty();
     [
         metric(
             Kind::Gauge,
@@ -370,13 +369,13 @@ fn comparisons(node: &Node) -> [Metric; 3] {
             Kind::Counter,
             "ringfort_replica_comparisons_total",
             "Comparisons of this replica's data with the other replicas'.",
-            node.shard.consistency.compared(),
+            node.shard.status().comparisons,
         ),
         metric(
             Kind::Counter,
             "ringfort_replica_slots_digested_total",
             "Slots digested for comparisons because they had changed.",
-            node.shard.consistency.digested(),
+            node.shard.status().digested_slots,
         ),
     ]
 }

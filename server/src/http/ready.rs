@@ -19,7 +19,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the node is ready; the error is the reason why not.
 pub(crate) async fn check(node: &Node) -> Result<(), String> {
-    if node.shard.group.disk_hangs() {
+    if node.shard.group().disk_hangs() {
         return Err("has a disk that hangs".into());
     }
     if !node.is_open.load(Ordering::Relaxed) {
@@ -28,27 +28,28 @@ pub(crate) async fn check(node: &Node) -> Result<(), String> {
     if node.drain.has_begun() {
         return Err("is stopping".into());
     }
-    if node.shard.clustered && !node.shard.is_in_cluster() {
+    if node.router.is_clustered() && !node.router.is_in_cluster() {
         return Err("is not in the cluster".into());
     }
-    if !node.shard.group.is_filled() {
+    if !node.shard.group().is_filled() {
         return Err(
             "lacks data that it once acknowledged, and is copying it from its group's leader"
                 .into(),
         );
     }
-    let is_led = has_working_leader(&node.shard.group);
-    if node.shard.group.leads() {
+    let is_led = has_working_leader(node.shard.group());
+    if node.shard.group().leads() {
         if is_led {
             return Ok(());
         }
-        return match tokio::time::timeout(BARRIER_TIMEOUT, node.shard.group.read_barrier()).await {
+        return match tokio::time::timeout(BARRIER_TIMEOUT, node.shard.group().read_barrier()).await
+        {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(format!("is the leader, but cannot serve reads: {error}")),
             Err(_) => Err("is the leader, but no quorum answers".into()),
         };
     }
-    check_follower(is_led, node.shard.group.lag())
+    check_follower(is_led, node.shard.group().lag())
 }
 
 /// Whether the group has a working leader: this node with a valid lease, or another node whose

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use keyspace::slot::SLOTS;
-use shard::base::measure::heat::{self, Cost};
+use metrics::heat::Cost;
 
 use crate::node::Node;
 
@@ -15,14 +15,14 @@ pub(super) fn page(node: &Node) -> String {
         .map(|index| {
             let first = index * RANGE;
             let mut sum = Cost::default();
-            (first..first + RANGE).for_each(|slot| sum.add(heat::slot_counts(slot)));
+            (first..first + RANGE).for_each(|slot| sum.add(node.metrics.heat.slots.counts(slot)));
             (first, sum)
         })
         .collect();
     let counter = |name: &str, help: &str, value: fn(&Cost) -> f64| {
         let mut text = format!("# HELP {name} {help}\n# TYPE {name} counter\n");
         for (first, cost) in &ranges {
-            let (shard, id, last) = (node.shard.id, node.shard.node_id, first + RANGE - 1);
+            let (shard, id, last) = (node.shard.id(), node.router.node_id(), first + RANGE - 1);
             let labels = format!("shard=\"{shard}\",node=\"{id}\",slots=\"{first}-{last}\"");
             let _ = writeln!(text, "{name}{{{labels}}} {}", value(cost));
         }

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use shard::base::stats::Stats;
+use ::metrics::Metrics;
 
 use super::metrics;
 
@@ -14,7 +14,7 @@ pub(crate) struct Starting {
     /// Its shard and id, once it loads its data.
     place: OnceLock<(u32, u64)>,
     /// Counts what is loaded.
-    pub(crate) stats: Arc<Stats>,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Starting {
@@ -33,9 +33,9 @@ impl Starting {
         if !self.is_loading() {
             return "waits for its place in a cluster".into();
         }
-        let [units, loaded, entries] =
-            [&self.stats.units, &self.stats.units_loaded, &self.stats.entries]
-                .map(|counter| counter.load(Ordering::Relaxed));
+        let stats = &self.metrics.stats;
+        let [units, loaded, entries] = [&stats.units, &stats.units_loaded, &stats.entries]
+            .map(|counter| counter.load(Ordering::Relaxed));
         match (loaded < units, entries) {
             (true, _) => {
                 format!("is starting: {}% of its checkpoint is loaded", 100 * loaded / units)
@@ -65,11 +65,11 @@ mod tests {
 
         starting.loads((2, 7));
         assert_eq!(starting.state(), "is starting");
-        starting.stats.units.store(16_385, Ordering::Relaxed);
-        starting.stats.units_loaded.store(8_000, Ordering::Relaxed);
+        starting.metrics.stats.units.store(16_385, Ordering::Relaxed);
+        starting.metrics.stats.units_loaded.store(8_000, Ordering::Relaxed);
         assert_eq!(starting.state(), "is starting: 48% of its checkpoint is loaded");
-        starting.stats.units_loaded.store(16_385, Ordering::Relaxed);
-        starting.stats.entries.store(70_000, Ordering::Relaxed);
+        starting.metrics.stats.units_loaded.store(16_385, Ordering::Relaxed);
+        starting.metrics.stats.entries.store(70_000, Ordering::Relaxed);
         assert_eq!(starting.state(), "is starting: 70000 entries of its log are applied");
         let loading = starting.metrics();
         assert!(loading.contains("\nringfort_loading{shard=\"2\",node=\"7\"} 1\n"), "{loading}");

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::forward::PublishRequest;
+use proto::forward::forward_client::ForwardClient;
 use raft::{Identity, NodeId, Peers};
-use shard::forward::proto::PublishRequest;
-use shard::forward::proto::forward_client::ForwardClient;
-use shard::forward::{MESSAGE_BYTES_MAX, stamped};
+use shard::MESSAGE_BYTES_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -137,7 +137,7 @@ impl QueueSender {
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let (sender, outgoing) = mpsc::channel(1);
         let stream = tokio_stream::once(first).chain(ReceiverStream::new(outgoing));
-        let mut call = std::pin::pin!(client.publish(stamped(&self.identity, self.node, stream)));
+        let mut call = std::pin::pin!(client.publish(self.identity.request(self.node, stream)));
         loop {
             tokio::select! {
                 ended = &mut call => {

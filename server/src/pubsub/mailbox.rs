@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use resp::{Protocol, Reply};
-use shard::base::settings::{OutputClass, Settings};
+use settings::{OutputClass, Settings};
 use tokio::sync::Notify;
 
 use super::Kind;

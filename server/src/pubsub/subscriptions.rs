@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use shard::base::settings::Settings;
+use settings::Settings;
 
 use super::{Kind, Mailbox, PubSub};
 use crate::session::Client;

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use shard::base::settings::Settings;
+use settings::Settings;
 
 use super::Setting;
 use crate::config::line::{content, quoted, without_mark, words};

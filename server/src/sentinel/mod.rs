@@ -20,7 +20,7 @@ use std::sync::Arc;
 use cluster::Address;
 use cluster::topology::{Replica, Shard, Side, Topology};
 use raft::NodeId;
-use shard::leaders::Presence;
+use routing::Presence;
 
 pub use self::events::announce;
 use crate::node::Node;
@@ -68,7 +68,7 @@ struct Knowledge<'k> {
 impl View {
     /// What this client may see.
     pub fn of_client(node: &Node, client: &Client) -> View {
-        if node.shard.clustered {
+        if node.router.is_clustered() {
             return View::of_side(node, client.entrance.side);
         }
         let mut view = View::of_side(node, Side::Inside);
@@ -81,15 +81,15 @@ impl View {
 
     /// What the clients of a side may see.
     fn of_side(node: &Node, side: Side) -> View {
-        let (shard, leaders) = (&node.shard, &node.shard.leaders);
+        let (router, leaders) = (&node.router, node.router.leaders());
         let known = Knowledge {
-            me: shard.node_id,
+            me: router.node_id(),
             // During an election of its own group, the other replicas' reports have the last leader.
-            leader_of: &|id| shard.leader_of(id).or_else(|| leaders.of(id)),
+            leader_of: &|id| router.leader_of(id).or_else(|| leaders.of(id)),
             is_down: &|node_id| leaders.presence(node_id) != Presence::Reachable,
         };
         let names = node.config.settings.sentinel_master_names();
-        View::new(shard.topology(), &names, side, &known)
+        View::new(router.topology(), &names, side, &known)
     }
 
     fn new(topology: Arc<Topology>, names: &[String], side: Side, known: &Knowledge<'_>) -> View {

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use shard::base::settings::Settings;
-use shard::client_events::{Change, TrackingProgress};
+use settings::Settings;
+use shard::{Change, TrackingProgress};
 
 pub use self::pending_invalidations::PendingInvalidations;
 pub use self::staleness::watch;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use shard::segment::Seen;
+use shard::Seen;
 
 use super::Tracking;
 

@@ -8,8 +8,8 @@ use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use shard::router::{self, TaskReplySink};
-use shard::segment::{Seen, Segment};
+use shard::TaskReplySink;
+use shard::{Seen, Segment};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -35,9 +35,9 @@ pub async fn watch(node: Weak<Node>) {
             continue;
         }
         node.tracking.shrink();
-        let leads = node.shard.group.leads();
+        let leads = node.shard.group().leads();
         let is_current = match leads {
-            true => node.shard.group.lease_valid(),
+            true => node.shard.group().lease_valid(),
             false => follows(&node, &mut lag).await,
         };
         // A lease that has expired once may be due to a late heartbeat.
@@ -50,12 +50,12 @@ pub async fn watch(node: Weak<Node>) {
 /// had.
 async fn follows(node: &Arc<Node>, lag: &mut Lag) -> bool {
     let mut question = Box::<Segment>::default();
-    question.read(0, &[b"dbsize"], false);
-    let answer = router::execute(&node.shard, &TaskReplySink, node.shard.id, question);
-    match tokio::time::timeout(LAG_MAX, answer).await.map(|answer| answer.seen) {
-        Ok(Seen::Through(Reverse(index))) => lag.is_short(index, node.shard.group.applied()),
+    question.request.read(0, &[b"dbsize"], false);
+    let answer = node.router.execute(&TaskReplySink, node.shard.id(), question);
+    match tokio::time::timeout(LAG_MAX, answer).await.map(|answer| answer.response.seen) {
+        Ok(Seen::Through(Reverse(index))) => lag.is_short(index, node.shard.group().applied()),
         // The request was refused, or this node has become the leader.
-        Ok(Seen::Here | Seen::Elsewhere) => node.shard.group.leads(),
+        Ok(Seen::Here | Seen::Elsewhere) => node.shard.group().leads(),
         Err(_) => false,
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use shard::base::settings::Settings;
-use shard::client_events::Change;
+use settings::Settings;
+use shard::Change;
 
 use crate::pubsub::Message;
 use crate::session::{Client, TrackingFlag};

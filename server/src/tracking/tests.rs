@@ -1,6 +1,6 @@
 use std::cmp::Reverse;
 
-use shard::segment::Seen;
+use shard::Seen;
 
 use super::*;
 use crate::commands::testing::session;

@@ -102,7 +102,7 @@ fn volumes(world: &mut World, random: &mut Random) -> Result<(), String> {
 fn clocks(world: &mut World, random: &mut Random) -> Result<(), String> {
     let is_planted = world.plan.planted == Some(Planted::TimeOnlyRises);
     if is_planted {
-        world.servers().iter().for_each(|server| server.shard.keyspace.set_level(2));
+        world.servers().iter().for_each(|server| server.shard.keyspace().set_level(2));
     }
     let (are_all_wrong, years) = (random.percent(50), random.between(1, 30) as i64);
     let by_ns = if random.percent(70) { years * YEAR_NS } else { -years * YEAR_NS };
@@ -133,7 +133,7 @@ fn clocks(world: &mut World, random: &mut Random) -> Result<(), String> {
 }
 
 fn leads(world: &World, host: Host) -> bool {
-    world.nodes[host].server().is_some_and(|server| server.shard.group.leads())
+    world.nodes[host].server().is_some_and(|server| server.shard.group().leads())
 }
 
 fn disk(world: &mut World) -> Result<(), String> {

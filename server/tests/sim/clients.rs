@@ -352,7 +352,7 @@ impl Client<'_> {
     }
 
     fn new_token(&self) -> Form {
-        Form::Once(format!("{}-{}", shard::base::clock::unix_ms(), self.all.number()))
+        Form::Once(format!("{}-{}", base::unix_ms(), self.all.number()))
     }
 
     async fn ask(

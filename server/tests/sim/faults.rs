@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use base::unix_ms;
 use cluster::topology::Change;
 use keyspace::{Call, Clock};
 use raft::{Hang, Survival};
-use shard::base::clock::unix_ms;
 
 use super::net::{Host, LinkQuality, address};
 use super::node::{Death, Plan};
@@ -399,7 +399,7 @@ fn survival(random: &mut Random) -> Survival {
 /// Chooses a machine, mostly a leader's, where a fault does the most harm.
 fn choose_host(world: &World, random: &mut Random) -> Host {
     let leads =
-        |host: &Host| world.nodes[*host].server().is_some_and(|node| node.shard.group.leads());
+        |host: &Host| world.nodes[*host].server().is_some_and(|node| node.shard.group().leads());
     let leaders: Vec<Host> = (0..world.nodes.len()).filter(leads).collect();
     if leaders.is_empty() || random.percent(40) {
         return random.below(world.nodes.len() as u64) as usize;
@@ -409,11 +409,11 @@ fn choose_host(world: &World, random: &mut Random) -> Host {
 
 fn transfer(world: &mut World, host: Host, random: &mut Random) -> bool {
     let Some(server) = world.nodes[host].server() else { return false };
-    let to = server.shard.group.status().voters;
-    if !server.shard.group.leads() || to.is_empty() {
+    let to = server.shard.group().status().voters;
+    if !server.shard.group().leads() || to.is_empty() {
         return false;
     }
-    let (group, to) = (server.shard.group.clone(), *random.pick(&to));
+    let (group, to) = (server.shard.group().clone(), *random.pick(&to));
     world.nodes[host].machine.spawn(world.now_ns, async move {
         // The group's leader shows whether that succeeded.
         let _ = group.transfer_leader(to).await;
@@ -427,12 +427,12 @@ fn scale(world: &mut World, host: Host, random: &mut Random) -> bool {
     }
     let Some(server) = world.nodes[host].server() else { return false };
     let shards = random.between(1, world.plan.shards as u64) as u32;
-    let meta = server.shard.meta.clone();
+    let router = server.router.clone();
     world.nodes[host].machine.spawn(world.now_ns, async move {
         let change =
             Change::Scale { epoch: 0, shards, weights: Vec::new(), now_ms: unix_ms(), force: true };
         // Refused while other slots move, which the meta group logs.
-        let _ = meta.change(&change).await;
+        let _ = router.meta().change(&change).await;
     });
     true
 }
@@ -442,7 +442,7 @@ fn damage(world: &mut World, host: Host, random: &mut Random) -> bool {
     let first = host - host % world.plan.replicas;
     let is_whole = world.nodes[host]
         .server()
-        .is_some_and(|server| server.shard.group.status().voters.len() == world.plan.replicas);
+        .is_some_and(|server| server.shard.group().status().voters.len() == world.plan.replicas);
     let shard = first..first + world.plan.replicas;
     if !is_whole || world.nodes[shard].iter().any(|node| node.is_damaged) {
         return false;
@@ -453,13 +453,13 @@ fn damage(world: &mut World, host: Host, random: &mut Random) -> bool {
 
 fn leave(world: &mut World, host: Host, random: &mut Random) -> bool {
     let Some(server) = world.nodes[host].server() else { return false };
-    let voters = server.shard.group.status().voters;
+    let voters = server.shard.group().status().voters;
     // Once a replica is lost, all others are needed.
     let is_damaged = world.nodes.iter().any(|node| node.is_damaged);
-    if !server.shard.group.leads() || voters.len() < 3 || is_damaged {
+    if !server.shard.group().leads() || voters.len() < 3 || is_damaged {
         return false;
     }
-    let (group, leaves) = (server.shard.group.clone(), *random.pick(&voters));
+    let (group, leaves) = (server.shard.group().clone(), *random.pick(&voters));
     world.nodes[host].machine.spawn(world.now_ns, async move {
         // Refused if the remaining voters could not commit.
         let _ = group.remove(leaves).await;
@@ -472,16 +472,16 @@ pub fn repair_members(world: &mut World) -> bool {
     let mut missing = false;
     for host in 0..world.nodes.len() {
         // A shard that left the cluster stays as it is.
-        let leads = |node: &Arc<Node>| node.shard.group.leads() && node.shard.is_in_cluster();
+        let leads = |node: &Arc<Node>| node.shard.group().leads() && node.router.is_in_cluster();
         let Some(server) = world.nodes[host].server().filter(leads) else { continue };
         let (first, voters) =
-            (host - host % world.plan.replicas, server.shard.group.status().voters);
+            (host - host % world.plan.replicas, server.shard.group().status().voters);
         let own = first..first + world.plan.replicas;
         let lives = |host: &Host| !world.nodes[*host].is_gone();
         let absent = own.filter(lives).map(|host| host as u64 + 1).find(|id| !voters.contains(id));
         let Some(absent) = absent else { continue };
         missing = true;
-        let group = server.shard.group.clone();
+        let group = server.shard.group().clone();
         let at = address(absent as usize - 1, PEER_PORT).to_string();
         world.nodes[host].machine.spawn(world.now_ns, async move {
             // The next call finds out whether that succeeded.
@@ -505,5 +505,5 @@ fn diverge(world: &World, host: Host) {
     let command = keyspace::lookup(&args).expect("there is SET");
     let call = Call { command, args: &args, db: 0 };
     let clock = Clock { now_ms: unix_ms(), seed: 1 };
-    server.shard.keyspace.write(&[call], clock, &mut NoObserver, &mut |_| {});
+    server.shard.keyspace().write(&[call], clock, &mut NoObserver, &mut |_| {});
 }

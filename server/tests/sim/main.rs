@@ -179,14 +179,19 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         settings,
         settings_next: if is_full { settings_next } else { Vec::new() },
         is_full,
+        is_legacy: is_upgraded(options) || options.planted == Some(Planted::CheckpointNotSynced),
         sync_time_max: Duration::from_micros(random.between(100, 12_000)),
         dir: dir.to_owned(),
         planted: options.planted,
     }
 }
 
+fn is_upgraded(options: &RunOptions) -> bool {
+    options.seed % UPGRADE_EVERY == 2 && options.planted.is_none()
+}
+
 fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Result<(), String> {
-    let is_upgraded = options.seed % UPGRADE_EVERY == 2 && options.planted.is_none();
+    let is_upgraded = is_upgraded(options);
     if is_upgraded {
         upgrade::begin(world)?;
         world.run(START_NS)?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster::Address;
 use raft::{MemoryStore, SimDisk, SkippedSyncs, Storage, Survival};
-use shard::base::settings::Settings;
+use settings::Settings;
 use tokio::sync::Notify;
 
 use super::machine::Machine;
@@ -18,6 +18,7 @@ use super::net::{Host, address};
 use super::planted::Planted;
 use super::random::Random;
 use super::{CLIENT_PORT, PEER_PORT, os, trace};
+use raft::sim::create_legacy_storage;
 use ringfort::config::startup::Startup;
 use ringfort::config::{ClusterConfig, Config, ReplicaConfig, SeedNode, ShardConfig};
 use ringfort::listener;
@@ -45,6 +46,8 @@ pub struct Plan {
     /// Whether to use what was added to the simulation later. Without it, old seeds give the same runs as
     /// before.
     pub is_full: bool,
+    /// Whether the nodes begin with the storage of 0.1.0, and migrate it.
+    pub is_legacy: bool,
     /// The longest sync of a log.
     pub sync_time_max: Duration,
     /// The folder for the nodes' files other than logs and checkpoints.
@@ -223,7 +226,13 @@ impl SimNode {
         let (log, checkpoints, config) =
             (self.log.clone(), self.checkpoints.clone(), plan.config(host, self.has_next));
         trace::note(&format!("node {} starts", host + 1));
+        let is_legacy = plan.is_legacy && self.lives.get() == 1;
         self.machine.start(now_ns, async move {
+            if is_legacy {
+                let options = serve::storage_options(&config);
+                create_legacy_storage(&log, checkpoints.clone(), &options)
+                    .expect("the disks are new");
+            }
             let ended = run(config, &log, checkpoints, &handle, &stop_request).await;
             handle.borrow_mut().ended = Some(ended);
         });
@@ -321,7 +330,7 @@ async fn run(
     let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;
     // All files have been read by now, so later reads must not fail.
     log.fail_read(None);
-    node.shard.batcher.scripts().expect("the node has started").run_in_lockstep();
+    node.shard.run_scripts_in_lockstep();
     handle.borrow_mut().node = Arc::downgrade(&node);
     let threads = vec![listener::start_here(&node)];
     let stop = async || {

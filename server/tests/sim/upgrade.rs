@@ -1,7 +1,7 @@
 //! Some clusters begin at the feature level of an older version, and finish the upgrade while faults are injected.
 
 use raft::{Group, LEVEL_MAX};
-use shard::upgrade;
+use routing::upgrade;
 
 use super::faults::repair_members;
 use super::node::Death;
@@ -30,7 +30,7 @@ pub fn finish(world: &mut World) {
         if let Some(server) = node.server() {
             node.machine.spawn(world.now_ns, async move {
                 // A failure does not matter: `expect_finished` asks again.
-                let _ = upgrade::finish(&server.shard).await;
+                let _ = upgrade::finish(&server.router).await;
             });
         }
     }
@@ -56,12 +56,12 @@ pub fn expect_finished(world: &mut World) -> Result<(), String> {
             }
             finish(world);
             let servers = world.servers();
-            let members = servers.iter().filter(|server| server.shard.is_in_cluster());
+            let members = servers.iter().filter(|server| server.router.is_in_cluster());
             members.flat_map(|server| levels(server)).all(|level| level == LEVEL_MAX).then_some(())
         },
     )
 }
 
 fn levels(server: &Node) -> Vec<raft::Level> {
-    server.shard.groups().map(Group::level).collect()
+    server.router.groups().map(Group::level).collect()
 }

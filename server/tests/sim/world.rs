@@ -241,7 +241,7 @@ impl World {
         let mut serving = Vec::new();
         for node in &self.nodes {
             node.machine.enter(self.now_ns);
-            serving.extend(node.server().filter(|server| server.shard.group.lease_valid()));
+            serving.extend(node.server().filter(|server| server.shard.group().lease_valid()));
         }
         self.invariants.look_at_slots(&serving)
     }

@@ -11,8 +11,7 @@ use keyspace::entry::{EntryWriter, Record};
 use raft::Group;
 
 use super::{Blocked, Keyspace, Registry};
-use crate::base::clock::shard_ms;
-use crate::batch::Batcher;
+use crate::clock::shard_ms;
 
 /// Interval of the check, and so how late a command may be served: as late as Redis ends the wait of one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,11 +21,11 @@ const CHECKED_MAX: usize = 1000;
 
 impl Blocked {
     /// Looks for commands that are due, for as long as the node lives.
-    pub async fn run_due_checks(
+    pub(crate) async fn run_due_checks(
         self: Arc<Blocked>,
         keyspace: Arc<Keyspace>,
-        batcher: Arc<Batcher>,
         group: Group,
+        wake_proposer: impl Fn(),
     ) {
         let mut last_checked = 0;
         loop {
@@ -37,7 +36,7 @@ impl Blocked {
             let now_ms = shard_ms(&group, &keyspace);
             last_checked = self.mark_due(&keyspace, last_checked, now_ms);
             if self.has_ready_keys() {
-                batcher.wake();
+                wake_proposer();
             }
         }
     }
@@ -71,7 +70,7 @@ impl Registry {
     fn with_due_time_after(&self, last: u64) -> Vec<(u64, EntryWriter)> {
         let waiters = self.with_due_time.range(last + 1..).take(CHECKED_MAX);
         let command = |waiter: &u64| {
-            let writes = self.blocked[waiter].segment.writes.raw();
+            let writes = self.blocked[waiter].segment.request.writes.raw();
             (*waiter, EntryWriter::from_raw(writes).expect("it was encoded here"))
         };
         waiters.map(command).collect()

@@ -13,8 +13,7 @@ use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Args, Command, Run};
 
 use super::{Keys, Registry, Wanted};
-use crate::receipts::Receipt;
-use crate::segment::Segment;
+use crate::request::Receipt;
 
 /// Waiters that one entry lists. Each costs a command on every replica, a microsecond or two.
 const WAITERS_MAX: usize = 1024;
@@ -27,7 +26,7 @@ const READY_KEY_WAITERS_MAX: usize = 64;
 
 /// What an entry lists.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub(crate) struct Listed {
     /// Waiters, first come first.
     pub waiters: Vec<u64>,
     /// Ready keys.
@@ -38,7 +37,7 @@ pub struct Listed {
 
 impl Listed {
     /// Whether it lists nothing.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.waiters.is_empty() && self.ready_keys.is_empty()
     }
 }
@@ -48,14 +47,14 @@ impl Registry {
     pub(super) fn list_waiters(
         &mut self,
         batch: u64,
-        segments: &[Box<Segment>],
+        writes: &[&EntryWriter],
         is_closed: &dyn Fn(&[u8]) -> bool,
         writer: &mut EntryWriter,
     ) -> Listed {
         let mut plan = Plan::of(self);
         let ready_keys = plan.list_ready_keys(is_closed);
-        for segment in segments {
-            plan.note_segment(segment);
+        for records in writes {
+            plan.note_records(records);
         }
         plan.list_noted();
         let waiters = plan.chosen.into_iter().collect();
@@ -72,8 +71,10 @@ impl Registry {
         for waiter in &listed.waiters {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
             blocked.listed_in = Some(batch);
-            writer.waiter(*waiter, &blocked.segment.writes);
-            listed.receipts.extend(blocked.segment.receipt.map(|receipt| (*waiter, receipt)));
+            writer.waiter(*waiter, &blocked.segment.request.writes);
+            listed
+                .receipts
+                .extend(blocked.segment.request.receipt.map(|receipt| (*waiter, receipt)));
         }
         for (db, key) in &listed.ready_keys {
             writer.ready(*db, key);
@@ -158,8 +159,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Notes the keys that a segment may add data to.
-    fn note_segment(&mut self, segment: &'a Segment) {
-        let mut records = segment.writes.reader();
+    fn note_records(&mut self, records: &'a EntryWriter) {
+        let mut records = records.reader();
         while let Ok(Some(record)) = records.next_record() {
             match record {
                 Record::Command { db, args } => self.note_command(db, &args),
@@ -242,7 +243,7 @@ impl<'a> Plan<'a> {
             return false;
         }
         if self.chosen.insert(waiter) {
-            self.bytes += blocked.segment.writes.bytes();
+            self.bytes += blocked.segment.request.writes.bytes();
             if let Some(key) = &blocked.destination {
                 self.note_addition(blocked.db, key, 1);
             }

@@ -9,7 +9,7 @@
 //!   entry lists its waiters. For example, the key got data in the same entry in which the waiter
 //!   blocked.
 //! - *reroute*: return the segment to the `router`, which sends it to the key's current leader.
-//! - *ticket*: the handle by which a client's connection follows its wait and ends it (`ticket`).
+//! - *ticket*: the handle by which a client's connection follows its wait and ends it.
 //!
 //! Nothing here is replicated.
 //!
@@ -18,7 +18,7 @@
 //! a waiter is ready, or an entry in flight serves it. Each key serves its waiters first come,
 //! first served.
 //!
-//! Leaves out: running the blocked commands (`machine`), watching the client's socket
+//! Leaves out: running the blocked commands (`apply`), watching the client's socket
 //! (`connection`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,26 +27,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use keyspace::entry::{EntryWriter, Record};
+use keyspace::entry::EntryWriter;
 use keyspace::{Keyspace, Kind};
+use metrics::Metrics;
+use metrics::errors::ErrorCounts;
 use parking_lot::Mutex;
 use raft::{Group, NodeId};
 use resp::{Protocol, Reply};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use crate::base::clock::unix_ms;
-use crate::delivery::Deliveries;
-use crate::segment::{Outcome, Segment, UnknownCause};
+use crate::request::Deliveries;
+use crate::request::{BlockedNote, Blocking, Ending, Outcome, Segment, Ticket, UnknownCause};
+use base::unix_ms;
 
 mod due;
 mod listing;
 mod queues;
-mod ticket;
 
-pub use listing::Listed;
-pub use queues::{Keys, Queues, Wanted};
-pub use ticket::{BlockedNote, Blocking, Ending, Ticket, UNBLOCKED};
+pub(crate) use listing::Listed;
+pub(crate) use queues::{Keys, Queues, Wanted};
 
 /// Blocked segments on one node, for its own clients and those of other nodes. An estimate: ten
 /// times Redis' default `maxclients`, at some 500 bytes each.
@@ -63,7 +63,7 @@ const TOO_MANY: &str = "ERR too many blocked clients on the leader of this shard
 
 /// See the module's documentation.
 #[derive(Default)]
-pub struct Blocked {
+pub(crate) struct Blocked {
     /// Number of blocked segments, so that apply skips the lock while there are none.
     count: AtomicUsize,
     /// Number of ready keys, so that the proposer skips the lock while there are none.
@@ -82,6 +82,7 @@ pub struct Blocked {
 
 #[derive(Default)]
 struct Registry {
+    metrics: Arc<Metrics>,
     /// The term in which this node leads. Segments from entries of other terms do not block here.
     leading_term: Option<u64>,
     last_waiter: u64,
@@ -114,7 +115,7 @@ struct BlockedCommand {
 
 /// What is known of a batch that was not applied here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub(crate) enum Failure {
     /// It is certainly in no log.
     NotExecuted,
     /// It may or may not be in the log.
@@ -122,58 +123,57 @@ pub enum Failure {
 }
 
 impl Blocked {
-    /// A ticket for a client of this node.
-    pub fn ticket(&self) -> Arc<Ticket> {
-        Ticket::new(self.last_ticket.fetch_add(1, Ordering::Relaxed) + 1, None)
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Blocked {
+        let registry = Mutex::new(Registry { metrics, ..Registry::default() });
+        Blocked { registry, ..Blocked::default() }
     }
 
-    /// A ticket for a request from another node; `note` is sent when the request blocks.
-    pub fn ticket_with_note(&self, note: oneshot::Sender<BlockedNote>) -> Arc<Ticket> {
-        Ticket::new(self.last_ticket.fetch_add(1, Ordering::Relaxed) + 1, Some(note))
+    /// A new ticket; `note` is sent when its request blocks.
+    pub(crate) fn ticket(&self, note: Option<oneshot::Sender<BlockedNote>>) -> Arc<Ticket> {
+        Ticket::new(self.last_ticket.fetch_add(1, Ordering::Relaxed) + 1, note)
     }
 
     /// Whether any segment is blocked.
-    pub fn any(&self) -> bool {
+    pub(crate) fn any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 
     /// Whether there is a ready key.
-    pub fn has_ready_keys(&self) -> bool {
+    pub(crate) fn has_ready_keys(&self) -> bool {
         self.ready_keys.load(Ordering::Acquire) > 0
     }
 
     /// Whether the node is stopping.
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Acquire)
     }
 
     /// Blocks a segment whose command found nothing in an entry of `term`. The segment's record is
     /// what to run from now on; `is_other`: it replaced the original command. Returns the segment,
     /// with its outcome, if it may not block here. Called by apply, in log order.
-    pub fn block(
+    pub(crate) fn block(
         &self,
         mut segment: Box<Segment>,
         is_other: bool,
         term: u64,
     ) -> Result<(), Box<Segment>> {
-        let blocking = segment.blocking.as_ref().expect("only a blocking segment can block");
+        let blocking = segment.request.blocking().expect("only a blocking segment can block");
         let (ticket, deadline) = (blocking.ticket.clone(), blocking.deadline);
         let mut registry = self.registry.lock();
         ticket.end_if_forbidden();
         if registry.leading_term != Some(term) || ticket.ending().is_some() || self.is_stopping() {
             // Nothing was executed: the router decides where to send it.
-            segment.outcome = Outcome::NotLeader;
+            segment.response.outcome = Outcome::NotLeader;
             return Err(segment);
         }
         if registry.blocked.len() >= BLOCKED_MAX {
-            segment.refuse(&Reply::error(TOO_MANY));
-            segment.outcome = Outcome::Done;
+            segment.refuse(Outcome::Done, &Reply::error(TOO_MANY), &registry.metrics.errors);
             return Err(segment);
         }
         registry.last_waiter += 1;
         let waiter = registry.last_waiter;
         let later = match is_other {
-            true => Bytes::copy_from_slice(segment.writes.raw()),
+            true => Bytes::copy_from_slice(segment.request.writes.raw()),
             false => Bytes::new(),
         };
         let blocked = BlockedCommand::new(segment);
@@ -198,7 +198,7 @@ impl Blocked {
     }
 
     /// Whether any blocked command waits for this key. Called by apply for each change.
-    pub fn waits_for(&self, db: u8, key: &[u8]) -> bool {
+    pub(crate) fn waits_for(&self, db: u8, key: &[u8]) -> bool {
         self.any() && self.registry.lock().queues.get(db, key).is_some()
     }
 
@@ -206,7 +206,7 @@ impl Blocked {
     /// ready. The key now holds `kind`. `batch`: the entry's batch if this node proposed it. A
     /// changed key becomes ready if the entry did not list all waiters that it may serve. A ready
     /// key stops being ready when all of these are listed.
-    pub fn update_ready_key(
+    pub(crate) fn update_ready_key(
         &self,
         (db, key): (u8, &[u8]),
         kind: Option<Kind>,
@@ -233,12 +233,12 @@ impl Blocked {
         self.note_counts(&registry);
     }
 
-    /// Lists in the entry of `batch` the waiters that `segments` may serve, and the ready keys.
+    /// Lists in the entry of `batch` the waiters that `writes` may serve, and the ready keys.
     /// Ready keys that are closed stay ready.
-    pub fn list_waiters(
+    pub(crate) fn list_waiters<'a>(
         &self,
         batch: u64,
-        segments: &[Box<Segment>],
+        writes: impl Iterator<Item = &'a EntryWriter>,
         is_closed: &dyn Fn(&[u8]) -> bool,
         writer: &mut EntryWriter,
     ) -> Listed {
@@ -246,20 +246,20 @@ impl Blocked {
             return Listed::default();
         }
         let mut registry = self.registry.lock();
-        let listed = registry.list_waiters(batch, segments, is_closed, writer);
+        let listed = registry.list_waiters(batch, &writes.collect::<Vec<_>>(), is_closed, writer);
         self.note_counts(&registry);
         listed
     }
 
     /// The protocol for a waiter's reply; `None`: the waiter is not here, or wants no reply.
-    pub fn encoding(&self, waiter: u64) -> Option<Protocol> {
+    pub(crate) fn encoding(&self, waiter: u64) -> Option<Protocol> {
         let registry = self.registry.lock();
         let segment = &registry.blocked.get(&waiter)?.segment;
-        (!segment.is_silent()).then_some(segment.protocol)
+        (!segment.request.is_silent()).then_some(segment.request.protocol)
     }
 
     /// Removes a waiter that was served.
-    pub fn take(&self, waiter: u64) -> Option<Box<Segment>> {
+    pub(crate) fn take(&self, waiter: u64) -> Option<Box<Segment>> {
         let mut registry = self.registry.lock();
         let blocked = registry.remove(waiter);
         self.note_counts(&registry);
@@ -267,7 +267,7 @@ impl Blocked {
     }
 
     /// Reroutes a listed waiter when its entry was applied, unless that entry serves it.
-    pub fn reroute_listed(&self, waiter: u64) {
+    pub(crate) fn reroute_listed(&self, waiter: u64) {
         if let Some(blocked) = self.registry.lock().blocked.get_mut(&waiter) {
             blocked.must_reroute = true;
         }
@@ -275,7 +275,7 @@ impl Blocked {
 
     /// Called when a batch was applied: the waiters that it listed and did not serve keep waiting,
     /// unless they timed out, ended or have to be rerouted meanwhile.
-    pub fn release(&self, listed: &Listed, deliveries: &mut Deliveries) {
+    pub(crate) fn release(&self, listed: &Listed, deliveries: &mut Deliveries) {
         if listed.waiters.is_empty() {
             return;
         }
@@ -287,7 +287,7 @@ impl Blocked {
     }
 
     /// Called when a batch came back without being applied here.
-    pub fn fail(&self, listed: Listed, failure: Failure, deliveries: &mut Deliveries) {
+    pub(crate) fn fail(&self, listed: Listed, failure: Failure, deliveries: &mut Deliveries) {
         let mut registry = self.registry.lock();
         let ended = match failure {
             Failure::NotExecuted => {
@@ -311,7 +311,7 @@ impl Blocked {
 
     /// Ends a wait wherever its segment is. It ends at once if the segment is blocked here and not
     /// listed.
-    pub fn end(&self, ticket: &Ticket, ending: Ending) {
+    pub(crate) fn end(&self, ticket: &Ticket, ending: Ending) {
         ticket.end(ending);
         let mut registry = self.registry.lock();
         let waiter = ticket.waiter.load(Ordering::Acquire);
@@ -323,7 +323,7 @@ impl Blocked {
 
     /// Called when a client has closed its sending side. Its command is still executed, but does not
     /// block any more. Returns whether it is blocked already, so that its wait has to end.
-    pub fn forbid_blocking(&self, ticket: &Ticket) -> bool {
+    pub(crate) fn forbid_blocking(&self, ticket: &Ticket) -> bool {
         ticket.forbid_blocking();
         // A segment that blocks at this moment has either seen that, or is seen here.
         let _registry = self.registry.lock();
@@ -332,7 +332,7 @@ impl Blocked {
 
     /// Reroutes the waiters of the matching keys, as after a change of leadership. A listed waiter
     /// is rerouted when its batch comes back.
-    pub fn reroute(&self, is_affected: impl Fn(&[u8]) -> bool, deliveries: &mut Deliveries) {
+    pub(crate) fn reroute(&self, is_affected: impl Fn(&[u8]) -> bool, deliveries: &mut Deliveries) {
         if !self.any() {
             return;
         }
@@ -344,7 +344,7 @@ impl Blocked {
     }
 
     /// The same for the waiters whose segments match.
-    pub fn reroute_segments(
+    pub(crate) fn reroute_segments(
         &self,
         matches: impl Fn(&Segment) -> bool,
         deliveries: &mut Deliveries,
@@ -357,13 +357,13 @@ impl Blocked {
     }
 
     /// No segment blocks any more, since the node is stopping.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
     }
 
     /// Sets the term in which this node leads; `None`: it does not lead. Waiters from another term
     /// are rerouted to the new leader.
-    pub fn set_leading_term(&self, term: Option<u64>) {
+    pub(crate) fn set_leading_term(&self, term: Option<u64>) {
         let mut registry = self.registry.lock();
         if term.is_some() || registry.leading_term.is_some() {
             let led_until_ms = if term.is_some() { 0 } else { unix_ms() };
@@ -376,12 +376,12 @@ impl Blocked {
     }
 
     /// Unix time in milliseconds when this node ceased to lead; `None`: it leads, or has never led.
-    pub fn led_until_ms(&self) -> Option<u64> {
+    pub(crate) fn led_until_ms(&self) -> Option<u64> {
         Some(self.led_until_ms.load(Ordering::Relaxed)).filter(|time| *time > 0)
     }
 
     /// Ends the waits whose deadline is at or before `now`.
-    pub fn expire(&self, now: Instant) {
+    pub(crate) fn expire(&self, now: Instant) {
         let mut registry = self.registry.lock();
         let ended = registry.expire(now);
         self.note_counts(&registry);
@@ -390,7 +390,7 @@ impl Blocked {
     }
 
     /// Ends waits at their deadlines, for as long as the node lives.
-    pub async fn run_timeouts(self: Arc<Blocked>) {
+    pub(crate) async fn run_timeouts(self: Arc<Blocked>) {
         loop {
             let next = self.registry.lock().deadlines.first().map(|(at, _)| *at);
             let deadline = async {
@@ -407,7 +407,7 @@ impl Blocked {
     }
 
     /// Follows the group's leadership, for as long as the node lives.
-    pub async fn follow_leadership(self: Arc<Blocked>, group: Group, node: NodeId) {
+    pub(crate) async fn follow_leadership(self: Arc<Blocked>, group: Group, node: NodeId) {
         let mut leaders = group.watch_leader();
         let mut had_quorum_at = Instant::now();
         let mut term = 0;
@@ -459,6 +459,10 @@ impl Registry {
         Some(blocked)
     }
 
+    fn remove_ended(&mut self, waiter: u64) -> Option<Box<Segment>> {
+        Some(self.remove(waiter)?.ended(&self.metrics.errors))
+    }
+
     /// Called when no entry lists these waiters any more. Returns the segments that do not keep
     /// waiting.
     fn release(&mut self, waiters: &[u64]) -> Vec<Box<Segment>> {
@@ -470,7 +474,7 @@ impl Registry {
                 && !blocked.must_reroute
                 && blocked.blocking().ticket.ending().is_none();
             if !stays && let Some(blocked) = self.remove(*waiter) {
-                ended.push(blocked.ended());
+                ended.push(blocked.ended(&self.metrics.errors));
             }
         }
         ended
@@ -481,7 +485,7 @@ impl Registry {
         if self.blocked.get(&waiter).is_none_or(|blocked| blocked.listed_in.is_some()) {
             return Vec::new();
         }
-        self.remove(waiter).map(BlockedCommand::ended).into_iter().collect()
+        self.remove_ended(waiter).into_iter().collect()
     }
 
     fn set_leading_term(&mut self, term: Option<u64>) -> Vec<Box<Segment>> {
@@ -508,7 +512,7 @@ impl Registry {
                 }
             }
         }
-        unlisted.into_iter().filter_map(|waiter| Some(self.remove(waiter)?.ended())).collect()
+        unlisted.into_iter().filter_map(|waiter| self.remove_ended(waiter)).collect()
     }
 
     fn expire(&mut self, now: Instant) -> Vec<Box<Segment>> {
@@ -521,7 +525,7 @@ impl Registry {
                 self.blocked.get_mut(&waiter).expect("every deadline has a blocked command");
             blocked.timed_out = true;
             if blocked.listed_in.is_none() {
-                ended.extend(self.remove(waiter).map(BlockedCommand::ended));
+                ended.extend(self.remove_ended(waiter));
             }
         }
         ended
@@ -530,10 +534,7 @@ impl Registry {
 
 impl BlockedCommand {
     fn new(segment: Box<Segment>) -> BlockedCommand {
-        let mut records = segment.writes.reader();
-        let Ok(Some(Record::Command { db, args })) = records.next_record() else {
-            panic!("a blocking segment has one command");
-        };
+        let (db, args) = segment.request.blocking_command().expect("only such a command blocks");
         let command = keyspace::lookup(&args).expect("the command has just run");
         let keys = Keys::of(command, &args);
         let awaited = keys.awaited.into_iter().map(<[u8]>::to_vec).collect();
@@ -554,16 +555,16 @@ impl BlockedCommand {
     }
 
     fn blocking(&self) -> &Blocking {
-        self.segment.blocking.as_ref().expect("only a blocking segment can block")
+        self.segment.request.blocking().expect("only a blocking segment can block")
     }
 
     /// The segment with its final outcome: an ending that the client or the node asked for comes
     /// first, then the timeout, then rerouting.
-    fn ended(mut self) -> Box<Segment> {
+    fn ended(mut self, errors: &ErrorCounts) -> Box<Segment> {
         let ending = self.blocking().ticket.ending().or(self.timed_out.then_some(Ending::TimedOut));
         match ending {
-            Some(ending) => self.segment.end_wait(ending),
-            None => self.segment.outcome = Outcome::NotLeader,
+            Some(ending) => self.segment.end_wait(ending, errors),
+            None => self.segment.response.outcome = Outcome::NotLeader,
         }
         self.segment
     }
@@ -571,8 +572,7 @@ impl BlockedCommand {
     /// The segment with an outcome. A repeatable one is reported as not executed, so that the
     /// router retries it.
     fn ended_as(mut self, outcome: Outcome) -> Box<Segment> {
-        self.segment.outcome =
-            if self.segment.is_repeatable() { Outcome::NotLeader } else { outcome };
+        self.segment.fail(outcome);
         self.segment
     }
 }

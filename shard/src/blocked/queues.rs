@@ -7,7 +7,7 @@ use keyspace::{Command, Kind};
 
 /// The type of data that a command waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub(crate) enum Wanted {
     /// A list, for the list pops.
     List,
     /// A sorted set, for the sorted set pops.
@@ -18,7 +18,7 @@ pub enum Wanted {
 
 impl Wanted {
     /// What `command` waits for.
-    pub fn by(command: &Command) -> Wanted {
+    pub(crate) fn by(command: &Command) -> Wanted {
         match command.spec.group {
             Group::List => Wanted::List,
             Group::SortedSet => Wanted::SortedSet,
@@ -28,7 +28,7 @@ impl Wanted {
 
     /// Whether a key that holds `kind`, or does not exist, may unblock such a command. Only stream
     /// reads are also interested in a key's deletion.
-    pub fn accepts(self, kind: Option<Kind>) -> bool {
+    pub(crate) fn accepts(self, kind: Option<Kind>) -> bool {
         match self {
             Wanted::List => kind == Some(Kind::List),
             Wanted::SortedSet => kind == Some(Kind::Zset),
@@ -38,7 +38,7 @@ impl Wanted {
 }
 
 /// The keys of a blocking command.
-pub struct Keys<'a> {
+pub(crate) struct Keys<'a> {
     /// Keys that it waits for.
     pub awaited: Vec<&'a [u8]>,
     /// The key that it pushes to when it is served (BLMOVE).
@@ -48,7 +48,7 @@ pub struct Keys<'a> {
 impl<'a> Keys<'a> {
     /// The keys of a blocking command. Malformed key arguments give none; running the command then
     /// returns the error.
-    pub fn of(command: &Command, args: &[&'a [u8]]) -> Keys<'a> {
+    pub(crate) fn of(command: &Command, args: &[&'a [u8]]) -> Keys<'a> {
         let mut awaited = Vec::new();
         let _ = command.spec.key_indexes(args, &mut |index| awaited.push(args[index]));
         // BLMOVE and BRPOPLPUSH name the source first, then the destination.
@@ -60,7 +60,7 @@ impl<'a> Keys<'a> {
 
 /// The waiters of one key, by what they want.
 #[derive(Default)]
-pub struct Queue {
+pub(crate) struct Queue {
     lists: BTreeSet<u64>,
     sorted_sets: BTreeSet<u64>,
     streams: BTreeSet<u64>,
@@ -68,7 +68,7 @@ pub struct Queue {
 
 impl Queue {
     /// Waiters for this type, first come first.
-    pub fn waiters_wanting(&self, wanted: Wanted) -> &BTreeSet<u64> {
+    pub(crate) fn waiters_wanting(&self, wanted: Wanted) -> &BTreeSet<u64> {
         match wanted {
             Wanted::List => &self.lists,
             Wanted::SortedSet => &self.sorted_sets,
@@ -77,7 +77,7 @@ impl Queue {
     }
 
     /// Waiters that a key may serve that holds `kind` now: pops first, then stream reads.
-    pub fn waiters_for(&self, kind: Option<Kind>) -> impl Iterator<Item = u64> {
+    pub(crate) fn waiters_for(&self, kind: Option<Kind>) -> impl Iterator<Item = u64> {
         let all = [Wanted::List, Wanted::SortedSet, Wanted::Stream];
         let wanted = all.into_iter().filter(move |wanted| wanted.accepts(kind));
         wanted.flat_map(|wanted| self.waiters_wanting(wanted).iter().copied())
@@ -98,24 +98,24 @@ impl Queue {
 
 /// The queues of all keys. Lookups do not copy the key.
 #[derive(Default)]
-pub struct Queues {
+pub(crate) struct Queues {
     /// By database, then by key.
     databases: Vec<HashMap<Vec<u8>, Queue>>,
 }
 
 impl Queues {
     /// The waiters of a key.
-    pub fn get(&self, db: u8, key: &[u8]) -> Option<&Queue> {
+    pub(crate) fn get(&self, db: u8, key: &[u8]) -> Option<&Queue> {
         self.databases.get(usize::from(db))?.get(key)
     }
 
     /// One more than the highest database in which a command ever blocked.
-    pub fn databases(&self) -> u8 {
+    pub(crate) fn databases(&self) -> u8 {
         u8::try_from(self.databases.len()).unwrap_or(u8::MAX)
     }
 
     /// Adds a waiter.
-    pub fn add(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
+    pub(crate) fn add(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
         let db = usize::from(db);
         if self.databases.len() <= db {
             self.databases.resize_with(db + 1, HashMap::new);
@@ -130,7 +130,7 @@ impl Queues {
     }
 
     /// Removes a waiter.
-    pub fn remove(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
+    pub(crate) fn remove(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
         let Some(queues) = self.databases.get_mut(usize::from(db)) else { return };
         let Some(queue) = queues.get_mut(key) else { return };
         queue.waiters_wanting_mut(wanted).remove(&waiter);

@@ -5,45 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use keyspace::{Keyspace, Run};
+use keyspace::Run;
 use proptest::prelude::*;
 use raft::{Committed, Machine, ProposeError};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::base::settings::Settings;
-use crate::batch::{Batch, Batcher, Preamble};
-use crate::consistency::Consistency;
-use crate::delivery::SegmentReceiver;
-use crate::machine::ShardMachine;
+use crate::apply::ShardMachine;
+use crate::propose::{Batch, Contents, Preamble};
 use crate::receipts::{Receipts, Verdict};
+use crate::request::SegmentReceiver;
+use crate::request::Transaction;
+use crate::slots::Slots;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const TERM: u64 = 3;
 
 /// Each process has its own boot number, so the follower takes no batch for its own.
 fn machine(boot: u64) -> ShardMachine {
-    let keyspace = Arc::new(Keyspace::new(4));
-    let blocked = Arc::new(Blocked::default());
-    let slots = Arc::new(crate::migration::Slots::standalone());
-    ShardMachine {
-        keyspace: keyspace.clone(),
-        batcher: Arc::new(Batcher::new(
-            boot,
-            Arc::new(Settings::default()),
-            blocked.clone(),
-            slots.clone(),
-            keyspace.clone(),
-        )),
-        consistency: Arc::new(Consistency::new(keyspace, slots.clone())),
-        watches: Arc::default(),
-        blocked,
-        slots,
-        tracking: Arc::default(),
-        psync: Arc::default(),
-        notifier: Arc::new(crate::client_events::NoClients),
-        stats: Arc::default(),
-    }
+    ShardMachine::new(boot, (4, Slots::standalone()), Arc::default(), Arc::default())
 }
 
 struct TestShard {
@@ -63,8 +43,9 @@ impl Client {
     /// The reply, if there is one.
     fn answer(&mut self) -> Option<(Outcome, String)> {
         if let Ok(segment) = self.segment.try_recv() {
-            let text = String::from_utf8(segment.out.to_vec()).unwrap();
-            self.answer = Some((segment.outcome, text.replace("\r\n", " ").trim().to_owned()));
+            let text = String::from_utf8(segment.response.out.to_vec()).unwrap();
+            self.answer =
+                Some((segment.response.outcome, text.replace("\r\n", " ").trim().to_owned()));
         }
         self.answer.clone()
     }
@@ -94,15 +75,18 @@ fn segment(blocked: &Blocked, line: &str) -> (Box<Segment>, Client) {
         .collect();
     let mut ticket = None;
     if let [(db, args)] = &commands[..] {
-        segment.write(*db, args, false);
         let command = keyspace::lookup(args).unwrap();
         if let Run::Block(block) = command.run {
             let timeout_ms = (block.timeout_ms)(args).unwrap();
-            ticket = Some(blocked.ticket());
-            segment.blocking = Some(Blocking::new(ticket.clone().unwrap(), block, timeout_ms));
+            ticket = Some(blocked.ticket(None));
+            let blocking = Blocking::new(ticket.clone().unwrap(), block, timeout_ms);
+            segment.request.block(*db, args, false, blocking);
+        } else {
+            segment.request.write(*db, args, false);
         }
     } else {
-        segment.transaction(true, None, &commands, false);
+        let all = Transaction { commands: &commands, writes: true, scripts: None, watch: None };
+        segment.request.transaction(all, false);
     }
     let (sender, receiver) = oneshot::channel();
     segment.return_to = Some(SegmentReceiver::Task(sender));
@@ -113,14 +97,19 @@ impl TestShard {
     /// Closes and applies a batch of one command that the follower forwarded to the leader of `term`.
     fn forward(&mut self, line: &str, receipts: &Receipts, term: u64) -> (Client, Option<String>) {
         let (mut segment, client) = segment(&self.leader.blocked, line);
-        let expectation = receipts.expect(&segment, term);
-        segment.receipt = Some(expectation.receipt);
+        let expectation = receipts.expect(&segment.request, term);
+        segment.request.receipt = Some(expectation.receipt);
         self.batch += 1;
         let batch = Batch { number: self.batch, fence: Some(TERM) };
-        let payload = self.leader.batcher.close(batch, vec![segment], NOW_MS, Preamble::None);
+        let payload = self.leader.batcher.close(
+            batch,
+            Contents::of_plain(vec![segment]),
+            NOW_MS,
+            Preamble::None,
+        );
         self.apply((self.batch, payload.unwrap()));
         let replies = expectation.verdict().map(|verdict| match verdict {
-            Verdict::Executed(segment) => segment.out.escape_ascii().to_string(),
+            Verdict::Executed(response) => response.out.escape_ascii().to_string(),
             Verdict::Lost => "lost".into(),
         });
         (client, replies)
@@ -139,7 +128,7 @@ impl TestShard {
         self.batch += 1;
         let payload = self.leader.batcher.close(
             Batch { number: self.batch, fence: Some(TERM) },
-            segments,
+            Contents::of_plain(segments),
             NOW_MS,
             Preamble::WithRoomFor(0),
         );
@@ -210,7 +199,7 @@ fn a_forwarded_pop_is_executed_only_in_the_term_of_its_receipt() {
 fn a_snapshot_makes_the_outcome_of_a_forwarded_pop_unknown() {
     let follower = machine(2);
     let (segment, _) = segment(&follower.blocked, "blpop k 0");
-    let expectation = follower.batcher.receipts().expect(&segment, TERM);
+    let expectation = follower.batcher.receipts().expect(&segment.request, TERM);
     follower.restore(&mut std::iter::empty()).unwrap();
     assert!(matches!(expectation.verdict(), Some(Verdict::Lost)));
 }
@@ -283,7 +272,7 @@ fn a_reader_claims_an_entry_when_it_has_been_pending_for_long_enough() {
     leader.blocked.mark_due(&leader.keyspace, 0, NOW_MS + 1000);
     let entry = leader.batcher.close(
         Batch { number: 100, fence: Some(TERM) },
-        Vec::new(),
+        Contents::default(),
         NOW_MS + 1000,
         Preamble::WithRoomFor(0),
     );
@@ -550,8 +539,8 @@ fn a_rerouted_stream_read_keeps_its_position() {
     let mut waits = shard.run_one("xread block 0 streams s $");
     shard.leader.blocked.set_leading_term(None);
     let segment = waits.segment.try_recv().expect("it is rerouted");
-    assert_eq!(segment.outcome, Outcome::NotLeader);
-    let record = segment.writes.raw().to_vec();
+    assert_eq!(segment.response.outcome, Outcome::NotLeader);
+    let record = segment.request.writes.raw().to_vec();
     assert!(record.windows(3).any(|bytes| bytes == b"1-1"), "{}", record.escape_ascii());
 }
 

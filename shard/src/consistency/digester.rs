@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::pin_point::{PinError, PinPoint};
-use crate::migration::Slots;
+use crate::slots::Slots;
 
 /// The unit after those of the keyspace: the slots that the shard owns, and those that are moving.
 pub(super) const OWNERS_UNIT: UnitId = SLOTS as UnitId + 1;

@@ -21,9 +21,8 @@ use super::proto::consistency_client::ConsistencyClient;
 use super::proto::digest_response::Answer;
 use super::proto::{DigestRequest, ReportRequest};
 use super::service::decode;
-use crate::delivery::SegmentReceiver;
-use crate::forward::stamped;
-use crate::segment::Segment;
+use crate::request::Segment;
+use crate::request::SegmentReceiver;
 
 /// Interval of the check whether a comparison is due. Also the minimum time between two
 /// comparisons.
@@ -63,7 +62,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Compares the shard's replicas while this node leads it.
-pub async fn run(here: ComparedReplica) {
+pub(crate) async fn run(here: ComparedReplica) {
     let mut schedule = None;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -138,7 +137,7 @@ impl Schedule {
 /// confirm the difference.
 async fn append_time_entry(here: &ComparedReplica) {
     let mut segment = Box::<Segment>::default();
-    segment.advance_time();
+    segment.request.advance_time();
     let (sender, applied) = oneshot::channel();
     segment.return_to = Some(SegmentReceiver::Task(sender));
     here.batcher.submit([segment]);
@@ -206,7 +205,7 @@ async fn ask(here: &ComparedReplica, node: NodeId, index: u64) -> Result<Digests
     let channel = here.peers.channel(node).ok_or(PinError::Replaced)?;
     let request = DigestRequest { shard: here.group.id(), index };
     let mut client = ConsistencyClient::new(channel);
-    let asked = client.digest(stamped(&here.identity, node, request));
+    let asked = client.digest(here.identity.request(node, request));
     match timeout(ANSWER_TIMEOUT, asked).await {
         Ok(Ok(response)) => match response.into_inner().answer {
             Some(Answer::Digests(digests)) => decode(digests).ok_or(PinError::Replaced),
@@ -251,7 +250,7 @@ async fn report_and_repair(
         }
         let request = ReportRequest { shard, difference, start_over };
         let mut client = ConsistencyClient::new(channel);
-        let told = client.report(stamped(&here.identity, node, request));
+        let told = client.report(here.identity.request(node, request));
         // A replica that does not receive it now will get the next report.
         let _ = timeout(REPORT_TIMEOUT, told).await;
     };

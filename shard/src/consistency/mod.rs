@@ -16,7 +16,7 @@ mod comparison;
 mod digester;
 mod driver;
 mod pin_point;
-pub use ::proto::consistency as proto;
+use ::proto::consistency as proto;
 mod service;
 
 use std::sync::Arc;
@@ -26,16 +26,15 @@ use keyspace::Keyspace;
 use parking_lot::Mutex;
 use raft::{Group, Identity, Peers};
 
-pub use self::access_reports::report_accesses;
+pub(crate) use self::access_reports::report_accesses;
 use self::digester::Digester;
-pub use self::driver::run;
-pub use self::service::ConsistencyService;
-use crate::batch::Batcher;
-use crate::local_shard::LocalShard;
-use crate::migration::Slots;
+pub(crate) use self::driver::run;
+pub(crate) use self::service::ConsistencyService;
+use crate::propose::Batcher;
+use crate::slots::Slots;
 
 /// This replica's part in comparisons, and its last result.
-pub struct Consistency {
+pub(crate) struct Consistency {
     digester: Digester,
     /// How its data differ from the other replicas'; empty: no known difference.
     difference: Mutex<String>,
@@ -45,7 +44,7 @@ pub struct Consistency {
 
 impl Consistency {
     /// For a replica with these data.
-    pub fn new(keyspace: Arc<Keyspace>, slots: Arc<Slots>) -> Consistency {
+    pub(crate) fn new(keyspace: Arc<Keyspace>, slots: Arc<Slots>) -> Consistency {
         Consistency {
             digester: Digester::new(keyspace, slots),
             difference: Mutex::default(),
@@ -54,34 +53,34 @@ impl Consistency {
     }
 
     /// Called by apply before each entry.
-    pub fn before_entry(&self, index: u64) {
+    pub(crate) fn before_entry(&self, index: u64) {
         self.digester.pin_point.before(index);
     }
 
     /// Called before the whole state is replaced.
-    pub fn begin_replacing(&self) {
+    pub(crate) fn begin_replacing(&self) {
         self.digester.pin_point.replacing();
     }
 
     /// Called when the state was replaced by one with all entries up to `index`.
-    pub fn replaced(&self, index: u64) {
+    pub(crate) fn replaced(&self, index: u64) {
         self.digester.pin_point.replaced(index);
         self.difference.lock().clear();
     }
 
     /// How this replica's data differ from the others', as the end of a sentence; empty: no known
     /// difference.
-    pub fn difference(&self) -> String {
+    pub(crate) fn difference(&self) -> String {
         self.difference.lock().clone()
     }
 
     /// Comparisons that this replica took part in.
-    pub fn compared(&self) -> u64 {
+    pub(crate) fn compared(&self) -> u64 {
         self.compared.load(Ordering::Relaxed)
     }
 
     /// Slots that were digested for comparisons, because they had changed.
-    pub fn digested(&self) -> u64 {
+    pub(crate) fn digested(&self) -> u64 {
         self.digester.digested.load(Ordering::Relaxed)
     }
 
@@ -93,25 +92,11 @@ impl Consistency {
 
 /// The handles that the driver and the service need.
 #[derive(Clone)]
-pub struct ComparedReplica {
-    identity: Identity,
-    peers: Peers,
-    group: Group,
-    keyspace: Arc<Keyspace>,
-    batcher: Arc<Batcher>,
-    consistency: Arc<Consistency>,
-}
-
-impl ComparedReplica {
-    /// The replica on this node.
-    pub fn of(local: &LocalShard) -> ComparedReplica {
-        ComparedReplica {
-            identity: local.identity.clone(),
-            peers: local.peers.clone(),
-            group: local.group.clone(),
-            keyspace: local.keyspace.clone(),
-            batcher: local.batcher.clone(),
-            consistency: local.consistency.clone(),
-        }
-    }
+pub(crate) struct ComparedReplica {
+    pub(crate) identity: Identity,
+    pub(crate) peers: Peers,
+    pub(crate) group: Group,
+    pub(crate) keyspace: Arc<Keyspace>,
+    pub(crate) batcher: Arc<Batcher>,
+    pub(crate) consistency: Arc<Consistency>,
 }

@@ -12,14 +12,14 @@ use super::proto::{
     ReportResponse,
 };
 use super::{ComparedReplica, access_reports};
-use crate::base::clock::shard_ms;
+use crate::clock::shard_ms;
 
 /// The service on one replica.
-pub struct ConsistencyService(ComparedReplica);
+pub(crate) struct ConsistencyService(ComparedReplica);
 
 impl ConsistencyService {
     /// For this replica.
-    pub fn server(here: ComparedReplica) -> ConsistencyServer<ConsistencyService> {
+    pub(crate) fn server(here: ComparedReplica) -> ConsistencyServer<ConsistencyService> {
         ConsistencyServer::new(ConsistencyService(here))
     }
 }

@@ -10,15 +10,11 @@ use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
 use resp::Reply;
 
-use crate::across::covers_all_shards;
-use crate::any_slots::AnySlots;
-use crate::base::measure::report;
-use crate::base::settings::Settings;
 use crate::eviction::{is_full, room_bytes};
-use crate::local_shard::LocalShard;
-use crate::meta::TopologyCache;
-use crate::migration::{SlotState, Slots};
-use crate::user_name::ScriptUser;
+use crate::request::ScriptUser;
+use crate::slots::{SlotState, Slots};
+use metrics::report;
+use settings::Settings;
 
 /// What scripts use of the server.
 pub trait ScriptServer: Send + Sync {
@@ -41,14 +37,26 @@ pub trait ScriptServer: Send + Sync {
     fn publish(&self, published: &Published);
 }
 
+/// The rules of a cluster for the commands of scripts.
+pub trait ClusterRules: Send + Sync {
+    /// Whether a call reaches keys that it does not name. Fails with the error if the cluster refuses it.
+    fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str>;
+
+    /// [`ScriptHost::admits_any_slot`]
+    fn admits_any_slot(&self) -> bool;
+
+    /// [`ScriptHost::databases`]
+    fn databases(&self) -> u8;
+}
+
 /// See the module's documentation.
-pub(super) struct ShardScriptHost {
-    server: Arc<dyn ScriptServer>,
-    keyspace: Arc<Keyspace>,
+pub(crate) struct ShardScriptHost {
+    pub(super) server: Arc<dyn ScriptServer>,
+    pub(super) keyspace: Arc<Keyspace>,
     settings: Arc<Settings>,
     slots: Arc<Slots>,
-    /// The cluster's topology, and its rules about slots; `None` on a standalone node.
-    cluster: Option<(Arc<TopologyCache>, Arc<AnySlots>)>,
+    /// `None` on a standalone node.
+    cluster: Option<Arc<dyn ClusterRules>>,
     /// The batch of the scripts that run.
     batch: AtomicU64,
     /// The user that the script runs as; `None`: without restrictions.
@@ -56,32 +64,21 @@ pub(super) struct ShardScriptHost {
 }
 
 impl ShardScriptHost {
-    pub(super) fn new(local: &LocalShard, server: Arc<dyn ScriptServer>) -> ShardScriptHost {
-        ShardScriptHost {
-            server,
-            keyspace: local.keyspace.clone(),
-            settings: local.settings.clone(),
-            slots: local.slots.clone(),
-            cluster: local
-                .clustered
-                .then(|| (local.meta.topology.clone(), local.any_slots.clone())),
-            batch: AtomicU64::new(0),
-            user: Mutex::default(),
-        }
+    pub(crate) fn new(
+        (keyspace, slots): (Arc<Keyspace>, Arc<Slots>),
+        settings: Arc<Settings>,
+        server: Arc<dyn ScriptServer>,
+        cluster: Option<Arc<dyn ClusterRules>>,
+    ) -> ShardScriptHost {
+        let (batch, user) = (AtomicU64::new(0), Mutex::default());
+        ShardScriptHost { server, keyspace, settings, slots, cluster, batch, user }
     }
 
     /// The host of a standalone node that has only data.
     #[cfg(test)]
     pub(super) fn without_server(keyspace: Arc<Keyspace>) -> ShardScriptHost {
-        ShardScriptHost {
-            server: Arc::new(NoServer),
-            keyspace,
-            settings: Arc::default(),
-            slots: Arc::new(Slots::standalone()),
-            cluster: None,
-            batch: AtomicU64::new(0),
-            user: Mutex::default(),
-        }
+        let data = (keyspace, Arc::new(Slots::standalone()));
+        ShardScriptHost::new(data, Arc::default(), Arc::new(NoServer), None)
     }
 
     /// Sets the batch of the next scripts.
@@ -100,15 +97,10 @@ impl ScriptHost for ShardScriptHost {
         if !report::divert(|report| report.note_script_call(call.db, call.args)) {
             self.server.monitor(call.db, call.args);
         }
-        let (_, any_slots) = self.cluster.as_ref()?;
-        if covers_all_shards(call.command) {
-            // With a second shard, KEYS and its like would silently cover only a part.
-            any_slots.admit("eval");
-        }
         let batch = self.batch.load(Ordering::Relaxed);
-        let mut served = match any_slots.check(&call.command.spec, call.args) {
-            Ok(None) => true,
-            Ok(Some(_)) => self.slots.gate().state_of_all(Some(batch)) == SlotState::Served,
+        let mut served = match self.cluster.as_ref()?.needs_all_slots(call) {
+            Ok(false) => true,
+            Ok(true) => self.slots.gate().state_of_all(Some(batch)) == SlotState::Served,
             Err(refusal) => return Some(refusal.into()),
         };
         // Malformed key arguments name no key, and the answer will be an error.
@@ -143,11 +135,11 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn admits_any_slot(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|(_, any_slots)| any_slots.admit("eval").is_some())
+        self.cluster.as_ref().is_some_and(|cluster| cluster.admits_any_slot())
     }
 
     fn databases(&self) -> u8 {
-        self.cluster.as_ref().map_or(DATABASES_MAX, |(topology, _)| topology.now().databases())
+        self.cluster.as_ref().map_or(DATABASES_MAX, |cluster| cluster.databases())
     }
 
     fn answer(&self, args: Args<'_>) -> Option<Reply<'static>> {

@@ -2,16 +2,19 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::BytesMut;
+use std::sync::Arc;
+
+use keyspace::Call;
 use keyspace::entry::{Record, RecordReader};
 use keyspace::script::Engine;
-use keyspace::{Args, Call, Run};
-use resp::{Protocol, Reply, encode_array_header};
+use metrics::{Meter, Metrics};
+use raft::Unreadable;
+use resp::Reply;
 
 use super::host::ShardScriptHost;
 use super::{Drafted, Job};
-use crate::base::measure::{Meter, Timed, report};
-use crate::segment::{OpKind, REPLIES_BYTES_MAX, Segment, omit_executed, put_read};
+use crate::interpreter::{self, OnReply, ReadStore, Store};
+use crate::request::{Outcome, RunAs, Segment};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
 const KILLED: Reply<'static> = Reply::error(
@@ -21,14 +24,6 @@ const KILLED: Reply<'static> = Reply::error(
 /// After effects of more bytes, the remaining segments wait for the next entry. Each of them may
 /// add several times as much, and an entry with all of them could be refused as too large.
 const EFFECTS_BYTES_MAX: usize = 64 * 1024 * 1024;
-
-/// The buffer for a segment's replies, and the meter for its commands.
-struct Output<'a> {
-    protocol: Protocol,
-    out: &'a mut BytesMut,
-    ends: &'a mut Vec<u32>,
-    meter: &'a mut Meter,
-}
 
 /// A script on the draft was killed, so the draft cannot be used.
 struct DraftKilled;
@@ -40,9 +35,10 @@ pub(super) fn run(
     job: Job,
     host: &ShardScriptHost,
     started: &AtomicU64,
+    metrics: &Arc<Metrics>,
 ) -> Drafted {
     let Job { segments, clock, term, .. } = job;
-    let mut meter = Meter::default();
+    let mut meter = Meter::new(metrics.clone());
     let (mut remaining, mut killed) = (segments, Vec::new());
     let deferred = loop {
         engine.begin(clock);
@@ -53,128 +49,85 @@ pub(super) fn run(
             }
             ran += 1;
             started.fetch_add(1, Ordering::Relaxed);
-            segment.out.clear();
-            segment.ends.clear();
-            host.set_user(segment.script_user.clone());
-            let mut report = segment.report.take();
-            let was_killed = report::collect(&mut report, || {
-                let ran = run_segment(engine, segment, term, &mut meter);
-                meter.pause();
-                ran.is_err()
-            });
-            segment.report = report;
-            segment.logged = meter.take_logged();
-            was_killed
+            let Segment { request, response, .. } = &mut **segment;
+            response.clear_replies();
+            let RunAs(user) = request.scripts().expect("only requests with scripts get a draft");
+            host.set_user(user.clone());
+            let mut draft = Draft { engine, writes: request.writes.reader(), term };
+            let result = interpreter::run(&mut draft, None, (request, response), &mut meter);
+            meter.pause();
+            result.is_err()
         });
         let Some(index) = killed_at else { break remaining.split_off(ran) };
         let mut segment = remaining.remove(index);
         // The script may have finished before it was killed, or be part of a transaction: replace
         // all replies.
-        segment.refuse(&KILLED);
+        segment.refuse(Outcome::Done, &KILLED, &metrics.errors);
         killed.push(segment);
     };
     let (effects, published) = engine.finish();
     Drafted { segments: remaining, killed, deferred, effects, published }
 }
 
-fn run_segment(
-    engine: &mut Engine,
-    segment: &mut Segment,
+/// The draft, while one request runs on it.
+struct Draft<'a> {
+    engine: &'a mut Engine,
+    writes: RecordReader<'a>,
     term: u64,
-    meter: &mut Meter,
-) -> Result<(), DraftKilled> {
-    let Segment { ops, writes, reads, literals, protocol, out, ends, .. } = segment;
-    let (mut writes, mut reads) = (writes.reader(), reads.reader());
-    let mut literals = &literals[..];
-    for op in ops.iter() {
-        let before = out.len();
-        if op.kind == OpKind::Literal {
-            let (reply, rest) = literals.split_at(op.count as usize);
-            out.extend_from_slice(reply);
-            literals = rest;
-            continue;
-        }
-        let records = if op.kind == OpKind::Write { &mut writes } else { &mut reads };
-        for _ in 0..op.count {
-            run_record(
-                engine,
-                &next(records),
-                term,
-                &mut Output { protocol: *protocol, out, ends, meter },
-            )?;
-        }
-        if op.silent {
-            out.truncate(before);
-        }
-    }
-    Ok(())
 }
 
-fn next<'a>(records: &mut RecordReader<'a>) -> Record<'a> {
-    let record = records.next_record();
-    record.ok().flatten().expect("operations and records were added together, or checked")
-}
-
-fn run_record(
-    engine: &mut Engine,
-    record: &Record<'_>,
-    term: u64,
-    output: &mut Output<'_>,
-) -> Result<(), DraftKilled> {
-    match record {
-        Record::Command { db, args } => call(engine, *db, args, output),
-        Record::Transaction { term: watched_in, watched, commands } => {
-            let broken =
-                !watched.is_empty() && (*watched_in != term || engine.changed_any(watched));
-            if broken {
-                Reply::NullArray.encode(output.protocol, output.out);
-                return Ok(());
-            }
-            encode_array_header(commands.len(), output.protocol, output.out);
-            output.ends.clear();
-            for (db, args) in commands {
-                call(engine, *db, args, output)?;
-                output.ends.push(u32::try_from(output.out.len()).unwrap_or(u32::MAX));
-            }
-            Ok(())
-        }
-        Record::Waiter { .. } | Record::Ready { .. } | Record::Effects { .. } => {
-            unreachable!("only a leader's own entry holds such a record")
-        }
+impl From<Unreadable> for DraftKilled {
+    fn from(why: Unreadable) -> DraftKilled {
+        unreachable!("a request is checked before it is queued: {why:?}")
     }
 }
 
-fn call(
-    engine: &mut Engine,
-    db: u8,
-    args: Args<'_>,
-    output: &mut Output<'_>,
-) -> Result<(), DraftKilled> {
-    let command = keyspace::lookup(args).expect("dispatch checked the command");
-    let calls = [Call { command, args, db }];
-    let Output { protocol, out, meter, .. } = output;
-    let mut timed = Timed::begin(meter, &calls);
-    let whole = engine.call(&calls[0], &mut |reply| {
-        let before = out.len();
-        match command.run {
-            Run::Read(_) => put_read(&reply, *protocol, out),
-            // Later than in apply, which can tell whether a reply has what was taken out of the data.
-            _ if before / 2 > REPLIES_BYTES_MAX => omit_executed(&reply).encode(*protocol, out),
-            _ => reply.encode(*protocol, out),
-        }
-        timed.answered(&reply, out.len() - before);
-    });
-    if whole { Ok(()) } else { Err(DraftKilled) }
+impl ReadStore for Draft<'_> {
+    type Error = DraftKilled;
+
+    fn read(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), DraftKilled> {
+        self.write(calls, reply)
+    }
+}
+
+impl<'a> Store<'a> for Draft<'a> {
+    const IS_DRAFT: bool = true;
+
+    fn writes(&mut self) -> &mut RecordReader<'a> {
+        &mut self.writes
+    }
+
+    fn write(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), DraftKilled> {
+        calls.iter().all(|call| self.engine.call(call, reply)).then_some(()).ok_or(DraftKilled)
+    }
+
+    fn term(&self) -> u64 {
+        self.term
+    }
+
+    fn has_changed(&self, keys: &[(u8, &[u8])]) -> bool {
+        self.engine.changed_any(keys)
+    }
+
+    fn run_leaders_record(&mut self, _: Record<'a>) -> Result<(), DraftKilled> {
+        unreachable!("only a leader's own entry holds such a record")
+    }
+
+    /// Waiters are served when the effects are applied.
+    fn after_write(&mut self, _: Option<&mut Meter>) -> Result<(), DraftKilled> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
+    use bytes::BytesMut;
     use keyspace::script::ScriptHost;
-    use keyspace::{Clock, Keyspace};
+    use keyspace::{Args, Clock, Keyspace};
+    use resp::Protocol;
 
     use super::*;
+    use crate::request::Transaction;
 
     /// Kills the script that calls PING.
     struct Killer(Arc<Keyspace>);
@@ -206,7 +159,7 @@ mod tests {
         let segments = segments.into_iter().map(Box::new).collect();
         let clock = Clock { now_ms: 1_800_000_000_000, seed: 5 };
         let job = Job { segments, clock, term: 1, batch: 0 };
-        run(&mut engine, job, &host, &AtomicU64::default())
+        run(&mut engine, job, &host, &AtomicU64::default(), &Arc::default())
     }
 
     #[test]
@@ -214,13 +167,18 @@ mod tests {
         let set: Vec<&[u8]> = vec![b"set", b"k", b"1"];
         let eval: Vec<&[u8]> = vec![b"eval", b"redis.call('ping') return 'done'", b"0"];
         let (mut alone, mut within) = (Segment::default(), Segment::default());
-        alone.write(0, &eval, false);
-        within.transaction(true, None, &[(0, set.clone()), (0, eval), (0, set)], false);
+        alone.request.script(0, &eval, false, RunAs(None));
+        let commands = &[(0, set.clone()), (0, eval), (0, set)];
+        let scripts = Some(RunAs(None));
+        within
+            .request
+            .transaction(Transaction { commands, writes: true, scripts, watch: None }, false);
         let drafted = run_all(vec![alone, within]);
         assert!(drafted.effects.is_empty());
         let mut expected = BytesMut::new();
         KILLED.encode(Protocol::default(), &mut expected);
-        let answers: Vec<&BytesMut> = drafted.killed.iter().map(|segment| &segment.out).collect();
+        let answers: Vec<&BytesMut> =
+            drafted.killed.iter().map(|segment| &segment.response.out).collect();
         assert_eq!(answers, [&expected, &expected]);
     }
 
@@ -229,7 +187,7 @@ mod tests {
         let set = |value: &[u8]| {
             let mut segment = Segment::default();
             let text = b"return redis.call('set', KEYS[1], ARGV[1])";
-            segment.write(0, &[b"eval", text, b"1", b"k", value], false);
+            segment.request.script(0, &[b"eval", text, b"1", b"k", value], false, RunAs(None));
             segment
         };
         let drafted = run_all(vec![set(&vec![b'x'; EFFECTS_BYTES_MAX]), set(b"y"), set(b"z")]);

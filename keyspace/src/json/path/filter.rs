@@ -9,7 +9,7 @@ use regex_lite::{Regex, RegexBuilder};
 use super::Selector;
 use super::select::Search;
 use crate::budget::{Budget, BudgetExceeded};
-use crate::json::effort::Excess;
+use crate::json::document_budget::LimitExceeded;
 use crate::json::node::{Equality, Node};
 
 /// Memory of a compiled pattern: some hundred characters or repetitions. Each character of a text takes a time
@@ -129,7 +129,7 @@ impl<'d> Search<'d, '_> {
         &mut self,
         condition: &Condition,
         current: &'d Node,
-    ) -> Result<bool, Excess> {
+    ) -> Result<bool, LimitExceeded> {
         'alternatives: for all in &condition.0 {
             for test in all {
                 if !self.passes(test, current)? {
@@ -141,7 +141,7 @@ impl<'d> Search<'d, '_> {
         Ok(false)
     }
 
-    fn passes(&mut self, test: &Test, current: &'d Node) -> Result<bool, Excess> {
+    fn passes(&mut self, test: &Test, current: &'d Node) -> Result<bool, LimitExceeded> {
         self.effort.spend_work(TEST_STEPS)?;
         match test {
             Test::Exists(operand) => Ok(self.value(operand, current)?.is_some()),
@@ -179,13 +179,18 @@ impl<'d> Search<'d, '_> {
         regex: Option<&Regex>,
         character_steps: usize,
         text: &str,
-    ) -> Result<bool, Excess> {
+    ) -> Result<bool, LimitExceeded> {
         let Some(regex) = regex else { return Ok(false) };
         self.effort.spend_work((text.len() + 1) * character_steps)?;
         Ok(regex.is_match(text))
     }
 
-    fn compare(&mut self, left: &Node, operator: Operator, right: &Node) -> Result<bool, Excess> {
+    fn compare(
+        &mut self,
+        left: &Node,
+        operator: Operator,
+        right: &Node,
+    ) -> Result<bool, LimitExceeded> {
         if matches!(operator, Operator::Equal | Operator::NotEqual) {
             let are_equal = left.equals(right, Equality::Numeric, self.effort)?;
             return Ok(are_equal == (operator == Operator::Equal));
@@ -207,7 +212,7 @@ impl<'d> Search<'d, '_> {
         &mut self,
         operand: &'o Operand,
         current: &'d Node,
-    ) -> Result<Option<&'o Node>, Excess>
+    ) -> Result<Option<&'o Node>, LimitExceeded>
     where
         'd: 'o,
     {

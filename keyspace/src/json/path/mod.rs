@@ -16,7 +16,7 @@ use resp::Reply;
 
 use self::filter::Condition;
 pub(super) use self::select::Locations;
-use super::effort::{Effort, Excess};
+use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::node::Node;
 use super::parse::NOT_UTF8;
 use crate::budget::Budget;
@@ -104,13 +104,17 @@ impl Path {
     pub(super) fn select<'d>(
         &self,
         root: &'d Node,
-        effort: &Effort<'_>,
-    ) -> Result<Vec<&'d Node>, Excess> {
+        effort: &DocumentBudget<'_>,
+    ) -> Result<Vec<&'d Node>, LimitExceeded> {
         select::values(root, &self.selectors, effort)
     }
 
     /// Where the values are that it selects.
-    pub(super) fn locate(&self, root: &Node, effort: &Effort<'_>) -> Result<Locations, Excess> {
+    pub(super) fn locate(
+        &self,
+        root: &Node,
+        effort: &DocumentBudget<'_>,
+    ) -> Result<Locations, LimitExceeded> {
         select::locations(root, &self.selectors, effort, |_| true)
     }
 
@@ -118,8 +122,8 @@ impl Path {
     pub(super) fn locate_parents(
         &self,
         root: &Node,
-        effort: &Effort<'_>,
-    ) -> Result<Locations, Excess> {
+        effort: &DocumentBudget<'_>,
+    ) -> Result<Locations, LimitExceeded> {
         let parts = self.selectors.len().saturating_sub(1);
         let is_object = |node: &Node| matches!(node, Node::Object(_));
         select::locations(root, &self.selectors[..parts], effort, is_object)

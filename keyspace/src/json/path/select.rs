@@ -3,7 +3,7 @@
 //! Recurses once for each part of the path and for each level of the document, both of which are limited.
 
 use super::{Location, Selector, Step};
-use crate::json::effort::{Effort, Excess, FOUND_MAX};
+use crate::json::document_budget::{DocumentBudget, FOUND_MAX, LimitExceeded};
 use crate::json::node::Node;
 
 /// What is charged for a value or a location in a list of them, and for a step of a location besides its name.
@@ -54,13 +54,13 @@ impl Locations {
 pub(super) fn values<'d>(
     root: &'d Node,
     selectors: &[Selector],
-    effort: &Effort<'_>,
-) -> Result<Vec<&'d Node>, Excess> {
+    effort: &DocumentBudget<'_>,
+) -> Result<Vec<&'d Node>, LimitExceeded> {
     let mut found = Vec::new();
     Search { root, effort, steps: Vec::new() }.walk(root, selectors, &mut |node, _| {
         effort.spend_bytes(FOUND_BYTES)?;
         found.push(node);
-        if found.len() > FOUND_MAX { Err(Excess::Values) } else { Ok(()) }
+        if found.len() > FOUND_MAX { Err(LimitExceeded::Values) } else { Ok(()) }
     })?;
     Ok(found)
 }
@@ -69,9 +69,9 @@ pub(super) fn values<'d>(
 pub(super) fn locations(
     root: &Node,
     selectors: &[Selector],
-    effort: &Effort<'_>,
+    effort: &DocumentBudget<'_>,
     is_wanted: fn(&Node) -> bool,
-) -> Result<Locations, Excess> {
+) -> Result<Locations, LimitExceeded> {
     let mut found = Locations::default();
     Search { root, effort, steps: Vec::new() }.walk(root, selectors, &mut |node, steps| {
         if !is_wanted(node) {
@@ -88,18 +88,18 @@ pub(super) fn locations(
         }));
         found.ends.push(found.steps.len());
         let is_too_much = found.steps.len() > FOUND_MAX || found.ends.len() > FOUND_MAX;
-        if is_too_much { Err(Excess::Values) } else { Ok(()) }
+        if is_too_much { Err(LimitExceeded::Values) } else { Ok(()) }
     })?;
     Ok(found)
 }
 
 /// Gets each found value and its location.
-type Found<'f, 'd> = &'f mut dyn FnMut(&'d Node, &[Step<&'d str>]) -> Result<(), Excess>;
+type Found<'f, 'd> = &'f mut dyn FnMut(&'d Node, &[Step<&'d str>]) -> Result<(), LimitExceeded>;
 
 /// A search in one document.
 pub(super) struct Search<'d, 'e> {
     pub(super) root: &'d Node,
-    pub(super) effort: &'e Effort<'e>,
+    pub(super) effort: &'e DocumentBudget<'e>,
     /// The location of the value that is being visited.
     steps: Vec<Step<&'d str>>,
 }
@@ -111,7 +111,7 @@ impl<'d> Search<'d, '_> {
         node: &'d Node,
         selectors: &[Selector],
         found: Found<'_, 'd>,
-    ) -> Result<(), Excess> {
+    ) -> Result<(), LimitExceeded> {
         self.effort.visit(1)?;
         let Some((selector, rest)) = selectors.split_first() else {
             return found(node, &self.steps);
@@ -172,7 +172,7 @@ impl<'d> Search<'d, '_> {
         node: &'d Node,
         selectors: &[Selector],
         found: Found<'_, 'd>,
-    ) -> Result<(), Excess> {
+    ) -> Result<(), LimitExceeded> {
         self.steps.push(step);
         self.walk(node, selectors, found)?;
         self.steps.pop();
@@ -183,8 +183,8 @@ impl<'d> Search<'d, '_> {
     fn each_child(
         &mut self,
         node: &'d Node,
-        visit: &mut dyn FnMut(&mut Self, &'d Node) -> Result<(), Excess>,
-    ) -> Result<(), Excess> {
+        visit: &mut dyn FnMut(&mut Self, &'d Node) -> Result<(), LimitExceeded>,
+    ) -> Result<(), LimitExceeded> {
         let mut visit_at = |step, child| {
             self.steps.push(step);
             visit(self, child)?;

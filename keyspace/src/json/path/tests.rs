@@ -2,7 +2,7 @@
 
 use super::Path;
 use crate::budget::Budget;
-use crate::json::effort::Effort;
+use crate::json::document_budget::DocumentBudget;
 use crate::json::{parse, print};
 
 /// The selected values as text, or the error.
@@ -13,7 +13,7 @@ fn selected(document: &str, path: &str) -> String {
         Err(resp::Reply::Error(error)) => return error.into_owned(),
         Err(other) => panic!("{other:?}"),
     };
-    let Ok(found) = path.select(&root, &Effort::new(&Budget::new(), 0)) else {
+    let Ok(found) = path.select(&root, &DocumentBudget::new(&Budget::new(), 0)) else {
         return "too much".to_owned();
     };
     let texts = found.into_iter().map(|node| print::text(node).unwrap());

@@ -66,7 +66,7 @@ pub(super) async fn json(
     let asked = futures::stream::iter(nodes).map(|(shard, node_id, peer)| {
         let wire = &wire;
         async move {
-            if node_id == node.shard.node_id {
+            if node_id == node.router.node_id() {
                 return (shard, admin_service::history(node, &request));
             }
             // Version 0.1.0 has no history.

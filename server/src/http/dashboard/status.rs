@@ -103,10 +103,10 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
     let migration = topology.migration.as_ref().map(|moving| Progress::of(moving, *at_ms));
     let status = Status {
         now_ms: *at_ms,
-        node: node.shard.node_id,
+        node: node.router.node_id(),
         cluster: Cluster {
             id: &topology.cluster_id,
-            is_standalone: !node.shard.clustered,
+            is_standalone: !node.router.is_clustered(),
             epoch: topology.epoch,
             feature_level: answers().map(|answer| answer.level).min().unwrap_or(0),
             migration,

@@ -18,8 +18,8 @@ pub(super) struct Comparisons {
 
 impl Comparisons {
     pub(super) fn record(&mut self, host: Host, life: u64, node: &Node) {
-        self.counts.insert((host, life), node.shard.consistency.compared());
-        let difference = node.shard.consistency.difference();
+        self.counts.insert((host, life), node.shard.status().comparisons);
+        let difference = node.shard.status().difference;
         if !difference.is_empty() {
             self.differences.insert(format!("node {} {difference}", host + 1));
         }

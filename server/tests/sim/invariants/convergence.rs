@@ -11,21 +11,25 @@ use ringfort::node::Node;
 pub fn differences(nodes: &[Arc<Node>]) -> Option<String> {
     let mut digests: BTreeMap<u32, (u64, u64, Vec<u64>)> = BTreeMap::new();
     // A shard that left the cluster stays as it is.
-    for node in nodes.iter().filter(|node| node.shard.is_in_cluster()) {
-        let applied = node.shard.group.status().applied;
-        let slots: Vec<u64> = (0..SLOTS).map(|slot| node.shard.keyspace.digest(0, slot)).collect();
-        let Some((other, upto, theirs)) = digests.get(&node.shard.id) else {
-            digests.insert(node.shard.id, (node.shard.node_id, applied, slots));
+    for node in nodes.iter().filter(|node| node.router.is_in_cluster()) {
+        let applied = node.shard.group().status().applied;
+        let slots: Vec<u64> =
+            (0..SLOTS).map(|slot| node.shard.keyspace().digest(0, slot)).collect();
+        let Some((other, upto, theirs)) = digests.get(&node.shard.id()) else {
+            digests.insert(node.shard.id(), (node.router.node_id(), applied, slots));
             continue;
         };
         if *upto != applied {
             return Some(format!(
                 "node {other} applied {upto}, node {} {applied}",
-                node.shard.node_id
+                node.router.node_id()
             ));
         }
         if let Some(slot) = (0..slots.len()).find(|slot| theirs[*slot] != slots[*slot]) {
-            return Some(format!("nodes {other} and {} differ in slot {slot}", node.shard.node_id));
+            return Some(format!(
+                "nodes {other} and {} differ in slot {slot}",
+                node.router.node_id()
+            ));
         }
     }
     None

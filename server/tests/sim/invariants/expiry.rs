@@ -1,6 +1,6 @@
 //! Once the clocks are right, a key expires on time, whatever they showed before.
 
-use shard::base::clock::unix_ms;
+use base::unix_ms;
 
 use crate::world::World;
 

@@ -277,7 +277,7 @@ fn clients_notice_nothing_of_a_stream_that_breaks_while_the_leader_keeps_its_ter
             let leader = cluster.leader(0);
             let [one, other] = cluster.followers(leader);
             let term = |cluster: &TestCluster| {
-                cluster.world.nodes[one].server().map(|n| n.shard.group.term())
+                cluster.world.nodes[one].server().map(|n| n.shard.group().term())
             };
             let before = term(&cluster);
             for (count, after_us) in (1..).zip(MOMENTS_US) {

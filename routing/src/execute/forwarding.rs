@@ -1,0 +1,61 @@
+//! Sends a request to another node, and does here what that leader would have done for a client of its own.
+
+use std::sync::atomic::Ordering;
+
+use raft::NodeId;
+use tokio::time::Instant;
+
+use super::in_doubt;
+use crate::router::Router;
+use metrics::report::Report;
+use metrics::stats::count;
+use shard::{Outcome, ReplySink, RunAs, Seen, Segment, lost_segment};
+
+/// One attempt at the leader of a shard.
+pub(super) async fn forward(
+    router: &Router,
+    sink: &impl ReplySink,
+    (leader, shard): (NodeId, u32),
+    mut segment: Box<Segment>,
+    deadline: Instant,
+) -> Box<Segment> {
+    count(&router.metrics.stats.forwarded, 1);
+    let is_single_redis = router.settings.is_single_redis();
+    let server = router.shard.script_server();
+    segment.response.report =
+        server.filter(|_| is_single_redis).map(|server| Report::new(server.is_monitored()));
+    let expectation =
+        (shard == router.shard.id()).then(|| router.shard.expect(&segment.request)).flatten();
+    segment.request.receipt = expectation.as_ref().map(|expectation| expectation.receipt);
+    let (return_to, finished) = sink.promise();
+    segment.return_to = Some(return_to);
+    router.links.send(leader, shard, segment, deadline);
+    let mut segment = finished.await.unwrap_or_else(lost_segment);
+    // The segment of a node that stops may be lost, and its receipt with it.
+    if let (Outcome::Unknown(_), Some(expectation), Some(_)) =
+        (segment.response.outcome, &expectation, segment.request.receipt.take())
+    {
+        Box::pin(in_doubt::settle(router, sink, expectation, &mut segment, deadline)).await;
+    }
+    if let (Some(report), Some(server)) = (segment.response.report.take(), server) {
+        report.add_to(&router.metrics);
+        for (db, args) in &report.script_calls {
+            server.monitor(*db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        }
+        let user = segment.request.scripts().and_then(|RunAs(user)| user.as_ref());
+        for args in &report.denied_calls {
+            let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+            server.denies(user, &args, false);
+        }
+    }
+    if shard != router.shard.id() {
+        segment.response.seen = Seen::Elsewhere;
+    } else if is_single_redis && segment.response.index > 0 {
+        router.answered_index.fetch_max(segment.response.index, Ordering::Relaxed);
+        if router.shard.is_tracked() {
+            // While the segment is expected, apply knows the client that made the changes (NOLOOP).
+            router.catch_up().await;
+        }
+    }
+    segment
+}

@@ -1,0 +1,268 @@
+//! Sends each request to the leader that can execute it, and retries where that is safe.
+//!
+//! Invariants: a request that may have been executed is never sent again; an error that says "not
+//! executed" is true. Retries end at a deadline. Time that the request spent with a working leader
+//! does not count.
+
+mod forwarding;
+mod in_doubt;
+mod put_back;
+mod split;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use keyspace::slot::slot_of;
+use resp::Reply;
+use shard::{Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
+use tokio::time::Instant;
+
+use self::split::Piece;
+use crate::local_clients::RequestGrouping;
+use crate::router::{LEADER_POLL, Router};
+
+/// Retry interval while a slot's old and new owner do not yet agree on who owns it.
+const MOVED_POLL: Duration = Duration::from_millis(2);
+
+/// The most that one attempt counts against the deadline. An attempt without a working leader takes
+/// at most this long: the link cannot be opened, or the leader has no quorum. A longer one had a
+/// working leader.
+const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
+
+/// A slot takes milliseconds to move, and longer only if one of the two shards has no leader. Up to
+/// this limit, waiting for the move does not count against the deadline.
+const MOVING_MAX: Duration = Duration::from_secs(4);
+
+/// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
+const RENEWALS_MAX: usize = 8;
+
+/// Reply when nothing was executed because the shard has no leader.
+pub const NO_LEADER: &str = "CLUSTERDOWN The shard has no leader: the command was not executed";
+
+/// Reply to a client that closed only its sending side, and was taken for disconnected.
+const HUNG_UP: &str = "CLUSTERDOWN The client closed its connection while the command waited: the \
+     command was not executed";
+
+impl Router {
+    /// Executes a request on `shard`, wherever its leader is. Returns it with all its replies, which are errors unless
+    /// its outcome is [`Outcome::Done`].
+    pub async fn execute(
+        &self,
+        sink: &impl ReplySink,
+        shard: u32,
+        segment: Box<Segment>,
+    ) -> Box<Segment> {
+        sink.set_in_flight(true);
+        let mut deadline = Instant::now() + self.forward_timeout();
+        let mut segment = self.route(sink, shard, segment, &mut deadline).await;
+        if segment.response.outcome == Outcome::Moved {
+            segment = self.route_pieces(sink, segment, &mut deadline).await;
+        }
+        sink.set_in_flight(false);
+        segment
+    }
+
+    /// The same for an EXEC with a watch, which is renewed if its leader has lost it and that is possible.
+    pub async fn execute_watched(
+        &self,
+        sink: &impl ReplySink,
+        mut segment: Box<Segment>,
+        watch: &mut Watch,
+    ) -> Box<Segment> {
+        for _ in 0..RENEWALS_MAX {
+            segment = self.execute(sink, watch.shard, segment).await;
+            if segment.response.outcome != Outcome::WatchOutdated {
+                return segment;
+            }
+            sink.set_in_flight(true);
+            let renewed = self.renew_watch(watch).await;
+            sink.set_in_flight(false);
+            match renewed {
+                Some(true) => segment.request.replace_watch(watch),
+                Some(false) => break,
+                None => return self.unavailable(segment, NO_LEADER),
+            }
+        }
+        segment.abort();
+        segment
+    }
+
+    /// Executes a request whose slots belong to several shards.
+    async fn route_pieces(
+        &self,
+        sink: &impl ReplySink,
+        segment: Box<Segment>,
+        deadline: &mut Instant,
+    ) -> Box<Segment> {
+        let mut whole = Segment::of(segment.request.empty_piece());
+        whole.response.outcome = Outcome::Done;
+        let mut pieces = VecDeque::from(split::pieces(self, segment));
+        while let Some(piece) = pieces.pop_front() {
+            match piece {
+                Piece::Answered(reply) => whole.response.out.extend_from_slice(&reply),
+                Piece::Execute(shard, piece) => {
+                    let piece = self.route(sink, shard, piece, deadline).await;
+                    if piece.response.outcome != Outcome::Moved {
+                        append_piece(&mut whole.response, piece.response, shard == self.shard.id());
+                        continue;
+                    }
+                    for smaller in split::pieces(self, piece).into_iter().rev() {
+                        pieces.push_front(smaller);
+                    }
+                }
+            }
+        }
+        whole
+    }
+
+    /// Sends a request to `shard` until it is executed or refused there, or belongs to another shard:
+    /// [`Outcome::Moved`].
+    pub(crate) async fn route(
+        &self,
+        sink: &impl ReplySink,
+        shard: u32,
+        mut segment: Box<Segment>,
+        deadline: &mut Instant,
+    ) -> Box<Segment> {
+        let mut begun = Instant::now();
+        let moving_until = begun + MOVING_MAX;
+        loop {
+            match self.ending(&segment) {
+                Some(ending) => segment.end_wait(ending, &self.metrics.errors),
+                None => segment = self.attempt(sink, shard, segment, *deadline).await,
+            }
+            let outcome = segment.response.outcome;
+            match outcome {
+                Outcome::Done => {
+                    self.redirect_if_stopping(&mut segment);
+                    return segment;
+                }
+                Outcome::Unknown(cause) => {
+                    segment.refuse(outcome, &cause.reply(), &self.metrics.errors);
+                    return segment;
+                }
+                Outcome::WatchOutdated => return segment,
+                Outcome::Moved if !split::belongs_to(self, shard, &segment.request) => {
+                    return segment;
+                }
+                // This node does not know the new owner yet.
+                Outcome::Moved | Outcome::NotLeader | Outcome::Pending | Outcome::Unavailable => {}
+            }
+            if sink.has_hung_up().await {
+                return self.unavailable(segment, HUNG_UP);
+            }
+            let now = Instant::now();
+            let is_moving = outcome == Outcome::Moved && now < moving_until;
+            let leader_search_max = if is_moving { Duration::ZERO } else { LEADER_SEARCH_MAX };
+            *deadline += (now - begun).saturating_sub(leader_search_max);
+            begun = now;
+            if segment.request.blocking().is_some_and(|blocking| blocking.ticket.take_was_blocked())
+            {
+                // It was blocked at a leader until now, so the search for a new one begins here.
+                *deadline = now + self.forward_timeout();
+            }
+            // Without a quorum, this node does not learn of a new leader either.
+            if now >= *deadline || (shard == self.shard.id() && self.shard.has_lost_quorum()) {
+                return self.unavailable(segment, NO_LEADER);
+            }
+            segment.response.clear_replies();
+            segment.response.outcome = Outcome::Pending;
+            self.leader_changed(if outcome == Outcome::Moved { MOVED_POLL } else { LEADER_POLL })
+                .await;
+        }
+    }
+
+    async fn attempt(
+        &self,
+        sink: &impl ReplySink,
+        shard: u32,
+        mut segment: Box<Segment>,
+        deadline: Instant,
+    ) -> Box<Segment> {
+        let leads = self.leads(shard);
+        match segment.request.watch().map(|watch| watch.before_attempt(leads, self.watch_epoch())) {
+            None | Some(WatchVerdict::Holds) => {}
+            Some(WatchVerdict::Renew) => {
+                segment.response.outcome = Outcome::WatchOutdated;
+                return segment;
+            }
+            Some(WatchVerdict::Broken) => {
+                segment.abort();
+                return segment;
+            }
+        }
+        if leads {
+            return self.shard.execute(sink, segment).await;
+        }
+        let Some(leader) = self.leader_of(shard).filter(|&leader| leader != self.node_id) else {
+            // A removed shard owns no slots any more.
+            let exists = shard == self.shard.id() || self.topology().shard(shard).is_some();
+            segment.response.outcome = if exists { Outcome::NotLeader } else { Outcome::Moved };
+            return segment;
+        };
+        forwarding::forward(self, sink, (leader, shard), segment, deadline).await
+    }
+
+    fn unavailable(&self, mut segment: Box<Segment>, error: &'static str) -> Box<Segment> {
+        segment.refuse(Outcome::Unavailable, &Reply::error(error), &self.metrics.errors);
+        segment
+    }
+
+    /// Why a blocking command has to end instead of being sent again.
+    #[inline]
+    fn ending(&self, segment: &Segment) -> Option<Ending> {
+        let blocking = segment.request.blocking()?;
+        let ticket = &blocking.ticket;
+        if ticket.ending().is_none() && self.shard.is_stopping() {
+            ticket.end(Ending::Stopping);
+        }
+        // Elsewhere it gets an error long before.
+        let times_out = self.settings.is_single_redis() && blocking.is_overdue();
+        ticket.ending().or(times_out.then_some(Ending::TimedOut))
+    }
+
+    /// Redirects a client whose wait ended only because the node is stopping to the new leader. Without
+    /// one, there is no reply, and the connection closes.
+    #[inline]
+    fn redirect_if_stopping(&self, Segment { request, response, .. }: &mut Segment) {
+        let ending = request.blocking().and_then(|blocking| blocking.ticket.ending());
+        if ending != Some(Ending::Stopping) || !response.out.is_empty() || request.is_silent() {
+            return;
+        }
+        let find_redirection = || {
+            let (_, args) = request.blocking_command()?;
+            let mut slot = None;
+            let mut first = |index| slot = slot.or(Some(slot_of(args[index])));
+            keyspace::lookup(&args)?.spec.key_indexes(&args, &mut first).ok()?;
+            self.redirection(request.client, slot?, self.shard.id(), RequestGrouping::Alone)
+        };
+        if let Some(moved) = find_redirection() {
+            moved.encode(request.protocol, &mut response.out);
+        }
+    }
+}
+
+/// Appends a piece's response to those of the earlier pieces; `is_ours`: this node's shard executed it.
+fn append_piece(whole: &mut Response, mut piece: Response, is_ours: bool) {
+    if !is_ours {
+        // WAIT uses the index in this shard's log. Another shard's index means nothing there.
+        piece.index = 0;
+    }
+    whole.append(piece);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_does_not_use_an_index_of_another_shards_log() {
+        let mut whole = Response::default();
+        for (index, is_ours) in [(7, true), (1_000, false)] {
+            let mut piece = Response::done("+OK\r\n".into());
+            piece.index = index;
+            append_piece(&mut whole, piece, is_ours);
+        }
+        assert_eq!((whole.index, &whole.out[..]), (7, &b"+OK\r\n+OK\r\n"[..]));
+    }
+}

@@ -1,0 +1,49 @@
+//! Puts back what a blocking pop has removed for a client that may no longer read the reply.
+//!
+//! A pop that is in the log when the quorum is lost runs when the quorum returns. A worker may have timed out by
+//! then, and its job would be lost.
+
+use std::time::Duration;
+
+use resp::Value;
+use shard::{Outcome, Segment, TaskReplySink};
+use tokio::time::{Instant, sleep};
+
+use crate::router::{LEADER_POLL, Router};
+
+/// How long elements wait for a leader with a quorum. Far longer than a client's command, since nobody else has them.
+const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+impl Router {
+    /// Undoes a finished blocking request of `shard`, if it has popped anything. Returns whether it had: then its
+    /// reply must not be sent.
+    pub async fn put_back(&self, shard: u32, popped: &Segment) -> bool {
+        let deadline = Instant::now() + RETRY_MAX;
+        let undone = loop {
+            let Some(undoing) = undoing(popped) else { return false };
+            let undone = self.execute(&TaskReplySink, shard, undoing).await.response;
+            // For a moment after a quorum has returned, commands are still refused.
+            let may_retry = Instant::now() < deadline && !self.shard.is_stopping();
+            if undone.outcome != Outcome::Unavailable || !may_retry {
+                break undone;
+            }
+            sleep(LEADER_POLL).await;
+        };
+        let why = match undone.first_reply() {
+            Some(Value::Error(text)) => text,
+            Some(_) => return true,
+            None => "the node is stopping".into(),
+        };
+        tracing::warn!("elements that were popped for a client that gave up may be lost: {why}");
+        true
+    }
+}
+
+fn undoing(popped: &Segment) -> Option<Box<Segment>> {
+    let put_back = popped.request.blocking()?.block.put_back?;
+    let (db, args) = popped.request.blocking_command()?;
+    let command = put_back(&args).command(&popped.response.first_reply()?)?;
+    let mut undoing = Box::<Segment>::default();
+    undoing.request.write(db, &command.iter().map(Vec::as_slice).collect::<Vec<_>>(), false);
+    Some(undoing)
+}

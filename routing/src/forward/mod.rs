@@ -1,0 +1,426 @@
+//! The receiving side of forwarding: executes the requests of other nodes' clients as if the clients were connected
+//! here.
+
+mod silence;
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use ::proto::forward::forward_server::Forward;
+use ::proto::forward::{
+    self as proto, ExecuteRequest, ExecuteResponse, FollowLeaderRequest, Leader, PublishRequest,
+    PublishResponse,
+};
+use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
+use raft::{NodeId, uptime};
+use shard::{
+    BlockedNote, Ending, Hangups, Outcome, Receipt, RequestReplySink, Segment, TaskReplySink,
+    Ticket, Watch, WatchFlag, WatchedKey,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use self::silence::Silence;
+use crate::links::REQUESTS_MAX;
+use crate::router::Router;
+
+/// Responses that wait to be sent on one stream.
+const RESPONSES_MAX: usize = 256;
+
+/// After a stall, time to read what the other node sent before: requests, and the notes that
+/// their clients have disconnected.
+const READ_BACKLOG: Duration = Duration::from_millis(100);
+
+/// The gRPC service.
+pub(crate) struct ForwardService(pub Arc<Router>);
+
+type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl Forward for ForwardService {
+    type ExecuteStream = Outgoing<ExecuteResponse>;
+    type FollowLeaderStream = Outgoing<Leader>;
+
+    async fn execute(
+        &self,
+        request: Request<Streaming<ExecuteRequest>>,
+    ) -> Result<Response<Self::ExecuteStream>, Status> {
+        let router = &self.0;
+        let caller = router.identity().admit(&request)?;
+        let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
+        tokio::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
+        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+    }
+
+    async fn follow_leader(
+        &self,
+        request: Request<FollowLeaderRequest>,
+    ) -> Result<Response<Self::FollowLeaderStream>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        if request.get_ref().shard != router.shard.id() {
+            return Err(Status::invalid_argument("this node has no replica of that shard"));
+        }
+        let mut leaders = router.shard.group().watch_leader();
+        let mut zone = router.settings.availability_zone();
+        let (sender, outgoing) = mpsc::channel(1);
+        tokio::spawn(async move {
+            loop {
+                let known = *leaders.borrow_and_update();
+                let message = Leader {
+                    term: known.term,
+                    node: known.leader.unwrap_or(0),
+                    availability_zone: zone.borrow_and_update().clone(),
+                };
+                if sender.send(Ok(message)).await.is_err() {
+                    return;
+                }
+                tokio::select! {
+                    changed = leaders.changed() => if changed.is_err() { return },
+                    changed = zone.changed() => if changed.is_err() { return },
+                    () = sender.closed() => return,
+                }
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+    }
+
+    async fn publish(
+        &self,
+        request: Request<Streaming<PublishRequest>>,
+    ) -> Result<Response<PublishResponse>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        let clients = router.clients.clone();
+        let mut messages = request.into_inner();
+        while let Some(PublishRequest { channel, message, shard }) = messages.message().await? {
+            clients.upgrade().ok_or_else(stopping)?.publish(shard, &channel, &message);
+        }
+        Ok(Response::new(PublishResponse {}))
+    }
+
+    async fn configure(
+        &self,
+        request: Request<proto::ConfigureRequest>,
+    ) -> Result<Response<proto::ConfigureResponse>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        let proto::ConfigureRequest { settings, active_expire } = request.into_inner();
+        if let Some(expires) = active_expire {
+            router.shard.set_active_expiry(expires);
+        }
+        let settings: Vec<&[u8]> = settings.iter().map(|word| &word[..]).collect();
+        let set = router.clients.upgrade().ok_or_else(stopping)?.configure(&settings);
+        Ok(Response::new(proto::ConfigureResponse { error: set.err().unwrap_or_default() }))
+    }
+}
+
+fn stopping() -> Status {
+    Status::unavailable("the node is stopping")
+}
+
+/// Serves one stream until it ends. Then the watches of its sessions end.
+async fn serve(
+    router: Arc<Router>,
+    caller: NodeId,
+    mut requests: Streaming<ExecuteRequest>,
+    responses: mpsc::Sender<Result<ExecuteResponse, Status>>,
+) {
+    let shared = Arc::<Requests>::default();
+    shared.hangups.checked(uptime());
+    // In a task of its own, since a long command may delay the task that serves the stream.
+    tokio::spawn(send_keepalives(shared.clone(), responses.downgrade()));
+    let mut sessions = Sessions {
+        router: router.clone(),
+        watches: HashMap::new(),
+        tickets: HashMap::new(),
+        hangups: shared.hangups.clone(),
+    };
+    let mut in_flight = FuturesUnordered::new();
+    // Kept apart, since they may block without limit. There is at most one for each of the other
+    // node's clients.
+    let mut waiting = FuturesUnordered::new();
+    let mut notes = FuturesUnordered::new();
+    let mut silence = Silence::of(caller);
+    loop {
+        let unanswered = in_flight.len() + waiting.len();
+        shared.unanswered.store(unanswered, Ordering::Relaxed);
+        tokio::select! {
+            biased;
+            // Sent before the response that may follow at once.
+            Some(note) = notes.next() => {
+                if let Some(note) = note && responses.send(Ok(note)).await.is_err() {
+                    return;
+                }
+            }
+            Some(response) = waiting.next() => {
+                let response: ExecuteResponse = response;
+                sessions.tickets.remove(&response.id);
+                if responses.send(Ok(response)).await.is_err() {
+                    return;
+                }
+            }
+            Some(response) = in_flight.next() => {
+                let response: ExecuteResponse = response;
+                shared.hangups.remove(response.id);
+                if responses.send(Ok(response)).await.is_err() {
+                    return;
+                }
+            }
+            () = silence.begun(&router), if !waiting.is_empty() && router.settings.is_single_redis() => {
+                // Their node sends them again if it is alive.
+                router.shard.return_blocked(&sessions.tickets.values().map(|ticket| ticket.id).collect());
+            }
+            request = requests.message(), if in_flight.len() < REQUESTS_MAX => {
+                // A broken stream ends like a finished one: the sender decides what its requests'
+                // outcomes are.
+                let Ok(Some(request)) = request else { return };
+                // An ending from a newer version also ends the wait: such a message has no
+                // operations, so it is not a request.
+                if request.ending != 0 {
+                    sessions.end_wait(&request);
+                    continue;
+                }
+                if request.unwatch {
+                    sessions.unwatch(request.session);
+                    continue;
+                }
+                if request.block_ms.is_some() {
+                    let (sender, note) = oneshot::channel();
+                    notes.push(blocked_response(request.id, note));
+                    let ticket = router.shard.ticket(Some(sender));
+                    sessions.tickets.insert(request.id, ticket.clone());
+                    let sink = shared.sink(request.id);
+                    waiting.push(answer(router.clone(), sink, request, Watched::No, Some(ticket)));
+                    continue;
+                }
+                let watch = sessions.prepare(&request);
+                let sink = shared.sink(request.id);
+                in_flight.push(answer(router.clone(), sink, request, watch, None));
+            }
+        }
+    }
+}
+
+/// The state of one stream's requests.
+#[derive(Default)]
+struct Requests {
+    /// Requests whose clients have disconnected.
+    hangups: Arc<Hangups>,
+    /// Number of unanswered requests.
+    unanswered: AtomicUsize,
+}
+
+impl Requests {
+    fn sink(&self, id: u64) -> RequestReplySink {
+        RequestReplySink { hangups: self.hangups.clone(), id }
+    }
+}
+
+/// Sends keepalives while the other node waits for responses. Ends with the stream.
+async fn send_keepalives(
+    requests: Arc<Requests>,
+    responses: mpsc::WeakSender<Result<ExecuteResponse, Status>>,
+) {
+    let (mut checked_at, mut has_unanswered) = (uptime(), true);
+    while let Some(responses) = responses.upgrade() {
+        requests.hangups.checked(checked_at);
+        if has_unanswered {
+            // If there is no room, responses are waiting, which serve the same purpose.
+            let _ = responses.try_send(Ok(ExecuteResponse::default()));
+        }
+        drop(responses);
+        tokio::time::sleep(Hangups::CHECK_INTERVAL).await;
+        if uptime().saturating_sub(checked_at) > Hangups::LONG_WAIT {
+            tokio::time::sleep(READ_BACKLOG).await;
+        }
+        checked_at = uptime();
+        has_unanswered = requests.unanswered.load(Ordering::Relaxed) > 0;
+    }
+}
+
+/// The message that a request is blocked; `None`: it was answered without blocking.
+async fn blocked_response(
+    id: u64,
+    note: oneshot::Receiver<BlockedNote>,
+) -> Option<ExecuteResponse> {
+    let BlockedNote { later } = note.await.ok()?;
+    Some(ExecuteResponse {
+        id,
+        outcome: proto::Outcome::Parked.into(),
+        later,
+        ..ExecuteResponse::default()
+    })
+}
+
+/// The watches and waits of the other node's clients.
+struct Sessions {
+    router: Arc<Router>,
+    watches: HashMap<u64, Watch>,
+    /// By request id.
+    tickets: HashMap<u64, Arc<Ticket>>,
+    /// Requests whose clients have disconnected.
+    hangups: Arc<Hangups>,
+}
+
+/// How a request uses watches.
+enum Watched {
+    /// Not at all.
+    No,
+    /// It watches keys, in this term; `None`: this node does not lead.
+    Now(Option<u64>),
+    /// It watches keys of which some have expired. This segment deletes them, then the other node
+    /// asks again.
+    After(Box<Segment>),
+    /// It is an EXEC with this watch.
+    Exec(Arc<WatchFlag>),
+}
+
+impl Sessions {
+    fn prepare(&mut self, request: &ExecuteRequest) -> Watched {
+        if !request.watch.is_empty() {
+            return self.watch(request);
+        }
+        if !request.watched_exec {
+            return Watched::No;
+        }
+        // A watch that this node does not have has missed changes.
+        let watch = self.watches.get(&request.session);
+        Watched::Exec(watch.map_or_else(WatchFlag::broken, |watch| watch.flag.clone()))
+    }
+
+    fn watch(&mut self, request: &ExecuteRequest) -> Watched {
+        let term = self.router.shard.group().term();
+        // A valid lease also means that all entries of earlier leaders are applied here.
+        if request.shard != self.router.shard.id() || !self.router.shard.group().lease_valid() {
+            return Watched::Now(None);
+        }
+        let key = |watched: &proto::WatchedKey| {
+            (u8::try_from(watched.db).unwrap_or(0), watched.key.to_vec())
+        };
+        let keys: Vec<WatchedKey> = request.watch.iter().map(key).collect();
+        if let Some(deletion) = self.router.shard.deletion_of_expired(&keys) {
+            return Watched::After(deletion);
+        }
+        let fresh = || {
+            let watch = Watch { term, ..Watch::new(request.session, request.shard) };
+            if request.watched_exec {
+                // Its earlier keys were watched on a stream that broke.
+                watch.flag.set();
+            }
+            watch
+        };
+        let watch = self.watches.entry(request.session).or_insert_with(fresh);
+        self.router.shard.watch(&keys, &watch.flag);
+        watch.keys.extend(keys);
+        if watch.term != term {
+            watch.flag.set();
+        }
+        Watched::Now(Some(term))
+    }
+
+    /// Ends a wait, or cancels a request that has not been executed yet. Has no effect if the
+    /// response is on its way.
+    fn end_wait(&self, request: &ExecuteRequest) {
+        let ending = match request.ending() {
+            // The getter returns `None` for an ending that it does not know.
+            proto::Ending::None | proto::Ending::Gone => Ending::Gone,
+            proto::Ending::TimedOut => Ending::TimedOut,
+            proto::Ending::Unblocked => Ending::Unblocked,
+            proto::Ending::Stopping => Ending::Stopping,
+        };
+        if let Some(ticket) = self.tickets.get(&request.id) {
+            return self.router.shard.end_wait(ticket, ending);
+        }
+        if self.hangups.count() >= REQUESTS_MAX {
+            // More than can be in flight: most were answered before this node learned that their
+            // clients disconnected.
+            self.hangups.clear();
+        }
+        self.hangups.add(request.id);
+    }
+
+    fn unwatch(&mut self, session: u64) {
+        if let Some(watch) = self.watches.remove(&session) {
+            self.router.shard.unwatch(&watch.keys, &watch.flag);
+        }
+    }
+}
+
+impl Drop for Sessions {
+    fn drop(&mut self) {
+        #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
+        for (_, watch) in self.watches.drain() {
+            self.router.shard.unwatch(&watch.keys, &watch.flag);
+        }
+        #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
+        for (_, ticket) in self.tickets.drain() {
+            self.router.shard.end_wait(&ticket, Ending::Gone);
+        }
+    }
+}
+
+async fn answer(
+    router: Arc<Router>,
+    sink: RequestReplySink,
+    request: ExecuteRequest,
+    watched: Watched,
+    ticket: Option<Arc<Ticket>>,
+) -> ExecuteResponse {
+    let id = request.id;
+    let not_leader = ExecuteResponse {
+        id,
+        outcome: proto::Outcome::NotExecuted.into(),
+        ..ExecuteResponse::default()
+    };
+    let done = ExecuteResponse { outcome: proto::Outcome::Done.into(), ..not_leader.clone() };
+    let done_in =
+        |term| ExecuteResponse { term, as_of: router.shard.reached_index(), ..done.clone() };
+    if let Watched::Now(term) = watched {
+        return term.map_or(not_leader, done_in);
+    }
+    if let Some(revoked) = request.revoke.map(Receipt::from) {
+        let is_revoked = router.shard.revoke(revoked).await;
+        return if is_revoked { done_in(revoked.term) } else { not_leader };
+    }
+    if let Watched::After(deletion) = watched {
+        // The other node sees the result when it asks to watch the keys again.
+        router.shard.execute(&TaskReplySink, deletion).await;
+        return not_leader;
+    }
+    if !router.leads(request.shard) {
+        return not_leader;
+    }
+    let read_timeout = match request.waits_on {
+        true => Duration::MAX,
+        false => Duration::from_millis(request.timeout_ms.into()),
+    };
+    let watch = if let Watched::Exec(flag) = watched { Some(flag) } else { None };
+    let mut segment = match router.shard.admit(request, ticket, watch) {
+        Ok(segment) => segment,
+        Err(why) => {
+            tracing::warn!("refused a malformed request from another node: {why}");
+            return not_leader;
+        }
+    };
+    if let Some(refusal) = router.shard.refuses_forwarded(&segment.request) {
+        segment.refuse(Outcome::Done, &refusal, &router.metrics.errors);
+        return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
+    }
+    let (before, only_reads) = (router.shard.visible_index(), !segment.request.has_writes());
+    let executing = router.shard.execute(&sink, segment);
+    let segment = match only_reads {
+        // By then, the caller has given up.
+        true => match tokio::time::timeout(read_timeout, executing).await {
+            Ok(segment) => segment,
+            Err(_) => return not_leader,
+        },
+        false => executing.await,
+    };
+    ExecuteResponse { id, ..segment.into_response_message(before, &router.metrics) }
+}

@@ -1,0 +1,67 @@
+//! Changes the keyspace's limits, which are replicated through the log: for CONFIG SET, and for the
+//! configuration file when this node starts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use keyspace::limits::{LIMITS, Limit};
+use resp::{Reply, Value};
+
+use crate::execute::NO_LEADER;
+use crate::router::Router;
+use shard::{Segment, TaskReplySink};
+
+/// Pause before the next attempt to propose the configured limits.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Internal command in log entries: sets limits unconditionally.
+const SET: &str = "ringfort.limits";
+
+/// Internal command in log entries: sets only the limits that differ from the last configuration
+/// file.
+const CONFIGURE: &str = "ringfort.configure";
+
+/// Proposes the limits to this shard's leader, on whichever node it is, and returns the reply.
+pub async fn set_limits(router: &Router, limits: &[(Limit, i64)]) -> Reply<'static> {
+    write(router, SET, limits).await
+}
+
+async fn write(router: &Router, command: &str, limits: &[(Limit, i64)]) -> Reply<'static> {
+    let mut words: Vec<Vec<u8>> = vec![command.into()];
+    for (limit, value) in limits {
+        words.push(LIMITS[*limit as usize].name.as_bytes().to_vec());
+        words.push(value.to_string().into_bytes());
+    }
+    let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let mut segment = Box::<Segment>::default();
+    segment.request.write(0, &args, false);
+    let segment = router.execute(&TaskReplySink, router.shard.id(), segment).await;
+    match segment.response.first_reply() {
+        Some(Value::Error(text)) => Reply::Error(text.into()),
+        Some(_) => Reply::OK,
+        None => Reply::error(NO_LEADER),
+    }
+}
+
+/// Proposes the limits of the configuration file, once, when this node starts.
+///
+/// A standalone node applies its file at every start, as Redis does. A shard keeps running while
+/// its nodes restart one by one, so there a value from CONFIG SET stays until a node starts whose
+/// file has changed.
+pub(crate) async fn propose_configured(router: Arc<Router>) {
+    loop {
+        let wanted = router.settings.limits();
+        if wanted.is_empty() {
+            return;
+        }
+        if router.shard.group().leader().is_some() {
+            let command = if router.clustered { CONFIGURE } else { SET };
+            let reply = write(&router, command, &wanted).await;
+            if reply == Reply::OK {
+                return;
+            }
+            tracing::warn!(?reply, "cannot set the configured limits yet, trying again");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}

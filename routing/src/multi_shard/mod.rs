@@ -1,0 +1,246 @@
+//! Commands about several shards, for clients that are served by forwarding (`redirect = forward`).
+//!
+//! MGET, MSET, MSETEX, their like for JSON, DEL, UNLINK, EXISTS and TOUCH are split by key (`keys`). DBSIZE, KEYS,
+//! RANDOMKEY, SCAN, FLUSHALL and FLUSHDB are sent to every shard (`fan_out`, `scan`). Scripts and functions
+//! are loaded into every shard (`scripts`). Each shard's part is atomic, but the command as a whole
+//! is not. If only some shards executed their part, the reply says so.
+//!
+//! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
+//! reads until after. So each slot is answered for exactly once, even while slots move. Decision
+//! 0015.
+
+mod fan_out;
+mod keys;
+mod scan;
+mod scripts;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use keyspace::command::{Coverage, DatabaseCommand};
+use keyspace::slot::SLOTS;
+use keyspace::{Args, Command, Run, encode_slots};
+use resp::{Protocol, Reply, Value};
+use tokio::time::Instant;
+
+pub use crate::any_slots::covers_all_shards;
+use crate::router::Router;
+use parking_lot::Mutex;
+use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause};
+
+/// Whether a command is split if its keys are in several slots.
+pub fn is_split(command: &Command, args: Args<'_>) -> bool {
+    match command.spec.coverage {
+        Coverage::Split(_) => true,
+        Coverage::SplitIf(is_allowed, _) => is_allowed(args),
+        _ => false,
+    }
+}
+
+/// Runs a command for which [`is_split`] or [`covers_all_shards`] holds.
+pub fn run(
+    router: &Arc<Router>,
+    db: u8,
+    script_user: Option<ScriptUser>,
+    command: &'static Command,
+    args: Args<'_>,
+) -> BoxFuture<'static, Reply<'static>> {
+    let client = ShardClient::new(router, db, script_user);
+    let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+    async move {
+        match command.spec.coverage {
+            Coverage::Split(merge) | Coverage::SplitIf(_, merge) => {
+                keys::run(&client, command, merge, &args).await
+            }
+            Coverage::Database(DatabaseCommand::Size) => fan_out::dbsize(&client).await,
+            Coverage::Database(DatabaseCommand::Flush) => {
+                fan_out::flush(&client, &args, false).await
+            }
+            Coverage::Database(DatabaseCommand::FlushAll) => {
+                fan_out::flush(&client, &args, client.router.databases() > 1).await
+            }
+            Coverage::Database(DatabaseCommand::Keys) => fan_out::keys(&client, &args).await,
+            Coverage::Database(DatabaseCommand::RandomKey) => fan_out::randomkey(&client).await,
+            Coverage::Database(DatabaseCommand::Scan) => {
+                scan::run(&client, 0..SLOTS, &args[1..]).await
+            }
+            Coverage::Scripts => scripts::run(&client, &args).await,
+            Coverage::Keys | Coverage::Database(DatabaseCommand::Swap) => {
+                unreachable!("{} runs on one shard", command.spec.name)
+            }
+        }
+    }
+    .boxed()
+}
+
+/// Runs a step of SCAN over some slots of the cluster (CLUSTERSCAN). `args` are the cursor and the options.
+pub fn scan(
+    router: &Arc<Router>,
+    db: u8,
+    slots: Range<u16>,
+    args: Vec<Vec<u8>>,
+) -> BoxFuture<'static, Reply<'static>> {
+    let client = ShardClient::new(router, db, None);
+    async move { scan::run(&client, slots, &args).await }.boxed()
+}
+
+/// Runs parts of one command on shards.
+struct ShardClient {
+    router: Arc<Router>,
+    /// The client's database.
+    db: u8,
+    /// The user that scripts run as.
+    script_user: Option<ScriptUser>,
+    /// Set when the outcome of a part is unknown.
+    unknown: Mutex<Option<UnknownCause>>,
+}
+
+impl ShardClient {
+    fn new(router: &Arc<Router>, db: u8, script_user: Option<ScriptUser>) -> ShardClient {
+        ShardClient { router: router.clone(), db, script_user, unknown: Mutex::default() }
+    }
+
+    /// The error reply if a shard failed; `None`: all succeeded.
+    fn failure<'a>(
+        &self,
+        answers: impl IntoIterator<Item = &'a Value>,
+        writes: bool,
+    ) -> Option<Reply<'static>> {
+        failure(answers, *self.unknown.lock(), writes)
+    }
+
+    /// Runs a command on a shard. `None`: nothing was executed, since the shard does not own all of
+    /// the slots.
+    async fn execute_on(&self, shard: u32, args: Args<'_>) -> Option<Value> {
+        let mut segment = Box::<Segment>::default();
+        let request = &mut segment.request;
+        request.protocol = Protocol::Resp3;
+        let command = keyspace::lookup(args).expect("dispatch or this module chose the command");
+        match command.run {
+            Run::Read(_) => request.read(self.db, args, false),
+            Run::Draft(_) => request.script(self.db, args, false, RunAs(self.script_user.clone())),
+            _ => request.write(self.db, args, false),
+        }
+        let mut deadline = Instant::now() + self.router.forward_timeout();
+        let mut response =
+            self.router.route(&TaskReplySink, shard, segment, &mut deadline).await.response;
+        self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
+        match response.outcome {
+            Outcome::Moved => return None,
+            Outcome::Unknown(cause) => *self.unknown.lock() = Some(cause),
+            _ => {}
+        }
+        let broken = || Value::Error("ERR another node sent a malformed reply".into());
+        Some(response.into_replies().next().unwrap_or_else(broken))
+    }
+
+    /// Runs a command on the owners of `slots`, which ascend, until every slot was answered for
+    /// once. `args_for` returns the arguments for a shard and its slots.
+    async fn execute_on_owners(
+        &self,
+        slots: impl IntoIterator<Item = u16>,
+        args_for: impl Fn(u32, &[u16]) -> Vec<Vec<u8>>,
+    ) -> Vec<(u32, Value)> {
+        let mut left: Vec<u16> = slots.into_iter().collect();
+        let mut answers = Vec::new();
+        while !left.is_empty() {
+            let topology = self.router.topology();
+            let mut by_owner: BTreeMap<u32, Vec<u16>> = BTreeMap::new();
+            for slot in left.drain(..) {
+                by_owner.entry(self.router.shard.owner(&topology, slot)).or_default().push(slot);
+            }
+            let asked = by_owner.into_iter().map(|(shard, slots)| {
+                let args = args_for(shard, &slots);
+                async move {
+                    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+                    (shard, slots, self.execute_on(shard, &args).await)
+                }
+            });
+            for (shard, slots, answer) in join_all(asked).await {
+                match answer {
+                    Some(answer) => answers.push((shard, answer)),
+                    None => left.extend(slots),
+                }
+            }
+            left.sort_unstable();
+        }
+        answers
+    }
+}
+
+/// Encodes slots as an argument.
+fn encode_slots_argument(slots: &[u16]) -> Vec<u8> {
+    encode_slots(slots.iter().copied())
+}
+
+/// A read fails if any part fails. A write may have been executed in part.
+fn failure<'a>(
+    answers: impl IntoIterator<Item = &'a Value>,
+    unknown: Option<UnknownCause>,
+    writes: bool,
+) -> Option<Reply<'static>> {
+    // An unknown outcome is more important for the client than other errors.
+    let (mut error, mut done) = (unknown.map(UnknownCause::text), false);
+    for answer in answers {
+        match answer {
+            Value::Error(text) => error = error.or(Some(text)),
+            _ => done = true,
+        }
+    }
+    let error = error?;
+    let text = if writes && done {
+        format!("UNKNOWN some shards executed their part of the command; another answered: {error}")
+    } else {
+        error.to_owned()
+    };
+    Some(Reply::Error(text.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_says_what_may_have_been_executed() {
+        let error = |text: &str| Value::Error(text.into());
+        let told = |answers: &[Value], writes| match failure(answers, None, writes) {
+            Some(Reply::Error(text)) => Some(text.into_owned()),
+            _ => None,
+        };
+        let done = Value::Integer(1);
+        let refused = error("CLUSTERDOWN no");
+        assert_eq!(told(&[done.clone(), done.clone()], true), None);
+        assert_eq!(told(&[done.clone(), refused.clone()], false).unwrap(), "CLUSTERDOWN no");
+        assert_eq!(told(&[refused.clone(), refused.clone()], true).unwrap(), "CLUSTERDOWN no");
+        let unknown = UnknownCause::Leader;
+        assert_eq!(failure([&refused], Some(unknown), true), Some(unknown.reply()));
+        let partly = told(&[done, refused], true).unwrap();
+        assert!(partly.starts_with("UNKNOWN some shards executed"), "{partly}");
+    }
+
+    #[test]
+    fn only_commands_that_can_be_split_by_key_are_split() {
+        let about_all = |line: &str| {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            covers_all_shards(keyspace::lookup(&args).expect("a command"))
+        };
+        assert!(
+            about_all("dbsize") && about_all("Function Load x") && about_all("script exists x")
+        );
+        assert!(!about_all("function list") && !about_all("exists k") && !about_all("swapdb 0 1"));
+        let split = |line: &str| {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            is_split(keyspace::lookup(&args).expect("a command"), &args)
+        };
+        assert!(
+            split("MGET a b")
+                && split("json.mget a b $")
+                && split("del a b")
+                && split("msetex 2 a 1 b 2 ex 5")
+        );
+        assert!(!split("msetnx a 1 b 2") && !split("sinter a b") && !split("msetex 2 a 1 b 2 nx"));
+    }
+}

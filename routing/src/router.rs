@@ -1,0 +1,185 @@
+//! What a node knows of the cluster: who owns a slot, and who leads a shard.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cluster::topology::Topology;
+use metrics::Metrics;
+use raft::{Group, Identity, NodeId, Peers};
+use resp::Reply;
+use settings::Settings;
+use shard::{Ending, Shard, Ticket, uptime_ms};
+
+use crate::any_slots::AnySlots;
+use crate::leaders::Leaders;
+use crate::links::Links;
+use crate::local_clients::{LocalClients, RequestGrouping};
+use crate::meta::Meta;
+
+/// Retry interval while no leader is known. A change of leadership ends it early.
+pub(crate) const LEADER_POLL: Duration = Duration::from_millis(20);
+
+/// A follower learns of a commit within a heartbeat. If it takes longer, the leader is gone.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// One for each node. A standalone node is a cluster of one shard with one replica.
+pub struct Router {
+    /// This node's replica.
+    pub(crate) shard: Arc<Shard>,
+    pub(crate) node_id: NodeId,
+    pub(crate) clustered: bool,
+    pub(crate) peers: Peers,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) meta: Arc<Meta>,
+    pub(crate) any_slots: Arc<AnySlots>,
+    pub(crate) leaders: Leaders,
+    pub(crate) links: Links,
+    /// They own this.
+    pub(crate) clients: Weak<dyn LocalClients>,
+    /// The last entry with a request of a single Redis' client that the leader has answered.
+    pub(crate) answered_index: AtomicU64,
+    /// By [`uptime_ms`].
+    pub(crate) started_at_ms: u64,
+}
+
+impl Router {
+    /// This node's id in the cluster; 1 standalone.
+    pub fn node_id(&self) -> NodeId {
+        self.node_id
+    }
+
+    /// Whether the node belongs to a cluster.
+    #[inline]
+    pub fn is_clustered(&self) -> bool {
+        self.clustered
+    }
+
+    /// Connections to the other nodes.
+    pub fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// How this node identifies itself to them.
+    pub fn identity(&self) -> &Identity {
+        self.peers.identity()
+    }
+
+    /// The topology, and requests to change it.
+    pub fn meta(&self) -> &Meta {
+        &self.meta
+    }
+
+    /// Whether a command may have keys of any slots.
+    pub fn any_slots(&self) -> &AnySlots {
+        &self.any_slots
+    }
+
+    /// What the other nodes report.
+    pub fn leaders(&self) -> &Leaders {
+        &self.leaders
+    }
+
+    /// The Raft groups of which this node has a replica: the shard's and, on shard 0, the meta group.
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.meta.host.iter().map(|host| &host.group).chain([self.shard.group()])
+    }
+
+    /// How long the node has run.
+    pub fn uptime_ms(&self) -> u64 {
+        uptime_ms().saturating_sub(self.started_at_ms)
+    }
+
+    /// The newest topology that this node has received.
+    pub fn topology(&self) -> Arc<Topology> {
+        self.meta.topology.now()
+    }
+
+    /// Whether the topology lists this node: `false` before its shard has joined, and after the shard or
+    /// the node was removed.
+    pub fn is_in_cluster(&self) -> bool {
+        let topology = self.topology();
+        // Assume so until the meta group confirms the topology: a stored or configured one may be outdated.
+        !self.meta.topology.is_confirmed()
+            || topology.replica(self.node_id).is_some_and(|(shard, _)| shard.id == self.shard.id())
+    }
+
+    /// How many databases clients can use. Every replica of a cluster has room for more.
+    pub fn databases(&self) -> u8 {
+        let room = self.shard.keyspace().databases();
+        if self.clustered { self.topology().databases().min(room) } else { room }
+    }
+
+    /// The shard that serves a slot.
+    #[inline]
+    pub fn owner(&self, slot: u16) -> u32 {
+        // Most slots that are asked about are served here, and need no topology.
+        match self.shard.gate().serves(slot) {
+            true => self.shard.id(),
+            false => self.shard.owner(&self.topology(), slot),
+        }
+    }
+
+    /// Who leads a shard, as far as this node knows.
+    pub fn leader_of(&self, shard: u32) -> Option<NodeId> {
+        self.leaders.of_any(shard, self.shard.group())
+    }
+
+    /// Whether this node leads a shard.
+    #[inline]
+    pub(crate) fn leads(&self, shard: u32) -> bool {
+        shard == self.shard.id() && self.shard.group().leads()
+    }
+
+    /// How long a command may wait for a leader with a quorum before it is refused.
+    pub(crate) fn forward_timeout(&self) -> Duration {
+        Duration::from_millis(self.settings.forward_timeout_ms())
+    }
+
+    /// Waits until this shard's leader changes, at most for `wait_max`.
+    pub(crate) async fn leader_changed(&self, wait_max: Duration) {
+        let mut leader = self.shard.group().watch_leader();
+        leader.mark_unchanged();
+        // The caller checks again in either case.
+        let _ = tokio::time::timeout(wait_max, leader.changed()).await;
+    }
+
+    /// Whether this replica lacks writes that this node has acknowledged to clients of a single Redis.
+    pub fn lags_own_clients(&self) -> bool {
+        let answered = self.answered_index.load(Ordering::Relaxed);
+        answered > 0 && self.shard.group().applied() < answered
+    }
+
+    /// Waits until it has applied them, unless that takes long.
+    pub async fn catch_up(&self) {
+        let applied = self.shard.group().wait_applied(self.answered_index.load(Ordering::Relaxed));
+        // Nothing but statistics and the timing of messages depends on it.
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await;
+    }
+
+    /// Unblocks a client of this node, here or at the leader.
+    pub fn end_wait(&self, ticket: &Ticket, ending: Ending) {
+        self.shard.end_wait(ticket, ending);
+        self.links.end_wait(ticket, ending);
+    }
+
+    /// Called when a client has closed its sending side. Like Redis, executes a command that it sent
+    /// before and answers it, but does not let it wait.
+    pub fn forbid_blocking(&self, ticket: &Ticket) {
+        if self.shard.forbid_blocking(ticket) {
+            self.end_wait(ticket, Ending::Gone);
+        }
+    }
+
+    /// [`LocalClients::redirection`]; `None` also while the node is stopping.
+    pub(crate) fn redirection(
+        &self,
+        client: u64,
+        slot: u16,
+        shard: u32,
+        grouping: RequestGrouping,
+    ) -> Option<Reply<'static>> {
+        self.clients.upgrade()?.redirection(client, slot, shard, grouping)
+    }
+}

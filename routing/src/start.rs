@@ -1,0 +1,144 @@
+//! Puts a router together, and starts its tasks and its services for peers.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use base::Supervisor;
+use cluster::topology::Topology;
+use metrics::Metrics;
+use proto::forward::forward_server::ForwardServer;
+use proto::meta::meta_server::MetaServer;
+use raft::NodeId;
+use settings::Settings;
+use shard::{ClusterRules, MESSAGE_BYTES_MAX, MigrationHost, Shard, uptime_ms};
+use tokio::runtime::Handle;
+use tonic::service::Routes;
+
+use crate::any_slots::AnySlots;
+use crate::forward::ForwardService;
+use crate::leaders::Leaders;
+use crate::links::Links;
+use crate::local_clients::LocalClients;
+use crate::meta::{Meta, TOPOLOGY_BYTES_MAX};
+use crate::meta_service::MetaService;
+use crate::router::Router;
+use crate::{databases, limits, moves, replicas, topology_tasks, upgrade};
+
+/// How long a starting node refuses clients until it knows every shard's leader: an election and a margin.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a router is made of.
+pub struct RouterOptions {
+    /// This node's replica.
+    pub shard: Arc<Shard>,
+    /// The topology.
+    pub meta: Meta,
+    /// Whether the node belongs to a cluster.
+    pub clustered: bool,
+    /// The node's settings.
+    pub settings: Arc<Settings>,
+    /// The node's measurements.
+    pub metrics: Arc<Metrics>,
+    /// The node's clients.
+    pub clients: Weak<dyn LocalClients>,
+}
+
+impl Router {
+    /// A router that follows the leaders of all shards.
+    pub fn start(options: RouterOptions, tasks: &Supervisor) -> Arc<Router> {
+        let RouterOptions { shard, meta, clustered, settings, metrics, clients } = options;
+        let (group, leaders) = (shard.group().clone(), Leaders::default());
+        let (node_id, peers) = (group.node(), group.peers().clone());
+        let identity = peers.identity().clone();
+        let changes = meta.topology.changes();
+        tasks.spawn(leaders.clone().follow(changes, node_id, identity.clone(), peers.clone()));
+        let any_slots =
+            AnySlots::new(settings.clone(), shard.keyspace().clone(), meta.topology.clone());
+        Arc::new(Router {
+            links: Links::new(identity, peers.clone(), (leaders.clone(), group), Handle::current()),
+            shard,
+            node_id,
+            clustered,
+            peers,
+            settings,
+            metrics,
+            meta: Arc::new(meta),
+            any_slots: Arc::new(any_slots),
+            leaders,
+            clients,
+            answered_index: AtomicU64::new(0),
+            started_at_ms: uptime_ms(),
+        })
+    }
+
+    /// The rules for the commands of scripts; `None` on a standalone node.
+    pub fn cluster_rules(&self) -> Option<Arc<dyn ClusterRules>> {
+        self.clustered.then(|| self.any_slots.clone() as _)
+    }
+
+    /// Starts the tasks of the shard and of the cluster. `configured` is the topology in the node's configuration, and
+    /// `contacts` are the nodes through which its shard joins a cluster that exists.
+    pub fn start_upkeep(
+        self: &Arc<Router>,
+        configured: Topology,
+        contacts: Vec<NodeId>,
+        tasks: &Supervisor,
+    ) {
+        let host = || Arc::new(moves::TopologyHost(self.clone())) as Arc<dyn MigrationHost>;
+        self.shard.start_upkeep(self.clustered.then(host), tasks);
+        tasks.spawn(limits::propose_configured(self.clone()));
+        tasks.spawn(upgrade::run(self.clone()));
+        if !self.clustered {
+            return;
+        }
+        tasks.spawn(moves::claim(self.clone()));
+        tasks.spawn(self.meta.topology.clone().persist());
+        tasks.spawn(replicas::notice_removal(self.clone()));
+        tasks.spawn(databases::run(self.clone()));
+        tasks.spawn(self.any_slots.clone().record(self.meta.clone()));
+        if !contacts.is_empty() {
+            let own = configured.shard(self.shard.id()).expect("its own shard is configured");
+            tasks.spawn(topology_tasks::join(self.clone(), own.clone()));
+        } else if self.meta.host.is_some() {
+            tasks.spawn(topology_tasks::form(self.clone(), configured));
+        }
+        tasks.spawn(topology_tasks::follow(self.clone(), contacts));
+    }
+
+    /// Adds the gRPC services for other nodes' requests, for the topology, and those of the shard.
+    pub fn add_services(self: &Arc<Router>, routes: Routes) -> Routes {
+        let forward = ForwardServer::new(ForwardService(self.clone()))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let meta = MetaServer::new(MetaService(self.clone()))
+            .max_decoding_message_size(TOPOLOGY_BYTES_MAX)
+            .max_encoding_message_size(TOPOLOGY_BYTES_MAX);
+        self.shard.add_services(routes.add_service(forward).add_service(meta))
+    }
+
+    /// Waits, for a few seconds at most, until the first clients find everything that they expect.
+    pub async fn wait_until_usable(&self) {
+        self.wait_for_leaders().await;
+        upgrade::wait_for_first_rise(self).await;
+        databases::wait_at_start(self).await;
+    }
+
+    /// Some clients keep the first slot map that they receive until a redirect contradicts it.
+    async fn wait_for_leaders(&self) {
+        let mut leadership = self.shard.group().watch_leader();
+        let known = async {
+            // The sender lives as long as the group.
+            let _ = leadership.wait_for(|now| now.leader.is_some()).await;
+            let topology = self.topology();
+            let shards = topology.shards().iter().map(|shard| shard.id);
+            let others: Vec<u32> = shards.filter(|id| *id != self.shard.id()).collect();
+            self.leaders.all_known(&others).await;
+        };
+        if tokio::time::timeout(LEADERS_TIMEOUT, known).await.is_err() {
+            tracing::warn!(
+                "accepting clients although the leader of at least one shard is unknown"
+            );
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Raises the feature level of this node's groups once every node of the cluster understands it; decision 0022.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::Backoff;
+use cluster::admin::proto::admin_client::AdminClient;
+use cluster::admin::proto::{StatusRequest, StatusResponse};
+use cluster::topology::Shard;
+use futures::future::join_all;
+use raft::{Group, LEVEL_MAX, Level, NodeId};
+
+use crate::router::Router;
+
+/// A node that has run a version for this long is not likely to be downgraded.
+const STAYS_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+/// Delay before the first check whether the level can be raised; it doubles with each check. Short, since a new
+/// cluster should start at its final level.
+const CHECK_DELAY: Duration = Duration::from_millis(100);
+const CHECK_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The longest delay in a new cluster, whose nodes may start minutes apart.
+const NEW_CHECK_DELAY_MAX: Duration = Duration::from_millis(400);
+/// Timeout for a node's status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same while a node waits to be admitted. Shorter, since that node soon times out itself.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a new cluster refuses clients until it is at its final level: a few of the checks above.
+const FIRST_RISE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for a single Redis, which lacks its databases and refuses keys of several slots until then.
+const SINGLE_REDIS_RISE_TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_RISE_POLL: Duration = Duration::from_millis(5);
+
+/// What a leader has to know of every node before it raises the feature level.
+#[derive(Clone, Debug, Default)]
+pub struct UpgradeStatus {
+    /// The highest level that the node's version understands.
+    pub level_max: Level,
+    /// The lowest level of the node's groups.
+    pub level: Level,
+    /// Whether a downgrade of the node is unlikely or impossible: this version has run for long, or created the
+    /// data folder, or has already changed its formats.
+    pub stays: bool,
+    version: String,
+}
+
+impl UpgradeStatus {
+    /// The status of this node.
+    pub fn of(router: &Router) -> UpgradeStatus {
+        let level = router.groups().map(Group::level).min().unwrap_or_default();
+        let has_risen = router.groups().any(|group| group.level() == LEVEL_MAX);
+        let uptime = Duration::from_millis(router.uptime_ms());
+        UpgradeStatus {
+            level_max: LEVEL_MAX,
+            level,
+            stays: uptime >= STAYS_AFTER || router.shard.group().began_empty() || has_risen,
+            version: env!("CARGO_PKG_VERSION").into(),
+        }
+    }
+}
+
+impl From<StatusResponse> for UpgradeStatus {
+    fn from(response: StatusResponse) -> UpgradeStatus {
+        let StatusResponse { level_max, level, stays, version, .. } = response;
+        UpgradeStatus { level_max, level, stays, version }
+    }
+}
+
+/// Periodically tries to raise the groups that this node leads, until all its groups are at the highest level.
+pub async fn run(router: Arc<Router>) {
+    let mut backoff = Backoff::new(CHECK_DELAY, CHECK_DELAY_MAX);
+    loop {
+        let group = router.shard.group();
+        let mut delay = backoff.next_delay();
+        if group.began_empty() && group.level() == 0 && delay > NEW_CHECK_DELAY_MAX {
+            delay = NEW_CHECK_DELAY_MAX;
+            backoff.reset();
+        }
+        tokio::time::sleep(delay).await;
+        if router.groups().all(|group| group.level() >= LEVEL_MAX) {
+            return;
+        }
+        if let Err(why) = raise(&router, |status| status.stays).await {
+            tracing::debug!("the feature level is not raised yet: {why}");
+        }
+    }
+}
+
+/// Waits until a node that began empty is at the highest level, so that its first clients can use every command.
+pub async fn wait_for_first_rise(router: &Router) {
+    if !router.shard.group().began_empty() {
+        return;
+    }
+    if !router.clustered
+        && let Err(why) = finish(router).await
+    {
+        tracing::debug!("the feature level is not raised yet: {why}");
+    }
+    let risen = async {
+        while router.shard.group().level() < LEVEL_MAX {
+            tokio::time::sleep(FIRST_RISE_POLL).await;
+        }
+    };
+    // A replica that joins a cluster of an older version continues without.
+    let is_single_redis = router.settings.is_single_redis();
+    let limit = if is_single_redis { SINGLE_REDIS_RISE_TIMEOUT } else { FIRST_RISE_TIMEOUT };
+    let _ = tokio::time::timeout(limit, risen).await;
+}
+
+/// Raises the groups that this node leads now, if every node understands a higher level. Downgrades are then
+/// impossible.
+pub async fn finish(router: &Router) -> Result<(), String> {
+    raise(router, |_| true).await
+}
+
+/// Raises the groups that this node leads to the highest level that all nodes understand, if all are `ready` for
+/// that. Otherwise the error names a node that is not.
+async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(), String> {
+    let led: Vec<&Group> =
+        router.groups().filter(|group| group.leads() && group.level() < LEVEL_MAX).collect();
+    if led.is_empty() {
+        return Ok(());
+    }
+    let topology = router.topology();
+    if router.clustered && !(router.is_in_cluster() && router.meta.topology.is_confirmed()) {
+        return Err("this node has not received the cluster's topology yet: try again".into());
+    }
+    let nodes = topology.shards().iter().flat_map(|shard| &shard.replicas);
+    let asked = join_all(nodes.map(|replica| ask(router, replica.node_id))).await;
+    let mut target = LEVEL_MAX;
+    for answer in asked {
+        let (id, status) = answer?;
+        if led.iter().any(|group| status.level_max <= group.level()) {
+            return Err(format!("node {id} runs Ringfort {}: upgrade it first", status.version));
+        }
+        if !ready(&status) {
+            return Err(format!(
+                "node {id} may still be downgraded: its version has run for less than a day"
+            ));
+        }
+        target = target.min(status.level_max);
+    }
+    for group in led {
+        let raised = group.raise_level(target).await;
+        raised.map_err(|error| format!("group {}: {error}", group.id()))?;
+    }
+    Ok(())
+}
+
+async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), String> {
+    match id == router.node_id {
+        true => Ok((id, UpgradeStatus::of(router))),
+        false => Ok((id, ask_status(router, id).await?.into())),
+    }
+}
+
+/// The status of another node.
+pub async fn ask_status(router: &Router, id: NodeId) -> Result<StatusResponse, String> {
+    let channel = router.peers.channel(id).ok_or_else(|| format!("node {id} has no address"))?;
+    let mut admin = AdminClient::new(channel);
+    let answer = tokio::time::timeout(STATUS_TIMEOUT, admin.status(StatusRequest {})).await;
+    let answer = answer.map_err(|_| format!("node {id} does not answer"))?;
+    let answer = answer.map_err(|status| format!("node {id}: {}", status.message()))?;
+    let status = answer.into_inner();
+    match status.node_id == id {
+        true => Ok(status),
+        false => Err(format!("node {} answers at the address of node {id}", status.node_id)),
+    }
+}
+
+/// Refuses a node whose version is too old for a group.
+pub async fn admit(router: &Router, id: NodeId, peer: &str, group: &Group) -> Result<(), String> {
+    // Keep a known address: a request with another node's id must not redirect that node's traffic.
+    if router.peers.address(id).is_none() {
+        router.peers.set(id, peer).map_err(|trouble| trouble.to_string())?;
+    }
+    // Accept a node that does not answer: the next step, catching up, fails with an error that names it.
+    let asked = tokio::time::timeout(ADMISSION_TIMEOUT, ask(router, id)).await;
+    let Ok(Ok((_, status))) = asked else { return Ok(()) };
+    if status.level_max >= group.level() {
+        return Ok(());
+    }
+    let (theirs, ours) = (status.version, env!("CARGO_PKG_VERSION"));
+    Err(format!(
+        "node {id} runs Ringfort {theirs}, which does not understand what this cluster writes: start it with \
+         {ours}"
+    ))
+}
+
+/// Refuses a shard that joins the cluster if the version of any of its nodes is too old.
+pub async fn admit_shard(router: &Router, shard: &Shard, group: &Group) -> Result<(), String> {
+    let admitted = shard.replicas.iter().map(async |replica| {
+        admit(router, replica.node_id, &replica.peer.to_string(), group).await
+    });
+    join_all(admitted).await.into_iter().collect()
+}

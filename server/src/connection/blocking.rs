@@ -1,0 +1,108 @@
+//! Waits for a command that may block (BLPOP), and watches its client meanwhile.
+
+use std::time::Duration;
+
+use shard::{Blocking, Ending, Hangups, Outcome, Segment, Ticket};
+use tokio::time::{Instant, timeout};
+
+use super::Connection;
+use crate::client_stream::End;
+use crate::dispatch::Dispatch;
+
+/// Retry interval for ending the wait of a client that disconnected, or has closed its sending side.
+const END_WAIT_RETRY: Duration = Duration::from_secs(1);
+
+/// How long to wait for a blocked command's reply when messages arrive: the reply is then about to
+/// come, and has to be written first. One millisecond was too short on a loaded machine.
+const REPLY_FIRST_TIMEOUT: Duration = Duration::from_millis(20);
+
+impl Connection {
+    /// Finishes the pending segment, which may block, and watches meanwhile whether its client is
+    /// still connected.
+    pub(super) async fn block(&mut self) -> Result<(), End> {
+        self.dispatch.pause_meter();
+        // Earlier replies must not wait for it.
+        self.write().await?;
+        self.release_buffers();
+        let segment = std::mem::take(&mut self.dispatch.segment);
+        let blocking = segment.request.blocking().expect("dispatch marked it as blocking");
+        let ticket = blocking.ticket.clone();
+        let client = self.dispatch.session.client.clone();
+        client.set_ticket(Some(ticket.clone()));
+        let sent_at = Instant::now();
+        let mut segment = self.wait(segment, &ticket).await;
+        client.set_ticket(None);
+        let Dispatch { node, shard, .. } = &self.dispatch;
+        // A client that closes its sending side at once still reads the reply.
+        let is_gone = ticket.ending() == Some(Ending::Gone)
+            || (sent_at.elapsed() > Hangups::LONG_WAIT && client.has_left());
+        let is_overdue = segment.request.blocking().is_some_and(Blocking::is_overdue);
+        if (is_gone || is_overdue)
+            && node.config.settings.is_single_redis()
+            && node.router.put_back(*shard, &segment).await
+        {
+            segment.end_wait(Ending::TimedOut, &node.metrics.errors);
+        }
+        let has_left = matches!(ticket.ending(), Some(Ending::Gone | Ending::Stopping));
+        // If the leader was lost, it may have served this client. Its own clients learn that from their
+        // closed connections, at which workers reconnect; at an error, Celery's exit.
+        let is_outcome_unknown = matches!(segment.response.outcome, Outcome::Unknown(_));
+        if (has_left && segment.response.out.is_empty()) || is_outcome_unknown {
+            return Err(End::Closed);
+        }
+        if segment.response.outcome != Outcome::Done {
+            self.close_if_single_redis().await?;
+        }
+        self.finished(segment, None);
+        Ok(())
+    }
+
+    /// Executes a segment that may block. Its client may disconnect meanwhile. It may also close only
+    /// its sending side (`echo ... | nc -N`): then it gets the reply if the command need not wait.
+    async fn wait(&mut self, segment: Box<Segment>, ticket: &Ticket) -> Box<Segment> {
+        let Connection { stream, sink, dispatch, .. } = self;
+        let Dispatch { node, shard, out, session, .. } = dispatch;
+        let mailbox = session.mailbox().cloned();
+        let mut executing = std::pin::pin!(node.router.execute(sink, *shard, segment));
+        let mut has_ended = false;
+        loop {
+            let watching = async {
+                match has_ended {
+                    false => stream.disconnected().await,
+                    true => tokio::time::sleep(END_WAIT_RETRY).await,
+                }
+            };
+            let arriving = async {
+                match &mailbox {
+                    Some(mailbox) => mailbox.arrived().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                segment = &mut executing => return segment,
+                () = arriving, if !has_ended => {
+                    // An invalidation caused by this command has to follow its reply, which is
+                    // about to come.
+                    if session.tracks.is_some()
+                        && let Ok(segment) = timeout(REPLY_FIRST_TIMEOUT, &mut executing).await
+                    {
+                        return segment;
+                    }
+                    let mailbox = mailbox.as_ref().expect("a message arrived there");
+                    if stream.deliver(mailbox, out, node, session).await.is_err() {
+                        has_ended = true;
+                        node.router.end_wait(ticket, Ending::Gone);
+                    }
+                }
+                () = watching => {
+                    has_ended = true;
+                    match session.client.is_unreachable() {
+                        true => node.router.end_wait(ticket, Ending::Gone),
+                        false => node.router.forbid_blocking(ticket),
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,493 @@
+//! One client's connection: reads requests, passes them to `dispatch`, and writes the replies in
+//! order, once per turn.
+//!
+//! A turn processes everything that one read returned. A command that may block (BLPOP) divides it.
+//!
+//! Memory is bounded: a connection holds what one read returned (or one larger request), at most
+//! [`OUTPUT_HIGH_BYTES`] of replies plus the last one, and one segment. Idle connections hold no
+//! buffers.
+
+mod blocking;
+mod buffers;
+mod transaction;
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use base::long_work;
+use base::unix_ms;
+use bytes::{Buf, BytesMut};
+use futures::future::BoxFuture;
+use keyspace::command::Flags;
+use keyspace::{KeyRef, PREFETCH_KEYS_MAX};
+use metrics::stats::count;
+use resp::{ArgVec, Limits, Parser, Reply};
+use shard::{Outcome, Seen, Segment};
+use smallvec::SmallVec;
+use tls::Socket;
+use tokio::net::TcpStream;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use self::buffers::{READ_BYTES, release_buffer, take_buffer};
+use crate::client_stream::{ClientStream, End};
+use crate::dispatch::{Action, Dispatch, Exec};
+use crate::drain;
+use crate::exchange::{ConnectionReplySink, Exchange};
+use crate::node::Node;
+use crate::psync;
+use crate::pubsub::Mailbox;
+use crate::redirect::is_last;
+use crate::session::{Client, Session, TlsNeed};
+
+/// Replies beyond this are written before the next command runs, so that a pipeline of large reads
+/// needs no more memory than its largest reply.
+pub const OUTPUT_HIGH_BYTES: usize = 256 * 1024;
+
+/// A segment beyond this is sent before the next command is added: an entry's worth.
+const SEGMENT_HIGH_BYTES: usize = 1024 * 1024;
+
+/// Replies of a segment up to this size are copied into the thread's buffer, which is in the CPU
+/// cache. Keeping a buffer for each connection costs more.
+const COPIED_BYTES_MAX: usize = 16 * 1024;
+
+/// How long commands of one client may run before other clients of its thread get a turn.
+const TURN_MAX: Duration = Duration::from_millis(10);
+
+/// The same on a thread that also sends and answers heartbeats, which wait for every client that is ready.
+const SHARED_TURN_MAX: Duration = Duration::from_micros(200);
+
+/// After so many fast commands the time is looked at.
+const FAST_COMMANDS: u64 = 128;
+
+/// A longer argument is probably a script rather than a key, and not worth hashing in advance.
+const PREFETCH_KEY_BYTES_MAX: usize = 256;
+
+impl Dispatch {
+    /// The output buffer, allocated if necessary.
+    fn output(&mut self) -> &mut BytesMut {
+        if self.out.capacity() == 0 {
+            self.out = take_buffer();
+        }
+        &mut self.out
+    }
+}
+
+/// Why processing of the input stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopReason {
+    /// It holds no further complete request.
+    InputConsumed,
+    /// The pending segment may block.
+    Blocking,
+}
+
+/// See the module's documentation.
+pub struct Connection {
+    stream: ClientStream,
+    input: BytesMut,
+    parser: Parser,
+    sink: ConnectionReplySink,
+    dispatch: Dispatch,
+    /// When the time of this turn was first looked at, and how long it may take from then on.
+    turn_since: Option<Instant>,
+    turn_max: Duration,
+}
+
+/// Serves a client until it disconnects.
+pub async fn serve(
+    node: Arc<Node>,
+    exchange: Arc<Exchange>,
+    stream: Arc<TcpStream>,
+    client: Arc<Client>,
+) {
+    let index = exchange.register(client.clone());
+    let user = node.acl.users().default.clone();
+    let settings = &node.config.settings;
+    let required = match client.entrance.tls {
+        TlsNeed::AsSet => settings.tls_required(),
+        need => need == TlsNeed::Always,
+    };
+    let asked = settings.tls_auth_clients();
+    let socket = Socket::new(stream, node.config.tls.as_deref(), asked, required);
+    let mut connection = Connection {
+        stream: ClientStream::new(socket),
+        input: BytesMut::new(),
+        parser: Parser::new(),
+        turn_since: None,
+        turn_max: if long_work::is_raft_thread() { SHARED_TURN_MAX } else { TURN_MAX },
+        sink: ConnectionReplySink(exchange.clone(), index),
+        dispatch: Dispatch::new(node, Session::new(client, user)),
+    };
+    poll_fn(|context| {
+        connection.client().set_waker(context.waker());
+        Poll::Ready(())
+    })
+    .await;
+    // Either way, the client is gone: there is nobody to report to.
+    let (Ok(()) | Err(End::Closed | End::Socket)) = connection.run().await;
+    if connection.dispatch.session.mailbox().is_some_and(|mailbox| mailbox.has_overflowed()) {
+        count(&connection.dispatch.node.metrics.stats.closed_at_output_limit, 1);
+    }
+    connection.stream.close();
+    // Others may still hold the client, such as those that send it invalidations.
+    connection.client().kill();
+    connection.dispatch.unwatch();
+    connection.dispatch.node.tracking.leave(connection.client());
+    connection.dispatch.node.monitors.remove(connection.client());
+    connection.dispatch.node.clients.remove(connection.dispatch.session.client.id);
+    exchange.unregister(index);
+}
+
+impl Connection {
+    fn client(&self) -> &Arc<Client> {
+        &self.dispatch.session.client
+    }
+
+    async fn run(&mut self) -> Result<(), End> {
+        while !self.dispatch.session.closing {
+            self.read().await?;
+            self.dispatch.session.client.set_in_turn(true);
+            self.turn().await?;
+            self.end_turn();
+            self.release_buffers();
+        }
+        match self.dispatch.session.sync.take() {
+            Some(request) => psync::serve(&mut self.stream, &self.dispatch, request).await,
+            None => Ok(()),
+        }
+    }
+
+    fn end_turn(&self) {
+        let Dispatch { node, session, last, .. } = &self.dispatch;
+        if node.drain.has_begun() && last.is_some_and(drain::uses_data) {
+            session.client.note_data_use(unix_ms());
+        }
+        session.client.set_in_turn(false);
+    }
+
+    /// Waits for input. Meanwhile, writes the messages that arrive for a subscriber.
+    async fn read(&mut self) -> Result<(), End> {
+        self.stream.yield_if_buffered().await;
+        loop {
+            if let Some(mailbox) = self.dispatch.session.mailbox().cloned() {
+                tokio::select! {
+                    // Input comes first: otherwise, a client that gets more messages than it can
+                    // read could not unsubscribe.
+                    biased;
+                    readable = self.stream.readable() => readable?,
+                    () = mailbox.arrived() => {
+                        self.deliver(&mailbox).await?;
+                        continue;
+                    }
+                }
+            } else if !readable(&self.stream, self.client()).await? {
+                continue;
+            }
+            if self.input.capacity() == 0 {
+                self.input = take_buffer();
+            }
+            self.input.reserve(self.parser.wanted(READ_BYTES).max(READ_BYTES / 4));
+            match self.stream.try_read_buf(&mut self.input) {
+                Ok(0) => return Err(self.write_last_messages().await),
+                Ok(_) if self.input.len() as u64 > self.query_bytes_max() => {
+                    tracing::warn!("closed a client: its input exceeds client-query-buffer-limit");
+                    count(&self.dispatch.node.metrics.stats.closed_at_input_limit, 1);
+                    return Err(End::Closed);
+                }
+                Ok(bytes) => {
+                    count(&self.dispatch.node.metrics.stats.input_bytes, bytes as u64);
+                    count(&self.dispatch.node.metrics.stats.reads, 1);
+                    return Ok(());
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.release_buffers(),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Writes the messages that arrived before the end of the stream: their publishers have counted
+    /// this client as a receiver.
+    async fn write_last_messages(&mut self) -> End {
+        if let Some(mailbox) = self.dispatch.session.mailbox().cloned() {
+            mailbox.take(&mut self.dispatch.out, usize::MAX);
+            if let Err(end) = self.write().await {
+                return end;
+            }
+        }
+        End::Closed
+    }
+
+    /// Returns empty buffers to the pool.
+    fn release_buffers(&mut self) {
+        release_buffer(&mut self.input);
+        release_buffer(&mut self.dispatch.out);
+    }
+
+    /// Processes everything that was read.
+    async fn turn(&mut self) -> Result<(), End> {
+        while self.process_input().await? == StopReason::Blocking {
+            self.block().await?;
+        }
+        // Other connections use the buffers while this one waits for the log.
+        self.release_buffers();
+        self.flush(None).await?;
+        self.resolve_invalidations(Seen::Here);
+        let Some(mailbox) = self.dispatch.session.mailbox().cloned() else {
+            return self.write().await;
+        };
+        // Invalidations caused by its own commands follow their replies, in the same write.
+        self.deliver(&mailbox).await
+    }
+
+    /// Resolves the pending invalidations, now that the values were read.
+    fn resolve_invalidations(&mut self, seen: Seen) {
+        let Dispatch { pending_invalidations, session, node, .. } = &mut self.dispatch;
+        if !pending_invalidations.is_empty() {
+            pending_invalidations.resolve(seen, session.client.id, &node.tracking);
+        }
+    }
+
+    /// Processes the input up to a command that may block.
+    async fn process_input(&mut self) -> Result<StopReason, End> {
+        let now_ms = unix_ms();
+        self.dispatch.begin_turn(now_ms, &self.input);
+        self.turn_since = None;
+        self.dispatch.output();
+        // The parser borrows the input while it returns requests.
+        let input = std::mem::take(&mut self.input);
+        let mut parser = std::mem::take(&mut self.parser);
+        let result = self.requests(&mut parser, &input).await;
+        (self.input, self.parser) = (input, parser);
+        let consumed = self.parser.consume();
+        self.input.advance(consumed);
+        let session = &self.dispatch.session;
+        session.client.note_turn(now_ms, self.dispatch.last);
+        count(&self.dispatch.node.metrics.stats.commands, self.dispatch.commands);
+        result
+    }
+
+    async fn requests(&mut self, parser: &mut Parser, input: &BytesMut) -> Result<StopReason, End> {
+        let mut prefetched = 0_usize;
+        while !self.dispatch.session.closing {
+            if prefetched == 0 && self.dispatch.commands > 0 {
+                prefetched = self.prefetch(parser, input);
+            }
+            prefetched = prefetched.saturating_sub(1);
+            let mut args = ArgVec::new();
+            match parser.next_into(input, &self.limits(), &mut args) {
+                Ok(true) => {
+                    if self.request(&args).await? == StopReason::Blocking {
+                        return Ok(StopReason::Blocking);
+                    }
+                }
+                Ok(false) => break,
+                Err(error) => {
+                    self.flush(None).await?;
+                    self.dispatch.reply(&Reply::Error(error.to_string().into()));
+                    self.write().await?;
+                    return Err(End::Closed);
+                }
+            }
+        }
+        Ok(StopReason::InputConsumed)
+    }
+
+    /// Prefetches the keys of the next requests, if that pays and they are read here; writes
+    /// prefetch their keys when they are applied. Returns the number of keys.
+    fn prefetch(&self, parser: &Parser, input: &[u8]) -> usize {
+        let Dispatch { node, session, segment, .. } = &self.dispatch;
+        if !segment.request.is_empty() || !node.shard.keyspace().should_prefetch(session.db) {
+            return 0;
+        }
+        let keys = parser.keys_ahead(input).take_while(|key| key.len() <= PREFETCH_KEY_BYTES_MAX);
+        let keys: SmallVec<[KeyRef<'_>; PREFETCH_KEYS_MAX]> =
+            keys.take(PREFETCH_KEYS_MAX).map(|key| KeyRef { db: session.db, key }).collect();
+        node.shard.keyspace().prefetch(&keys);
+        keys.len()
+    }
+
+    fn query_bytes_max(&self) -> u64 {
+        self.dispatch.node.config.settings.query_buffer_bytes_max()
+    }
+
+    fn limits(&self) -> Limits {
+        let Dispatch { session, node, .. } = &self.dispatch;
+        if session.authenticated || node.acl.users().default.is_open() {
+            let bytes = self.dispatch.node.config.settings.bulk_bytes_max();
+            Limits::authenticated(usize::try_from(bytes).unwrap_or(usize::MAX))
+        } else {
+            Limits::unauthenticated()
+        }
+    }
+
+    /// Executes one request.
+    async fn request(&mut self, args: &[&[u8]]) -> Result<StopReason, End> {
+        loop {
+            match self.dispatch.request(args) {
+                Action::Done => {}
+                Action::Flush => {
+                    self.flush(None).await?;
+                    continue;
+                }
+                Action::CatchUp => {
+                    self.dispatch.pause_meter();
+                    self.dispatch.node.router.catch_up().await;
+                    self.dispatch.check_lease();
+                    continue;
+                }
+                Action::Reply(answer) => self.answer(answer).await,
+                Action::ReplyLater(answer) => {
+                    // Earlier replies must not wait for it.
+                    self.write().await?;
+                    self.answer(answer).await;
+                }
+                Action::Watch(shard, keys) => {
+                    self.dispatch.pause_meter();
+                    let reply = self.watch(shard, keys).await?;
+                    self.dispatch.reply(&reply);
+                }
+                Action::Exec(exec) => self.exec(exec).await?,
+                Action::Block => {
+                    self.dispatch.end_request();
+                    return Ok(StopReason::Blocking);
+                }
+                Action::Pause => {
+                    self.pause().await?;
+                    continue;
+                }
+                Action::Close => return Err(End::Closed),
+            }
+            break;
+        }
+        self.dispatch.end_request();
+        self.yield_if_slow().await;
+        // A large last request is sent at the end of the turn, when the input buffer is free again.
+        let is_last = || is_last(args, self.dispatch.input_end);
+        if self.dispatch.segment.request.bytes() > SEGMENT_HIGH_BYTES && !is_last() {
+            self.flush(None).await?;
+        }
+        if self.dispatch.out.len() > OUTPUT_HIGH_BYTES {
+            self.flush(None).await?;
+            self.write().await?;
+            self.dispatch.check_lease();
+        }
+        Ok(StopReason::InputConsumed)
+    }
+
+    /// Yields to the thread's other tasks when this client's commands have run for long: a pipeline
+    /// may have thousands of them.
+    async fn yield_if_slow(&mut self) {
+        let Dispatch { segment, last, commands, .. } = &self.dispatch;
+        let is_slow = last.is_some_and(|spec| !spec.flags.has(Flags::FAST));
+        let looks = segment.request.is_empty() && (is_slow || commands % FAST_COMMANDS == 0);
+        if looks && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max {
+            self.dispatch.pause_meter();
+            yield_now().await;
+            self.dispatch.refresh(unix_ms());
+            self.turn_since = None;
+        }
+    }
+
+    async fn answer(&mut self, answer: BoxFuture<'static, Reply<'static>>) {
+        self.dispatch.pause_meter();
+        let reply = answer.await;
+        self.dispatch.reply(&reply);
+        self.dispatch.check_lease();
+    }
+
+    /// Waits until CLIENT PAUSE ends or changes.
+    async fn pause(&mut self) -> Result<(), End> {
+        // Earlier replies must not wait for it.
+        self.write().await?;
+        let client = self.client().clone();
+        client.paused.store(true, Ordering::Relaxed);
+        let waited = tokio::select! {
+            () = self.dispatch.node.pause.changed() => Ok(()),
+            () = self.stream.closed() => Err(End::Closed),
+        };
+        client.paused.store(false, Ordering::Relaxed);
+        self.dispatch.check_lease();
+        waited
+    }
+
+    /// Finishes the pending segment. Its replies follow those that are ready.
+    async fn flush(&mut self, mut exec: Option<&mut Exec>) -> Result<(), End> {
+        let dispatch = &mut self.dispatch;
+        dispatch.pause_meter();
+        if dispatch.segment.request.is_empty() {
+            return Ok(());
+        }
+        let segment = std::mem::take(&mut dispatch.segment);
+        let router = &dispatch.node.router;
+        let segment = match exec.as_mut().and_then(|exec| exec.watch.as_mut()) {
+            // Boxed, or every connection's future would have room for a renewal.
+            Some(watch) => Box::pin(router.execute_watched(&self.sink, segment, watch)).await,
+            None => router.execute(&self.sink, dispatch.shard, segment).await,
+        };
+        if segment.response.outcome != Outcome::Done {
+            self.close_if_single_redis().await?;
+        }
+        self.finished(segment, exec.as_deref());
+        Ok(())
+    }
+
+    /// Called instead of replying UNKNOWN or CLUSTERDOWN. Programs for a single Redis know neither, and some exit at
+    /// them. They do know a connection that closes, as when Redis restarts.
+    #[cold]
+    async fn close_if_single_redis(&mut self) -> Result<(), End> {
+        if !self.dispatch.node.config.settings.is_single_redis() {
+            return Ok(());
+        }
+        // The replies to earlier commands are certain.
+        self.write().await?;
+        Err(End::Closed)
+    }
+
+    /// Takes over a finished segment's replies.
+    fn finished(&mut self, mut segment: Box<Segment>, merge: Option<&Exec>) {
+        let dispatch = &mut self.dispatch;
+        dispatch.log(std::mem::take(&mut segment.response.logged));
+        if dispatch.shard == dispatch.node.shard.id() {
+            let session = &mut dispatch.session;
+            session.last_write_index = session.last_write_index.max(segment.response.index);
+        }
+        match merge {
+            Some(exec) if !exec.merge.is_empty() => self.merge(exec, Some(&segment.response)),
+            _ if segment.response.out.len() > COPIED_BYTES_MAX && dispatch.out.is_empty() => {
+                std::mem::swap(&mut dispatch.out, &mut segment.response.out);
+            }
+            _ => dispatch.output().extend_from_slice(&segment.response.out),
+        }
+        self.resolve_invalidations(segment.response.seen);
+        segment.clear();
+        self.dispatch.segment = segment;
+        self.dispatch.check_lease();
+    }
+
+    /// Writes all replies.
+    async fn write(&mut self) -> Result<(), End> {
+        let Dispatch { out, node, session, .. } = &mut self.dispatch;
+        self.stream.write(out, node, session).await
+    }
+
+    /// Writes the messages that wait for a subscriber after the replies.
+    async fn deliver(&mut self, mailbox: &Mailbox) -> Result<(), End> {
+        let Dispatch { out, node, session, .. } = &mut self.dispatch;
+        self.stream.deliver(mailbox, out, node, session).await
+    }
+}
+
+/// Waits for input; `false`: the client got a mailbox meanwhile, which has to be watched too.
+async fn readable(stream: &ClientStream, client: &Client) -> io::Result<bool> {
+    let mut readable = std::pin::pin!(stream.readable());
+    poll_fn(|context| match client.has_mailbox() {
+        true => Poll::Ready(Ok(false)),
+        false => readable.as_mut().poll(context).map_ok(|()| true),
+    })
+    .await
+}

@@ -1,0 +1,88 @@
+//! The parts of WATCH and EXEC that wait for the leader.
+
+use resp::Reply;
+use shard::{Response, Watch};
+
+use super::Connection;
+use crate::client_stream::End;
+use crate::commands::Scope;
+use crate::dispatch::{Dispatch, Exec};
+use crate::transaction::QueuedRun;
+
+impl Connection {
+    /// Finishes a transaction. If it is watched or has to be merged, it is the whole segment.
+    pub(super) async fn exec(&mut self, mut exec: Exec) -> Result<(), End> {
+        let (before, mut flushed) = (self.dispatch.out.len(), Ok(()));
+        if exec.watch.is_some() || !exec.merge.is_empty() {
+            if self.dispatch.segment.request.is_empty() {
+                self.merge(&exec, None);
+            }
+            flushed = self.flush(Some(&mut exec)).await;
+        }
+        if exec.silent {
+            self.dispatch.out.truncate(before);
+        }
+        if let Some(watch) = &exec.watch {
+            self.dispatch.node.router.forget_watch(watch);
+            self.dispatch.session.client.note_watched(0);
+        }
+        flushed
+    }
+
+    /// Merges the replies of a transaction's data commands with those of the commands that the
+    /// connection itself answers. Without a `response`, there were no data commands and no watch.
+    pub(super) fn merge(&mut self, exec: &Exec, response: Option<&Response>) {
+        let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
+        let data = exec.merge.iter().filter(|queued| queued.is_data()).count();
+        let replies = response.map(|response| (response, response.transaction_replies()));
+        let mut replies = match replies {
+            None => None,
+            Some((_, Some(replies))) if replies.len() == data => Some(replies),
+            // Aborted or refused: there is one reply for the whole transaction.
+            Some((response, _)) => return out.extend_from_slice(&response.out),
+        };
+        resp::encode_array_header(exec.merge.len(), session.protocol, out);
+        for queued in &exec.merge {
+            match queued.run {
+                QueuedRun::Data(_) => {
+                    let reply = replies.as_mut().and_then(Iterator::next);
+                    out.extend_from_slice(reply.expect("as many replies as data commands"));
+                }
+                QueuedRun::Denied(why) => Reply::error(why).encode(session.protocol, out),
+                QueuedRun::Server(command) => {
+                    let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
+                    let mut scope = Scope { session: &mut *session, node: &*node, now_ms: *now_ms };
+                    let reply = command.answer(&mut scope, &args);
+                    reply.encode(session.protocol, out);
+                }
+            }
+        }
+    }
+
+    /// Starts watching keys, here or at the leader.
+    pub(super) async fn watch(
+        &mut self,
+        shard: u32,
+        keys: Vec<(u8, Vec<u8>)>,
+    ) -> Result<Reply<'static>, End> {
+        let Dispatch { node, session, .. } = &mut self.dispatch;
+        let client = session.client.clone();
+        let watch = session.watch.take().unwrap_or_else(|| Watch::new(client.id, shard));
+        let watched_shard = (!watch.keys.is_empty()).then_some(watch.shard);
+        match node.router.watch(watch, keys).await {
+            Some(watch) => {
+                client.note_watched(watch.keys.len());
+                session.watch = Some(watch);
+                self.dispatch.check_lease();
+                Ok(Reply::OK)
+            }
+            None => {
+                // The earlier watch is lost too, so EXEC has to abort.
+                session.watch = watched_shard.map(|shard| Watch::new(client.id, shard));
+                session.watch.iter().for_each(|lost| lost.flag.set());
+                self.close_if_single_redis().await?;
+                Ok(Reply::error(routing::NO_LEADER))
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The gates that a request passes before it runs, and the replies when it does not.
+
+use keyspace::{Args, Spec, inner_command};
+use resp::Reply;
+
+use super::target::Target;
+use super::{Action, Dispatch};
+use crate::acl::{self, Refusal};
+use crate::commands::{self, Row, TOO_NEW};
+
+impl Dispatch {
+    /// All gates that a request has to pass. Returns its row and the shards that it is for; if it is refused, the
+    /// action that tells the client.
+    pub(super) fn admit(&mut self, args: Args<'_>) -> Result<(Row, Target), Action> {
+        if let Some(row) = self.admitted.take() {
+            // It has passed the gates. Its slot may have moved during the flush.
+            return match self.target(row, args) {
+                Ok(target) => Ok((row, target)),
+                Err(error) => Err(self.reject(row.spec(), error)),
+            };
+        }
+        let Some(row) = commands::lookup(args) else {
+            let name = args[0];
+            if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
+                return Err(Action::Close);
+            }
+            return Err(self.refuse(commands::unknown_command(args)));
+        };
+        let spec = row.spec();
+        if !spec.accepts(args.len()) {
+            self.node.metrics.commands.rejected(spec);
+            return Err(self.refuse_row(row, commands::wrong_arity(row)));
+        }
+        if row.is_container() {
+            return Err(self.refuse(commands::unknown_subcommand(args)));
+        }
+        if self.session.unlimited_since != self.node.acl.generation()
+            && let Err(refusal) = acl::admit(&self.node, &mut self.session, row, args)
+        {
+            return Err(self.refuse_access(row, refusal));
+        }
+        if let Some(inner) = inner_command(spec, args) {
+            self.admit_inner(inner)?;
+        }
+        if spec.is_too_new(args, self.node.shard.keyspace().level()) {
+            return Err(self.reject(spec, Reply::error(TOO_NEW)));
+        }
+        self.last = Some(spec);
+        let target = match self.target(row, args) {
+            Ok(target) => target,
+            Err(error) => return Err(self.reject(spec, error)),
+        };
+        if let Some(refusal) = self.node.shard.refuses_write(spec) {
+            return Err(self.reject(spec, refusal));
+        }
+        if commands::in_subscribe_mode(&self.session)
+            && let Some(error) = commands::subscribe_mode_error(spec)
+        {
+            return Err(self.refuse(error));
+        }
+        Ok((row, target))
+    }
+
+    /// The gates of a command in another one's arguments (ONCE): that it exists, and its user's permissions. The other gates
+    /// concern both together.
+    fn admit_inner(&mut self, args: Args<'_>) -> Result<(), Action> {
+        let is_hidden = |args: &Args<'_>| self.node.config.startup.renamed.hides(args[0]);
+        let Some(row) = Some(args).filter(|args| !is_hidden(args)).and_then(commands::lookup)
+        else {
+            return Err(self.refuse(commands::unknown_inner_command(args)));
+        };
+        if !row.spec().accepts(args.len()) {
+            return Err(self.refuse_row(row, commands::wrong_arity(row)));
+        }
+        if let Err(refusal) = acl::admit(&self.node, &mut self.session, row, args) {
+            return Err(self.refuse_access(row, refusal));
+        }
+        Ok(())
+    }
+
+    /// Replies with an error about the command itself. If the command is EXEC, its transaction
+    /// ends.
+    fn refuse_row(&mut self, row: Row, error: Reply<'static>) -> Action {
+        match error {
+            Reply::Error(text) if row.is_exec() => {
+                self.leave_multi();
+                self.unwatch();
+                let why = text.trim_start_matches("ERR ");
+                let text = format!("EXECABORT Transaction discarded because of: {why}");
+                self.reply(&Reply::Error(text.into()))
+            }
+            error => self.refuse(error),
+        }
+    }
+
+    /// Refuses a request for which the user has no permission.
+    fn refuse_access(&mut self, row: Row, refusal: Refusal) -> Action {
+        match refusal {
+            Refusal::Answer(error) => {
+                self.node.metrics.commands.rejected(row.spec());
+                self.refuse_row(row, error)
+            }
+            Refusal::Gone => {
+                self.session.closing = true;
+                Action::Done
+            }
+        }
+    }
+
+    /// Replies that a command cannot run. An open transaction will abort.
+    fn reject(&mut self, spec: &'static Spec, error: Reply<'static>) -> Action {
+        self.node.metrics.commands.rejected(spec);
+        self.refuse(error)
+    }
+
+    /// Replies with an error. An open transaction will abort.
+    pub(super) fn refuse(&mut self, error: Reply<'static>) -> Action {
+        if let Some(multi) = &mut self.session.multi {
+            multi.refused = true;
+        }
+        self.reply(&error)
+    }
+}

@@ -1,0 +1,328 @@
+//! Decides what to do with each request of a connection. [`Dispatch::request`] is the entry point.
+//!
+//! | step | where |
+//! |---|---|
+//! | all gates, in Redis' order | `admit`; the one about slots is in `target` |
+//! | CLIENT PAUSE, MONITOR, client-side caching | `hooks` |
+//! | between MULTI and EXEC, queue it | `transaction` |
+//! | a command on data: answer a read here, or add it to the pending segment | `data` |
+//! | a command of the server: answer it | `server_command` |
+//!
+//! Synchronous: if a request has to wait, the connection gets an [`Action`] that says for what.
+//!
+//! Leaves out: reading and writing the socket (`connection`), and finding the leader (`routing`).
+
+mod admit;
+mod data;
+mod hooks;
+mod server_command;
+mod target;
+mod transaction;
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use keyspace::command::Flags;
+use keyspace::{Args, Spec, script};
+use metrics::Meter;
+use metrics::command_log::Logged;
+use resp::Reply;
+use shard::{Admission, Segment, Watch};
+
+use self::target::Target;
+use crate::commands::{self, Meaning, Row, ServerRun};
+use crate::node::Node;
+use crate::session::{ReplyMode, Session};
+use crate::tracking::PendingInvalidations;
+use crate::transaction::Queued;
+
+/// Where reads can be answered during this turn of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reads {
+    /// At once, from this node's keyspace: it leads, and its lease is valid.
+    Here,
+    /// By the leader, after a read barrier.
+    Leader,
+}
+
+/// What the connection has to do after [`Dispatch::request`].
+pub enum Action {
+    /// Nothing.
+    Done,
+    /// Finish the pending segment, then offer the same request again.
+    Flush,
+    /// Wait until this replica has applied what this node has acknowledged, then offer the same request again.
+    CatchUp,
+    /// Await this result, which takes only a moment, and reply with it.
+    Reply(BoxFuture<'static, Reply<'static>>),
+    /// The same, but it may take as long as the client asked for.
+    ReplyLater(BoxFuture<'static, Reply<'static>>),
+    /// Watch these keys of this shard, then reply.
+    Watch(u32, Vec<(u8, Vec<u8>)>),
+    /// Finish the pending segment, which is this transaction.
+    Exec(Exec),
+    /// Finish the pending segment, which may block.
+    Block,
+    /// Wait for the end of CLIENT PAUSE, then offer the same request again.
+    Pause,
+    /// Close the connection without a reply.
+    Close,
+}
+
+impl Action {
+    /// Whether the request has not run, and is offered again.
+    fn is_delay(&self) -> bool {
+        matches!(self, Action::Flush | Action::CatchUp | Action::Pause)
+    }
+}
+
+/// A transaction to execute.
+pub struct Exec {
+    /// Its watch, to be removed afterwards.
+    pub watch: Option<Watch>,
+    /// The transaction's commands, if the connection itself answers some of them: the replies have
+    /// to be merged. Empty: nothing to merge.
+    pub merge: Vec<Queued>,
+    /// The client wants no replies.
+    pub silent: bool,
+}
+
+/// A connection's state during a turn: while it processes what one read returned.
+pub struct Dispatch {
+    /// The node.
+    pub node: Arc<Node>,
+    /// The client.
+    pub session: Session,
+    /// Commands to be executed by a leader.
+    pub segment: Box<Segment>,
+    /// The shard of the pending segment.
+    pub shard: u32,
+    /// Replies that are ready to be sent, before those of the segment.
+    pub out: BytesMut,
+    /// Where reads can be answered.
+    reads: Reads,
+    /// Of the slots that this shard serves, as of the turn's beginning or of the last read that found
+    /// it outdated.
+    admission: Admission,
+    /// Whether this shard serves the request's slot. Also true if the request has none.
+    owned: bool,
+    /// Whether the request runs only on a shard that owns all slots.
+    needs_all_slots: bool,
+    /// Unix time in milliseconds at the start of the turn.
+    pub now_ms: u64,
+    /// The time by which keys expire: the same, unless this node's clock is wrong.
+    shard_ms: u64,
+    /// The last command, for CLIENT LIST.
+    pub last: Option<&'static Spec>,
+    /// Commands in this turn.
+    pub commands: u64,
+    /// Whether any hook in `hooks` is active.
+    has_hooks: bool,
+    /// The request's row, if it has passed the gates and waits for a flush.
+    admitted: Option<Row>,
+    /// Whether the request was already sent to monitors.
+    sent_to_monitors: bool,
+    /// Whether the request has already waited for [`Action::CatchUp`].
+    has_caught_up: bool,
+    /// Keys that a tracking client reads, whose values may come from another replica.
+    pub pending_invalidations: PendingInvalidations,
+    /// Measures the commands that run here.
+    meter: Meter,
+    /// Whether this turn's input may contain a request that COMMANDLOG has for its size.
+    may_log_requests: bool,
+    /// The address at which this turn's input ends. Only compared, never dereferenced.
+    pub input_end: usize,
+}
+
+impl Dispatch {
+    /// For a new connection.
+    pub fn new(node: Arc<Node>, session: Session) -> Dispatch {
+        Dispatch {
+            shard: node.shard.id(),
+            meter: Meter::new(node.metrics.clone()),
+            node,
+            session,
+            segment: Box::default(),
+            out: BytesMut::new(),
+            reads: Reads::Leader,
+            admission: Admission::NONE,
+            owned: true,
+            needs_all_slots: false,
+            now_ms: 0,
+            shard_ms: 0,
+            last: None,
+            commands: 0,
+            has_hooks: false,
+            admitted: None,
+            sent_to_monitors: false,
+            has_caught_up: false,
+            pending_invalidations: PendingInvalidations::default(),
+            may_log_requests: false,
+            input_end: 0,
+        }
+    }
+
+    /// Starts a turn. Reads the clock and checks the lease once for all of its commands.
+    pub fn begin_turn(&mut self, now_ms: u64, input: &[u8]) {
+        self.input_end = input.as_ptr_range().end.addr();
+        self.may_log_requests = self.node.metrics.may_log_request(input.len());
+        self.commands = 0;
+        self.last = None;
+        self.admission = self.node.shard.gate().admission();
+        self.refresh(now_ms);
+    }
+
+    /// Refreshes what may have changed while this connection waited.
+    pub fn refresh(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        let shard = &self.node.shard;
+        self.shard_ms = shard.group().agreed_ms(now_ms, shard.keyspace().last_now_ms());
+        self.refresh_hooks();
+        self.check_lease();
+    }
+
+    /// Checks whether reads can be answered here. Must come before the reads.
+    pub fn check_lease(&mut self) {
+        self.reads = if self.node.shard.has_read_lease() { Reads::Here } else { Reads::Leader };
+    }
+
+    /// Takes one request through the gates and runs it. After an [`Action`] that delays it, it is offered again.
+    pub fn request(&mut self, args: Args<'_>) -> Action {
+        if self.node.config.startup.renamed.is_empty() {
+            return self.request_by_own_name(args);
+        }
+        let node = self.node.clone();
+        match node.config.startup.renamed.meaning(args[0]) {
+            Meaning::Own => self.request_by_own_name(args),
+            Meaning::Other(own) => {
+                let mut args = args.to_vec();
+                args[0] = own;
+                self.request_by_own_name(&args)
+            }
+            Meaning::Unknown => self.refuse(commands::unknown_command(args)),
+        }
+    }
+
+    /// The same once `rename-command` is undone.
+    fn request_by_own_name(&mut self, args: Args<'_>) -> Action {
+        if self.session.reply_mode == ReplyMode::SkipNext {
+            self.session.reply_mode = ReplyMode::Skip;
+        }
+        let action = match self.admit(args) {
+            Ok((row, target)) => {
+                let action = self.run_with_text(row, target, args);
+                self.admitted = matches!(action, Action::Flush | Action::CatchUp).then_some(row);
+                if self.may_log_requests && !action.is_delay() {
+                    self.log(self.node.metrics.large_request(row.spec(), args));
+                }
+                action
+            }
+            Err(refused) => refused,
+        };
+        if !action.is_delay() {
+            self.end_caching(args);
+        }
+        action
+    }
+
+    /// Resets the state that applied only to this request. Its reply may still be pending.
+    pub fn end_request(&mut self) {
+        self.commands += 1;
+        (self.sent_to_monitors, self.has_caught_up) = (false, false);
+        if self.session.reply_mode == ReplyMode::Skip {
+            self.session.reply_mode = ReplyMode::On;
+        }
+    }
+
+    /// Runs a request. If it names a script by its hash and is for another shard, it is sent with the script's
+    /// text: only the shard that loaded a script knows its hash.
+    fn run_with_text(&mut self, row: Row, target: Target, args: Args<'_>) -> Action {
+        if let Target::Shard(shard) = target
+            && shard != self.node.shard.id()
+            && let Some((name, text)) = script::evalsha_to_eval(self.node.shard.keyspace(), args)
+        {
+            let mut args = args.to_vec();
+            (args[0], args[1]) = (name.as_bytes(), &text);
+            let row =
+                commands::lookup(&args).expect("the commands that take a script's text exist");
+            return self.run(row, target, &args);
+        }
+        self.run(row, target, args)
+    }
+
+    /// Runs or queues a request that passed the gates.
+    fn run(&mut self, row: Row, target: Target, args: Args<'_>) -> Action {
+        let shard = match target {
+            Target::Shard(shard) => shard,
+            Target::Several(_) => self.node.shard.id(),
+        };
+        if self.has_hooks
+            && let Some(action) = self.run_hooks(row, shard, args)
+        {
+            return action;
+        }
+        if self.session.multi.is_some() && !runs_inside_multi(row) {
+            return self.queue(row, args);
+        }
+        self.session.asking = false;
+        if let Target::Several(command) = target {
+            return self.run_on_several_shards(command, args);
+        }
+        match row {
+            Row::Data(command) => self.run_data(command, shard, args),
+            Row::Server(command) => self.run_server(command, shard, args),
+        }
+    }
+
+    /// Stops measuring, and logs what was slow or large.
+    pub fn pause_meter(&mut self) {
+        self.meter.pause();
+        let logged = self.meter.take_logged();
+        self.log(logged);
+    }
+
+    /// Adds commands of this client to the logs of COMMANDLOG.
+    pub fn log(&self, commands: impl IntoIterator<Item = Logged>) {
+        let mut commands = commands.into_iter().peekable();
+        if commands.peek().is_some() {
+            let client = &self.session.client;
+            self.node.metrics.log_commands(
+                commands,
+                &client.addr.to_string(),
+                &client.names().name,
+            );
+        }
+    }
+
+    /// Whether this command's reply is suppressed.
+    fn silent(&self) -> bool {
+        self.session.reply_mode != ReplyMode::On
+    }
+
+    /// Adds a reply behind those of earlier commands.
+    pub fn reply(&mut self, reply: &Reply<'_>) -> Action {
+        if let Reply::Error(text) = reply {
+            self.node.metrics.errors.count(text);
+        }
+        if !self.silent() {
+            if self.segment.request.is_empty() {
+                reply.encode(self.session.protocol, &mut self.out);
+            } else {
+                self.segment.request.literal(reply, self.session.protocol);
+            }
+        }
+        Action::Done
+    }
+}
+
+/// Whether a command runs at once inside MULTI, instead of being queued.
+fn runs_inside_multi(row: Row) -> bool {
+    match row {
+        Row::Data(_) => false,
+        Row::Server(command) => {
+            matches!(command.run, ServerRun::Transaction(_))
+                || command.spec.flags.has(Flags::ENDS_SESSION)
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Runs the commands that the server answers itself, such as PING, INFO and SUBSCRIBE.
+
+use keyspace::Args;
+use keyspace::command::Flags;
+use resp::Reply;
+
+use super::{Action, Dispatch};
+use crate::commands::{Scope, ServerCommand, ServerRun};
+
+impl Dispatch {
+    /// [`Action::CatchUp`] if this replica lacks writes that were answered here, once per request.
+    pub(super) fn catch_up_once(&mut self) -> Option<Action> {
+        let waits = !self.has_caught_up && self.node.router.lags_own_clients();
+        self.has_caught_up |= waits;
+        waits.then_some(Action::CatchUp)
+    }
+
+    pub(super) fn run_server(
+        &mut self,
+        command: &'static ServerCommand,
+        shard: u32,
+        args: Args<'_>,
+    ) -> Action {
+        let ordered = !matches!(command.run, ServerRun::Session(_));
+        let transaction = matches!(command.run, ServerRun::Transaction(_));
+        if ordered && !transaction && !self.segment.request.is_empty() {
+            return Action::Flush;
+        }
+        if let ServerRun::Transaction(which) = command.run {
+            let action = self.run_transaction(which, shard, args);
+            if !matches!(action, Action::Flush) {
+                self.meter.begin(&command.spec);
+            }
+            return action;
+        }
+        // INFO, SUBSCRIBE and their like use this replica, and follow every write that was answered here.
+        let uses_replica = ordered && !command.spec.flags.has(Flags::MAY_REPLICATE);
+        if uses_replica && let Some(action) = self.catch_up_once() {
+            return action;
+        }
+        if ordered {
+            // The command may return what was measured.
+            self.pause_meter();
+        }
+        self.meter.begin(&command.spec);
+        let Dispatch { node, session, now_ms, .. } = self;
+        let mut scope = Scope { session, node, now_ms: *now_ms };
+        match command.run {
+            ServerRun::Session(_) | ServerRun::Ordered(_) | ServerRun::Node(_) => {
+                let reply = command.answer(&mut scope, args);
+                if command.spec.flags.has(Flags::UNSUBSCRIBES) {
+                    self.flush_mailbox();
+                }
+                if let Reply::Error(_) = reply {
+                    self.meter.failed();
+                }
+                let before = self.out.len();
+                let action = self.reply(&reply);
+                self.meter.end(args, self.out.len() - before);
+                self.refresh_hooks();
+                action
+            }
+            ServerRun::Several(run) => {
+                // These replies announce later messages, so CLIENT REPLY OFF does not suppress
+                // them.
+                let replies = run(&mut scope, args);
+                if command.spec.flags.has(Flags::UNSUBSCRIBES) {
+                    self.flush_mailbox();
+                }
+                replies.iter().for_each(|reply| reply.encode(self.session.protocol, &mut self.out));
+                Action::Done
+            }
+            ServerRun::Deferred(run, _) => {
+                let answer = run(&mut scope, args);
+                // Time spent waiting does not count as execution.
+                self.meter.end(args, 0);
+                Action::ReplyLater(answer)
+            }
+            ServerRun::Transaction(_)
+            | ServerRun::Container(_)
+            | ServerRun::CommandContainer(..) => {
+                unreachable!("handled above, or refused")
+            }
+        }
+    }
+
+    /// Sends pending messages before the reply that ends a subscription. Afterwards, the client
+    /// would take them for replies.
+    fn flush_mailbox(&mut self) {
+        if let Some(mailbox) = self.session.mailbox() {
+            mailbox.take(&mut self.out, usize::MAX);
+        }
+    }
+}

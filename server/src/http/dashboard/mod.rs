@@ -1,0 +1,102 @@
+//! The dashboard: a page about the whole cluster, and its data as JSON. See `docs/reference/http-api.md`.
+//!
+//! Everything is read-only. All viewers share the answers of the nodes, which are asked at most once a second.
+
+mod history;
+mod keys;
+mod login;
+mod shared_answers;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::shared_answers::SharedAnswers;
+use super::{Answer, Request};
+use crate::admin_service;
+use crate::node::Node;
+use base::unix_ms;
+use cluster::overview::{ClusterView, Connections};
+
+/// How long viewers get the same answers of the nodes.
+const VIEW_AGE_MAX: Duration = Duration::from_secs(1);
+/// The same for the history, which hardly changes.
+const HISTORY_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The files of the page: path, type and content.
+const FILES: [(&str, &str, &str); 15] = [
+    ("/", "text/html; charset=utf-8", include_str!("../dashboard/index.html")),
+    ("/dashboard.css", "text/css; charset=utf-8", include_str!("../dashboard/dashboard.css")),
+    ("/dashboard/bars.js", JAVASCRIPT, include_str!("../dashboard/bars.js")),
+    ("/dashboard/chart.js", JAVASCRIPT, include_str!("../dashboard/chart.js")),
+    ("/dashboard/elements.js", JAVASCRIPT, include_str!("../dashboard/elements.js")),
+    ("/dashboard/format.js", JAVASCRIPT, include_str!("../dashboard/format.js")),
+    ("/dashboard/keys.js", JAVASCRIPT, include_str!("../dashboard/keys.js")),
+    ("/dashboard/main.js", JAVASCRIPT, include_str!("../dashboard/main.js")),
+    ("/dashboard/overview.js", JAVASCRIPT, include_str!("../dashboard/overview.js")),
+    ("/dashboard/poll.js", JAVASCRIPT, include_str!("../dashboard/poll.js")),
+    ("/dashboard/ring.js", JAVASCRIPT, include_str!("../dashboard/ring.js")),
+    ("/dashboard/scale.js", JAVASCRIPT, include_str!("../dashboard/scale.js")),
+    ("/dashboard/shards.js", JAVASCRIPT, include_str!("../dashboard/shards.js")),
+    ("/dashboard/summary.js", JAVASCRIPT, include_str!("../dashboard/summary.js")),
+    ("/dashboard/traffic.js", JAVASCRIPT, include_str!("../dashboard/traffic.js")),
+];
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// Answers requests for the dashboard.
+pub(super) struct Dashboard {
+    node: Arc<Node>,
+    nodes: Connections,
+    views: SharedAnswers<(), Arc<ClusterView>>,
+    histories: SharedAnswers<u32, Arc<str>>,
+}
+
+impl Dashboard {
+    pub(super) fn new(node: Arc<Node>) -> Dashboard {
+        let (nodes, views, histories) = Default::default();
+        Dashboard { node, nodes, views, histories }
+    }
+
+    pub(super) async fn answer(self: &Arc<Self>, request: &Request<'_>) -> Answer {
+        if let Some((_, content_type, text)) = FILES.iter().find(|(path, ..)| *path == request.path)
+        {
+            return Answer { content_type, ..Answer::plain(200, *text) };
+        }
+        match request.path {
+            "/status.json" => json(status::json(&self.node, &*self.view().await)),
+            "/history.json" => match history::hours(request.query) {
+                Ok(hours) => json(self.history(hours).await.to_string()),
+                Err(why) => Answer::plain(400, why),
+            },
+            "/keys.json" => match login::check(&self.node, request) {
+                Ok(()) => json(keys::json(&*self.view().await)),
+                Err(why) => Answer::plain(401, why),
+            },
+            _ => Answer::plain(404, "there are /, /metrics, /healthz and /readyz\n"),
+        }
+    }
+
+    async fn view(self: &Arc<Self>) -> Arc<ClusterView> {
+        let dashboard = self.clone();
+        let ask = async move {
+            let Dashboard { node, nodes, .. } = &*dashboard;
+            let (topology, wire) = (admin_service::topology(node), node.config.wire());
+            let own = (admin_service::status(node).await, admin_service::measurements(node, false));
+            Arc::new(ClusterView::of(topology, nodes, &wire, Some(&own), unix_ms).await)
+        };
+        self.views.get((), VIEW_AGE_MAX, ask).await
+    }
+
+    async fn history(self: &Arc<Self>, hours: u32) -> Arc<str> {
+        let dashboard = self.clone();
+        let ask = async move {
+            let view = dashboard.view().await;
+            history::json(&dashboard.node, &dashboard.nodes, &view, hours).await.into()
+        };
+        self.histories.get(hours, HISTORY_AGE_MAX, ask).await
+    }
+}
+
+fn json(text: String) -> Answer {
+    Answer { content_type: "application/json", ..Answer::plain(200, text) }
+}

@@ -1,0 +1,305 @@
+//! The shard's state machine: applies committed entries to the keyspace and sends the replies.
+//!
+//! Invariants: every replica runs the same records in the same order with the same clock. Only
+//! replies and the leader's reads differ, and these change nothing. An entry that cannot be decoded
+//! stops the node, since skipping it would make this replica differ from the others.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use base::long_work;
+use cluster::migration::{Effect, Step};
+use keyspace::entry::EntryReader;
+use keyspace::slot::slot_of;
+use keyspace::{Call, Clock, Keyspace};
+use metrics::stats::count;
+use metrics::{Meter, Metrics};
+use raft::{Committed, Level, Machine, Pinned, UnitId, Unreadable};
+use resp::Reply;
+use settings::Settings;
+
+use self::applying::{Applying, Disposition};
+use self::changes::Changes;
+pub(crate) use self::skipping::SkippingMachine;
+use crate::blocked::{Blocked, Listed};
+use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
+use crate::consistency::Consistency;
+use crate::propose::{Batcher, InFlight};
+use crate::psync::PsyncFeed;
+use crate::request::{Deliveries, Outcome};
+use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
+use crate::unreadable::{of_entry, of_unit};
+use crate::watch::Watches;
+
+mod applying;
+mod blocking;
+mod changes;
+mod drafted;
+mod forwarded;
+mod serving;
+mod skipping;
+
+/// See the module's documentation.
+pub(crate) struct ShardMachine {
+    /// The data.
+    pub keyspace: Arc<Keyspace>,
+    /// The batches in flight, whose clients wait for replies.
+    pub batcher: Arc<Batcher>,
+    /// The watched keys.
+    pub watches: Arc<Watches>,
+    /// The blocked clients.
+    pub blocked: Arc<Blocked>,
+    /// The slots that the shard owns, and those that are moving.
+    pub slots: Arc<Slots>,
+    /// Whether clients cache keys, and which entry they have seen.
+    pub tracking: Arc<TrackingProgress>,
+    /// Tells this node's clients what changed.
+    pub notifier: Arc<dyn ClientNotifier>,
+    /// The commands for servers that follow by PSYNC.
+    pub psync: Arc<PsyncFeed>,
+    /// Compares the data with the other replicas'.
+    pub consistency: Arc<Consistency>,
+    /// The measurements.
+    pub metrics: Arc<Metrics>,
+}
+
+impl Machine for ShardMachine {
+    fn apply(&self, entry: Committed<'_>) -> Result<(), Unreadable> {
+        self.consistency.before_entry(entry.index);
+        self.tracking.begin(entry.index);
+        if Step::is_step(entry.payload) {
+            self.apply_step(&entry)?;
+        } else {
+            self.apply_commands(&entry)?;
+        }
+        self.tracking.end(entry.index);
+        Ok(())
+    }
+
+    fn pin(&self, since: Option<u64>) -> Box<dyn Pinned> {
+        let changes = self.metrics.stats.changes.load(Ordering::Relaxed);
+        self.metrics.stats.changes_pinned.store(changes, Ordering::Relaxed);
+        Box::new(PinnedShard { keyspace: self.keyspace.pin(since), slots: self.slots.pin() })
+    }
+
+    fn restore(
+        &self,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+    ) -> Result<(), Unreadable> {
+        self.consistency.begin_replacing();
+        self.slots.begin_restoring();
+        self.watches.break_all();
+        self.batcher.begin_restoring();
+        let _replacing = self.psync.begin_replacing();
+        self.keyspace.clear();
+        self.metrics.stats.units_loaded.store(0, Ordering::Relaxed);
+        self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);
+        let mut restoring = Restoring::default();
+        for unit in units {
+            let (unit, bytes) = unit?;
+            count(&self.metrics.stats.units_loaded, 1);
+            if unit >= SLOTS_UNIT {
+                let databases = self.keyspace.databases();
+                self.slots.restore_unit(&mut restoring, unit, bytes, databases)?;
+                continue;
+            }
+            self.keyspace.load_unit(unit, &bytes).map_err(of_unit)?;
+        }
+        self.slots.restored(restoring)?;
+        // The keys that changed in between are not known.
+        self.notifier.state_replaced();
+        Ok(())
+    }
+
+    fn restored(&self, last: u64) {
+        self.consistency.replaced(last);
+    }
+
+    fn set_level(&self, level: Level) {
+        self.keyspace.set_level(level);
+    }
+
+    fn raise_level(&self, from: Level, to: Level) {
+        self.keyspace.raise_level(from, to);
+    }
+}
+
+impl ShardMachine {
+    /// A machine without data and without clients. `boot` is a random number that identifies this process.
+    pub(crate) fn new(
+        boot: u64,
+        (databases, slots): (u8, Slots),
+        settings: Arc<Settings>,
+        metrics: Arc<Metrics>,
+    ) -> ShardMachine {
+        let (keyspace, slots) = (Arc::new(Keyspace::new(databases)), Arc::new(slots));
+        let blocked = Arc::new(Blocked::new(metrics.clone()));
+        let shared = (keyspace.clone(), slots.clone(), blocked.clone());
+        ShardMachine {
+            batcher: Arc::new(Batcher::new(boot, shared, settings, metrics.clone())),
+            consistency: Arc::new(Consistency::new(keyspace.clone(), slots.clone())),
+            keyspace,
+            blocked,
+            slots,
+            watches: Arc::default(),
+            tracking: Arc::default(),
+            notifier: Arc::new(NoClients),
+            psync: Arc::default(),
+            metrics,
+        }
+    }
+
+    /// Runs the commands of an entry.
+    fn apply_commands(&self, entry: &Committed<'_>) -> Result<(), Unreadable> {
+        let reader = EntryReader::new(entry.payload).map_err(of_entry)?;
+        let origin = reader.origin();
+        count(&self.metrics.stats.entries, 1);
+        if reader.fence().is_some_and(|term| term != entry.term) {
+            self.batcher.skipped(origin);
+            return Ok(());
+        }
+        let flight = self.batcher.take(origin);
+        let is_ours = flight.is_some();
+        let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
+        applying.begin(reader.growth_max());
+        let mut meter = Meter::new(self.metrics.clone());
+        let listed = match flight {
+            None if self.batcher.receipts().any() => {
+                applying.run_forwarded(reader.receipts(), entry.index, &mut meter)?;
+                None
+            }
+            None => {
+                applying.run_all()?;
+                None
+            }
+            Some(InFlight { evictions, drafted, plain, listed, .. }) => {
+                applying.run_preamble(evictions)?;
+                if !drafted.is_empty() {
+                    applying.apply_drafted(drafted, entry.index)?;
+                }
+                for mut segment in plain {
+                    let disposition = applying.run_segment(&mut segment, &mut meter)?;
+                    segment.response.index = entry.index;
+                    segment.response.outcome = Outcome::Done;
+                    let blocked = match disposition {
+                        Disposition::Deliver => Err(segment),
+                        Disposition::Block { is_other } => {
+                            // It is logged when the command is served.
+                            segment.response.logged.clear();
+                            self.blocked.block(segment, is_other, entry.term)
+                        }
+                    };
+                    if let Err(segment) = blocked {
+                        applying.deliveries.deliver(segment);
+                    }
+                }
+                Some((origin.batch, listed))
+            }
+        };
+        meter.pause();
+        let (applied, mut deliveries) = applying.end()?;
+        count(&self.metrics.stats.writes, applied.commands);
+        count(&self.metrics.stats.changes, applied.changes);
+        self.update_waiters(applied.awaited_changes, listed, &mut deliveries);
+        // Before the replies: a client that sees a write as done may expect other clients to know
+        // of it.
+        if !applied.client_events.is_empty() {
+            self.notifier.notify(&applied.client_events, is_ours);
+        }
+        deliveries.flush();
+        Ok(())
+    }
+
+    /// Applies a change to the shard's slots. Waiters for keys of slots that are now another
+    /// shard's are rerouted.
+    fn apply_step(&self, entry: &Committed<'_>) -> Result<(), Unreadable> {
+        let step = Step::decode(entry.payload).map_err(|bad| match bad.is_newer() {
+            true => Unreadable::Newer,
+            false => format!("a step {bad}").into(),
+        })?;
+        count(&self.metrics.stats.entries, 1);
+        let _replacing = self.psync.begin_replacing();
+        let effect = long_work::run(|| self.slots.apply(&step, entry.term, &self.keyspace));
+        // The held segments check again who owns their slots.
+        self.batcher.wake();
+        match effect {
+            Effect::Frozen(_, slots) => self.notifier.slots_frozen(&slots),
+            Effect::Released(_, slots) => {
+                let is_gone = |key: &[u8]| slots.contains(slot_of(key));
+                self.watches.break_matching(is_gone);
+                self.notifier.slots_gone(&slots);
+                let mut deliveries = Deliveries::default();
+                self.blocked.reroute(is_gone, &mut deliveries);
+                deliveries.flush();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Runs a write from an entry of `term`; returns whether it ran. If it touches a slot that the
+    /// shard does not own, every call is answered with an error instead.
+    fn write(
+        &self,
+        term: u64,
+        calls: &[Call<'_>],
+        clock: Clock,
+        changes: &mut Changes<'_>,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> bool {
+        if self.slots.is_moving() {
+            return self.slots.write(&self.keyspace, term, calls, clock, changes, reply);
+        }
+        match changes.stream.take() {
+            None => self.keyspace.write(calls, clock, changes, reply),
+            Some(mut stream) => {
+                self.keyspace.write_streamed(calls, clock, changes, reply, &mut stream);
+                changes.stream = Some(stream);
+            }
+        }
+        true
+    }
+
+    /// Marks changed keys as ready if blocked clients that this entry did not list wait for them.
+    /// Listed clients that were not served keep waiting.
+    fn update_waiters(
+        &self,
+        mut awaited_changes: Vec<(u8, Vec<u8>)>,
+        listed: Option<(u64, Listed)>,
+        deliveries: &mut Deliveries,
+    ) {
+        awaited_changes.sort_unstable();
+        awaited_changes.dedup();
+        let batch = listed.as_ref().map(|(batch, _)| *batch);
+        let update = |(db, key): &(u8, Vec<u8>), is_changed| {
+            let kind = self.keyspace.kind(*db, key);
+            self.blocked.update_ready_key((*db, key), kind, batch, is_changed);
+        };
+        awaited_changes.iter().for_each(|key| update(key, true));
+        if let Some((_, listed)) = &listed {
+            listed.ready_keys.iter().for_each(|key| update(key, false));
+            self.blocked.release(listed, deliveries);
+        }
+        if self.blocked.has_ready_keys() {
+            self.batcher.wake();
+        }
+    }
+}
+
+struct PinnedShard {
+    keyspace: keyspace::Pin,
+    slots: PinnedSlots,
+}
+
+impl Pinned for PinnedShard {
+    fn epoch(&self) -> u64 {
+        self.keyspace.epoch()
+    }
+
+    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
+        self.keyspace.next_unit().or_else(|| self.slots.next_unit())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! The way to start a shard again whose log has an entry that ends or stops every replica. Decision 0035.
+//!
+//! ```text
+//! DATA/applying     the number of the entry that is being applied again after a start; else blank
+//! DATA/skipped      the numbers of the entries that the setting `skip-entry` has named
+//! ```
+//!
+//! A process that runs out of memory cannot say why. So it notes each entry from before its start while it applies it, and
+//! the next start names the entry that was not finished. An entry's number is its random seed, which no entry of another
+//! shard has: the setting can be given to a whole cluster, and can stay.
+
+use std::fs::File;
+use std::io::{self, Seek, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cluster::migration::Step;
+use keyspace::entry::{EntryReader, Record};
+use parking_lot::Mutex;
+use raft::{Committed, Level, Machine, Pinned, UnitId, Unreadable};
+
+use base::atomic_file::{self, Readers};
+use base::unix_ms;
+
+const APPLYING: &str = "applying";
+const SKIPPED: &str = "skipped";
+
+/// A client may send its command again, so several entries may have to be skipped before the next checkpoint.
+const SKIPPED_MAX: usize = 100;
+
+/// Names of commands in the message about an entry.
+const NAMES_MAX: usize = 10;
+
+/// Digits of the longest number.
+const NUMBER_WIDTH: usize = 19;
+
+/// A machine that skips the entries which an operator has named.
+pub(crate) struct SkippingMachine {
+    machine: Arc<dyn Machine>,
+    skipped: Vec<u64>,
+    /// The entry that the last process did not finish.
+    unfinished: Option<u64>,
+    started_at_ms: u64,
+    /// `None`: the entries from before the start are applied.
+    applying: Mutex<Option<File>>,
+}
+
+impl SkippingMachine {
+    /// `skip` is the setting `skip-entry`. Blocks on the disk.
+    pub(crate) fn open(
+        machine: Arc<dyn Machine>,
+        dir: &Path,
+        skip: Option<u64>,
+    ) -> io::Result<SkippingMachine> {
+        let mut skipped = read_numbers(&dir.join(SKIPPED))?;
+        if let Some(number) = skip.filter(|number| !skipped.contains(number)) {
+            skipped.push(number);
+            skipped.drain(..skipped.len().saturating_sub(SKIPPED_MAX));
+            let lines: String = skipped.iter().map(|number| format!("{number}\n")).collect();
+            atomic_file::write(&dir.join(SKIPPED), lines.as_bytes(), Readers::AsBefore)?;
+        }
+        let path = dir.join(APPLYING);
+        let unfinished = read_numbers(&path)?.pop();
+        let applying = File::options().write(true).create(true).truncate(false).open(path)?;
+        let applying = Mutex::new(Some(applying));
+        Ok(SkippingMachine { machine, skipped, unfinished, started_at_ms: unix_ms(), applying })
+    }
+
+    fn note(file: &mut File, number: Option<u64>) {
+        let line = format!(
+            "{:NUMBER_WIDTH$}\n",
+            number.map(|number| number.to_string()).unwrap_or_default()
+        );
+        // It is only a hint, and a full disk is the log's to report.
+        let _ = file.rewind().and_then(|()| file.write_all(line.as_bytes()));
+    }
+}
+
+impl Machine for SkippingMachine {
+    fn apply(&self, entry: Committed<'_>) -> Result<(), Unreadable> {
+        let mut applying = self.applying.lock();
+        if applying.is_none() && self.skipped.is_empty() {
+            return self.machine.apply(entry);
+        }
+        let Some(reader) = commands(entry.payload) else { return self.machine.apply(entry) };
+        // Settings are signed numbers.
+        let (index, number) = (entry.index, reader.clock().seed >> 1);
+        if self.skipped.contains(&number) {
+            let names = names(&reader);
+            tracing::warn!("skipping entry {index} with {names}, as the setting skip-entry said");
+            applying.iter_mut().for_each(|file| Self::note(file, None));
+            return Ok(());
+        }
+        if self.unfinished == Some(number) {
+            tracing::error!(
+                "the last start ended while it applied entry {index} with {}. If that happens again, give the node \
+                 more memory, or start every replica of this shard with the setting skip-entry = {number}",
+                names(&reader)
+            );
+        }
+        applying.take_if(|_| reader.clock().now_ms > self.started_at_ms);
+        applying.iter_mut().for_each(|file| Self::note(file, Some(number)));
+        let applied = self.machine.apply(entry);
+        applying.iter_mut().for_each(|file| Self::note(file, None));
+        applied
+    }
+
+    fn pin(&self, since: Option<u64>) -> Box<dyn Pinned> {
+        self.machine.pin(since)
+    }
+
+    fn restore(
+        &self,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+    ) -> Result<(), Unreadable> {
+        self.machine.restore(units)
+    }
+
+    fn restored(&self, last: u64) {
+        self.machine.restored(last);
+    }
+
+    fn set_level(&self, level: Level) {
+        self.machine.set_level(level);
+    }
+
+    fn raise_level(&self, from: Level, to: Level) {
+        self.machine.raise_level(from, to);
+    }
+}
+
+fn read_numbers(path: &Path) -> io::Result<Vec<u64>> {
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        read => read?,
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.split_whitespace().filter_map(|word| word.parse().ok()).collect())
+}
+
+/// Reads an entry, if it has commands.
+fn commands(payload: &Bytes) -> Option<EntryReader<'_>> {
+    EntryReader::new(payload).ok().filter(|_| !Step::is_step(payload))
+}
+
+/// The first distinct names of an entry's commands. Arguments may be secret.
+fn names(reader: &EntryReader<'_>) -> String {
+    let (mut records, mut names) = (reader.records(), Vec::new());
+    while let Ok(Some(record)) = records.next_record() {
+        let all = match record {
+            Record::Command { db, args } => vec![(db, args)],
+            Record::Transaction { commands, .. } | Record::Effects { commands, .. } => commands,
+            Record::Waiter { .. } | Record::Ready { .. } => continue,
+        };
+        for command in all.iter().filter_map(|(_, args)| keyspace::lookup(args)) {
+            if names.len() < NAMES_MAX && !names.contains(&command.spec.name) {
+                names.push(command.spec.name);
+            }
+        }
+    }
+    names.join(", ").to_uppercase()
+}

@@ -1,0 +1,308 @@
+//! The way into a replica for requests: [`Shard::execute`], and what their clients need before and during it.
+
+use std::collections::BTreeSet;
+use std::future::{Ready, ready};
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use keyspace::{Call, Keyspace};
+use metrics::{Meter, Timed};
+use raft::ReadError;
+use resp::{Protocol, Reply};
+use settings::ReadConsistency;
+use tokio::sync::oneshot;
+
+use crate::long_commands::encode_reply;
+use crate::propose::MOVED_BYTES_MIN;
+use crate::reading::ReadResult;
+use crate::receipts::{self, Expectation};
+use crate::request::{
+    Admission, BlockedNote, Deliveries, Ending, Hangups, Outcome, Receipt, Request, Segment,
+    SegmentReceiver, Ticket, UnknownCause,
+};
+use crate::shard::Shard;
+use crate::watch::{WatchFlag, WatchedKey};
+
+/// A read that a connection answers from this replica, without a request.
+pub struct LocalRead<'a> {
+    /// The command.
+    pub call: Call<'a>,
+    /// The time by which keys expire.
+    pub now_ms: u64,
+    /// The encoding of the reply.
+    pub protocol: Protocol,
+    /// It does not count as an access of its keys (CLIENT NO-TOUCH).
+    pub is_untouched: bool,
+    /// [`Request::needs_all_slots`]
+    pub needs_all_slots: bool,
+}
+
+/// Requests.
+impl Shard {
+    /// Executes a request as the leader, once. Returns it with its response; retries are the caller's.
+    pub async fn execute(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
+        if segment.request.has_writes() {
+            return self.write(sink, segment).await;
+        }
+        if self.read_barrier().await.is_err() {
+            segment.response.outcome = Outcome::NotLeader;
+            return segment;
+        }
+        let (mut segment, result) = self.reader.read(segment, self.now_ms()).await;
+        match result {
+            ReadResult::Done => segment.response.outcome = Outcome::Done,
+            ReadResult::Moved => segment.response.outcome = Outcome::Moved,
+            ReadResult::Unsettled => return self.read_at_new_time(sink, segment).await,
+            ReadResult::Malformed(why) => {
+                tracing::warn!("refused malformed reads from another node: {why}");
+                let error = Reply::error("ERR malformed forwarded command");
+                segment.refuse(Outcome::Done, &error, &self.metrics.errors);
+            }
+        }
+        segment
+    }
+
+    async fn write(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
+        let (return_to, finished) = sink.promise();
+        segment.return_to = Some(return_to);
+        sink.submit(self, segment);
+        finished.await.unwrap_or_else(lost_segment)
+    }
+
+    /// Runs reads after an entry that gives every replica the leader's time.
+    async fn read_at_new_time(
+        &self,
+        sink: &impl ReplySink,
+        mut segment: Box<Segment>,
+    ) -> Box<Segment> {
+        segment.request.advance_time();
+        let mut segment = self.write(sink, segment).await;
+        if segment.response.outcome != Outcome::Done && !segment.request.is_empty() {
+            segment.request.undo_advance_time();
+            if matches!(segment.response.outcome, Outcome::Unknown(_)) {
+                // It only read, so it is safe to send it again.
+                segment.response.outcome = Outcome::NotLeader;
+            }
+        }
+        segment
+    }
+
+    /// Queues segments with writes for the next batch, for a [`ReplySink`].
+    pub fn submit(&self, segments: impl IntoIterator<Item = Box<Segment>>) {
+        self.batcher.submit(segments);
+    }
+
+    /// Waits until reads of the keyspace are linearizable. Fails if no quorum answers.
+    pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        if self.has_read_lease() { Ok(()) } else { self.confirm_leadership().await }
+    }
+
+    /// Whether reads of the keyspace are linearizable without asking a quorum.
+    #[inline]
+    pub fn has_read_lease(&self) -> bool {
+        self.settings.read_consistency() == ReadConsistency::Lease && self.group.lease_valid()
+    }
+
+    /// Waits until a quorum has confirmed that this node leads, and everything committed by then is applied here.
+    pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
+        self.batcher.quorum().confirm(&self.group).await
+    }
+
+    /// Appends the reply of a read whose slots were served at `admission`, which is then brought up to date. The
+    /// caller has checked that this replica may answer.
+    ///
+    /// `false`: there is no reply, and the read needs a request. Its slot moved meanwhile, so it may have missed data.
+    /// Or a key has just expired, and all replicas have to agree on that before a client sees it.
+    #[inline]
+    pub fn read_now(
+        &self,
+        read: &LocalRead<'_>,
+        admission: &mut Admission,
+        out: &mut BytesMut,
+        meter: &mut Meter,
+    ) -> bool {
+        let (before, calls) = (out.len(), std::slice::from_ref(&read.call));
+        let mut timed = Timed::begin(meter, calls);
+        let mut put = |reply: Reply<'_>| {
+            encode_reply(&reply, read.protocol, out);
+            timed.answered(&reply, out.len() - before);
+        };
+        let is_settled = match read.is_untouched {
+            false => self.keyspace.read(calls, read.now_ms, &mut put),
+            true => self.keyspace.read_untouched(&read.call, read.now_ms, &mut put),
+        };
+        let since = std::mem::replace(admission, self.gate().admission());
+        let has_kept_slots = since == *admission
+            || (!read.needs_all_slots
+                && self.gate().has_served(read.call.command, read.call.args, since));
+        if !has_kept_slots || !is_settled {
+            out.truncate(before);
+        }
+        has_kept_slots && is_settled
+    }
+}
+
+/// Watches.
+impl Shard {
+    /// Sets `flag` when one of these keys changes in this replica.
+    pub fn watch(&self, keys: &[WatchedKey], flag: &Arc<WatchFlag>) {
+        keys.iter().for_each(|(db, key)| self.watches.add(*db, key, flag));
+    }
+
+    /// Ends that, and sets the flag: an EXEC that nobody waits for any more may still use it.
+    pub fn unwatch(&self, keys: &[WatchedKey], flag: &Arc<WatchFlag>) {
+        self.watches.remove(flag, keys);
+    }
+
+    /// A request that deletes those of the keys that have expired; `None`: none has. It has to run before they are
+    /// watched: afterwards it would break the watch, though the client sees no change.
+    pub fn deletion_of_expired(&self, keys: &[WatchedKey]) -> Option<Box<Segment>> {
+        deletion_of_expired(&self.keyspace, keys, self.now_ms())
+    }
+}
+
+/// Blocking commands.
+impl Shard {
+    /// A ticket for a command that may block. `note` is sent when it blocks here, for a client of another node.
+    pub fn ticket(&self, note: Option<oneshot::Sender<BlockedNote>>) -> Arc<Ticket> {
+        self.blocked.ticket(note)
+    }
+
+    /// Ends a wait: at once if the command is blocked here, else when it would block.
+    pub fn end_wait(&self, ticket: &Ticket, ending: Ending) {
+        self.blocked.end(ticket, ending);
+    }
+
+    /// Lets a command run, but not block. Returns whether it is blocked already, so that its wait has to end.
+    pub fn forbid_blocking(&self, ticket: &Ticket) -> bool {
+        self.blocked.forbid_blocking(ticket)
+    }
+
+    /// Returns the commands with the tickets of these ids as not executed.
+    pub fn return_blocked(&self, tickets: &BTreeSet<u64>) {
+        let is_returned = |segment: &Segment| {
+            segment.request.blocking().is_some_and(|blocking| tickets.contains(&blocking.ticket.id))
+        };
+        let mut deliveries = Deliveries::default();
+        self.blocked.reroute_segments(is_returned, &mut deliveries);
+        deliveries.flush();
+    }
+
+    /// No command blocks any more, since the node is stopping.
+    pub fn stop_blocking(&self) {
+        self.blocked.stop();
+    }
+
+    /// Whether [`Shard::stop_blocking`] was called.
+    pub fn is_stopping(&self) -> bool {
+        self.blocked.is_stopping()
+    }
+
+    /// Unix time in milliseconds when this node ceased to lead; `None`: it leads, or has never led.
+    pub fn led_until_ms(&self) -> Option<u64> {
+        self.blocked.led_until_ms()
+    }
+}
+
+/// Requests that a follower forwards to this shard's leader.
+impl Shard {
+    /// On the follower: expects a request in the log, unless it can simply be sent again. Large requests do without,
+    /// since the leader would have to copy them to put a receipt before them.
+    pub fn expect(&self, request: &Request) -> Option<Expectation<'_>> {
+        let is_traceable = !request.is_repeatable()
+            && request.writes.bytes() < MOVED_BYTES_MIN
+            && self.group.level() >= receipts::LEVEL;
+        is_traceable.then(|| self.batcher.receipts().expect(request, self.group.term()))
+    }
+
+    /// On the leader: makes sure that a request does not run any more. Returns whether it is certain now that no entry
+    /// after those applied here executes it.
+    pub async fn revoke(&self, receipt: Receipt) -> bool {
+        self.batcher.revoke(receipt, &self.group).await
+    }
+}
+
+pub(crate) fn deletion_of_expired(
+    keyspace: &Keyspace,
+    keys: &[WatchedKey],
+    now_ms: u64,
+) -> Option<Box<Segment>> {
+    let mut request = Request::default();
+    for (db, key) in keys.iter().filter(|(db, key)| keyspace.is_over(*db, key, now_ms)) {
+        request.write(*db, &[b"ringfort.expire", key], true);
+    }
+    request.has_writes().then(|| Segment::of(request))
+}
+
+/// Stands in for a segment that was dropped, since the node is stopping.
+pub fn lost_segment() -> Box<Segment> {
+    let mut segment = Box::<Segment>::default();
+    segment.response.outcome = Outcome::Unknown(UnknownCause::Leader);
+    segment
+}
+
+/// Receives finished segments for one client.
+pub trait ReplySink {
+    /// The receiver to put into the segment, and a future for the finished segment. The future
+    /// yields `None` if the segment was lost, since the node is stopping.
+    fn promise(&self) -> (SegmentReceiver, impl Future<Output = Option<Box<Segment>>>);
+
+    /// Sends a segment with writes on its way into the log.
+    fn submit(&self, shard: &Shard, segment: Box<Segment>);
+
+    /// Notes whether a command is in flight.
+    fn set_in_flight(&self, _in_flight: bool) {}
+
+    /// Whether the client disconnected while its command waited.
+    fn has_hung_up(&self) -> impl Future<Output = bool>;
+}
+
+/// For a task on any runtime, which waits until it has the reply.
+pub struct TaskReplySink;
+
+impl ReplySink for TaskReplySink {
+    #[expect(
+        refining_impl_trait,
+        reason = "users of this sink need to know that the future is Send"
+    )]
+    fn promise(&self) -> (SegmentReceiver, impl Future<Output = Option<Box<Segment>>> + Send) {
+        let (sender, receiver) = oneshot::channel();
+        (SegmentReceiver::Task(sender), async { receiver.await.ok() })
+    }
+
+    fn submit(&self, shard: &Shard, segment: Box<Segment>) {
+        shard.submit([segment]);
+    }
+
+    #[expect(refining_impl_trait, reason = "as above")]
+    fn has_hung_up(&self) -> Ready<bool> {
+        ready(false)
+    }
+}
+
+/// For a request that another node forwarded for its client.
+pub struct RequestReplySink {
+    /// Disconnected clients among the stream's requests.
+    pub hangups: Arc<Hangups>,
+    /// The request's id on the stream.
+    pub id: u64,
+}
+
+impl ReplySink for RequestReplySink {
+    #[expect(refining_impl_trait, reason = "as above")]
+    fn promise(&self) -> (SegmentReceiver, impl Future<Output = Option<Box<Segment>>> + Send) {
+        let (answer, receiver) = oneshot::channel();
+        let return_to =
+            SegmentReceiver::Request { answer, hangups: self.hangups.clone(), id: self.id };
+        (return_to, async { receiver.await.ok() })
+    }
+
+    fn submit(&self, shard: &Shard, segment: Box<Segment>) {
+        shard.submit([segment]);
+    }
+
+    #[expect(refining_impl_trait, reason = "as above")]
+    fn has_hung_up(&self) -> Ready<bool> {
+        ready(self.hangups.contains(self.id))
+    }
+}

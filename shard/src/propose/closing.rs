@@ -1,0 +1,179 @@
+//! Encodes a batch as an entry: a fence with receipts, evictions, the waiters that it may serve, and its segments.
+
+use bytes::Bytes;
+use keyspace::Clock;
+use keyspace::entry::{Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies};
+use keyspace::slot::slot_of;
+
+use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
+use crate::blocked::Listed;
+use crate::eviction::{Evictor, growth_max};
+use crate::request::Receipt;
+use crate::request::Segment;
+
+/// Longest replies of a forwarded segment with scripts that go into the log: enough for a job with its arguments.
+/// Longer ones are lost with their leader.
+const SCRIPT_REPLIES_BYTES_MAX: usize = 16 * 1024;
+
+/// Identifies a batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Batch {
+    /// Its number within this process.
+    pub number: u64,
+    /// The only term in which it may be executed; `None` where entries have no fence.
+    pub fence: Option<u64>,
+}
+
+/// What may precede the segments in an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Preamble {
+    /// Nothing that changes data.
+    None,
+    /// Ready keys, and evictions that make room for the segments and for this many more bytes.
+    WithRoomFor(usize),
+}
+
+/// The segments of a batch.
+#[derive(Default)]
+pub(crate) struct Contents {
+    /// Segments that ran on a draft, and have their replies.
+    pub drafted: Vec<Box<Segment>>,
+    /// One record with their writes, if there are such segments.
+    pub effects: EntryWriter,
+    /// Segments that run when the entry is applied, after the effects.
+    pub plain: Vec<Box<Segment>>,
+}
+
+impl Contents {
+    /// Only segments that ran on a draft.
+    pub(crate) fn of_scripts(effects: &Effects, drafted: Vec<Box<Segment>>) -> Contents {
+        assert!(!drafted.is_empty(), "effects come from segments");
+        let mut contents = Contents { drafted, ..Contents::default() };
+        contents.effects.effects(effects);
+        contents
+    }
+
+    /// Only plain segments.
+    pub(crate) fn of_plain(plain: Vec<Box<Segment>>) -> Contents {
+        Contents { plain, ..Contents::default() }
+    }
+
+    /// Their records, in the order of the entry.
+    fn writes(&self) -> impl Iterator<Item = &EntryWriter> {
+        let effects = Some(&self.effects).filter(|_| !self.drafted.is_empty());
+        effects.into_iter().chain(self.plain.iter().map(|segment| &segment.request.writes))
+    }
+}
+
+impl Batcher {
+    /// Encodes segments as one entry and keeps them as a batch in flight. `None`: there is nothing to propose.
+    pub(crate) fn close(
+        &self,
+        batch: Batch,
+        mut contents: Contents,
+        now_ms: u64,
+        preamble: Preamble,
+    ) -> Option<Bytes> {
+        let Batch { number, fence } = batch;
+        let bytes: usize = contents.writes().map(EntryWriter::bytes).sum();
+        let is_open = |slot| self.slots.gate().takes_writes(slot, number);
+        let seed = seed(self.boot, number);
+        let evictor = Evictor { keyspace: &self.keyspace, settings: &self.settings, now_ms, seed };
+        let mut before = EntryWriter::default();
+        let evictions = match preamble {
+            Preamble::None => 0,
+            Preamble::WithRoomFor(more) => evictor.make_room(bytes + more, &is_open, &mut before),
+        };
+        let sets_time_back =
+            preamble != Preamble::None && self.slots.sets_time_back(&self.keyspace, now_ms);
+        let is_needed = contents.writes().next().is_some() || evictions > 0 || sets_time_back;
+        if !is_needed && !self.blocked.has_ready_keys() {
+            return None;
+        }
+        let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
+        let listed = self.blocked.list_waiters(number, contents.writes(), &is_closed, &mut before);
+        if !is_needed && listed.is_empty() {
+            return None;
+        }
+        let receipts = Table::of(&listed, before.records(), &contents);
+        let mut writer = EntryWriter::default();
+        let moves = before.records() == 0 && receipts.term.is_none() && bytes >= MOVED_BYTES_MIN;
+        let moves_segment = match (&contents.drafted[..], &mut contents.plain[..]) {
+            // A segment that may block is needed again after its entry.
+            ([], [only]) if moves && only.request.blocking().is_none() => {
+                writer.take(&mut only.request.writes);
+                true
+            }
+            (_, []) if moves => {
+                writer.take(&mut contents.effects);
+                false
+            }
+            _ => {
+                writer = receipts.begin_entry(fence, before.bytes() + bytes);
+                writer.append(&before);
+                contents.writes().for_each(|records| writer.append(records));
+                false
+            }
+        };
+        let (origin, clock) = (Origin { boot: self.boot, batch: number }, Clock { now_ms, seed });
+        let payload =
+            writer.finish_limited(origin, clock, growth_max(&self.settings, &self.keyspace));
+        let moved_into = moves_segment.then(|| payload.clone());
+        let Contents { drafted, plain, .. } = contents;
+        let in_flight = InFlight { evictions, drafted, plain, listed, moved_into };
+        self.in_flight.lock().push((number, in_flight));
+        Some(payload)
+    }
+}
+
+/// The receipts of an entry.
+#[derive(Default)]
+struct Table {
+    receipts: ReceiptWriter,
+    /// The lowest of their terms. A waiter may be left from an earlier term for a moment, and must not be served
+    /// in this one.
+    term: Option<u64>,
+}
+
+impl Table {
+    /// Room for a fence without its receipts: two numbers.
+    const FENCE_BYTES_MAX: usize = 20;
+
+    /// `first`: the index of the first record after the preamble.
+    fn of(listed: &Listed, mut first: usize, contents: &Contents) -> Table {
+        let mut table = Table::default();
+        for (waiter, receipt) in &listed.receipts {
+            table.push(*receipt, &Execution::Waiter(*waiter));
+        }
+        let is_alone = contents.drafted.len() == 1;
+        for Segment { request, response, .. } in contents.drafted.iter().map(Box::as_ref) {
+            let Some(receipt) = request.receipt else { continue };
+            let replies = (response.out.len() <= SCRIPT_REPLIES_BYTES_MAX)
+                .then(|| ScriptReplies { encoded: &response.out, ends: response.ends() });
+            table.push(receipt, &Execution::Scripts { is_alone, replies });
+        }
+        first += contents.effects.records();
+        for segment in &contents.plain {
+            if let Some(receipt) = segment.request.receipt {
+                table.push(receipt, &Execution::Records(first));
+            }
+            first += segment.request.writes.records();
+        }
+        table
+    }
+
+    fn push(&mut self, Receipt { id, term }: Receipt, execution: &Execution<'_>) {
+        self.receipts.push(id, execution);
+        self.term = Some(self.term.map_or(term, |lowest| lowest.min(term)));
+    }
+
+    /// A writer with the fence, if there is one, and with room for `bytes` of records.
+    fn begin_entry(&self, fence: Option<u64>, bytes: usize) -> EntryWriter {
+        let fence_bytes = Table::FENCE_BYTES_MAX + self.receipts.raw().len();
+        let mut writer = EntryWriter::with_capacity(fence_bytes + bytes);
+        if let Some(term) = fence.into_iter().chain(self.term).min() {
+            writer.fence(term, &self.receipts);
+        }
+        writer
+    }
+}

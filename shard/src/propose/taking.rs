@@ -1,0 +1,103 @@
+//! Chooses the waiting segments for a batch.
+//!
+//! Invariant: no segment starves. Scripts overtake plain writes only within the segments that fit into one batch, and
+//! those writes then follow in the same entry.
+
+use std::time::Duration;
+
+use raft::uptime;
+
+use super::{Batch, Batcher};
+use crate::request::Deliveries;
+use crate::request::{Outcome, Segment};
+
+/// Which segments to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// Those with scripts, among the first that fit into a batch. Nothing is in flight.
+    Scripts,
+    /// Those without scripts that fit, to follow the effects of scripts.
+    AfterScripts,
+    /// Those without scripts that fit, but at least one. Nothing is in flight.
+    Plain,
+    /// The same while other batches are in flight: only up to the first that has to run alone.
+    Pipelined,
+}
+
+/// Whether a segment runs only when nothing else is in flight, since it depends on the current data.
+pub(super) fn must_run_alone(segment: &Segment) -> bool {
+    segment.request.watch().is_some() || segment.request.scripts().is_some()
+}
+
+impl Batcher {
+    /// Takes waiting segments for a batch. Answers those that must not run any more.
+    pub(super) fn take_segments(&self, batch: Batch, selection: Selection) -> Vec<Box<Segment>> {
+        let (mut taken, mut passed) = (Vec::new(), Vec::new());
+        let (mut bytes, mut commands) = (0, 0);
+        let bytes_max = self.settings.batch_bytes_max();
+        let commands_max = self.settings.batch_commands_max();
+        let mut deliveries = Deliveries::default();
+        let now = uptime();
+        let mut queue = self.queue.lock();
+        while let Some(next) = queue.front() {
+            if selection == Selection::Pipelined && must_run_alone(next) {
+                break;
+            }
+            let is_wanted = next.request.scripts().is_some() == (selection == Selection::Scripts);
+            if is_wanted || selection == Selection::Scripts {
+                let is_first = commands == 0 && selection != Selection::AfterScripts;
+                bytes += next.request.writes.bytes();
+                commands += next.request.writes.records();
+                if (bytes > bytes_max || commands > commands_max) && !is_first {
+                    break;
+                }
+            }
+            if !is_wanted {
+                passed.extend(queue.pass());
+                continue;
+            }
+            let (own_bytes, own_commands) =
+                (next.request.writes.bytes(), next.request.writes.records());
+            let before = taken.len();
+            if let Some(mut segment) = queue.take(batch.number, self.slots.gate(), &mut deliveries)
+            {
+                match self.ends_unexecuted(&mut segment, batch, now) {
+                    true => deliveries.deliver(segment),
+                    false => taken.push(segment),
+                }
+            }
+            if taken.len() == before {
+                (bytes, commands) = (bytes - own_bytes, commands - own_commands);
+            }
+        }
+        let may_run_alone = selection != Selection::Pipelined;
+        assert!(may_run_alone || !taken.iter().any(|segment| must_run_alone(segment)));
+        queue.put_back(passed);
+        drop(queue);
+        deliveries.flush();
+        taken
+    }
+
+    /// Gives a segment its outcome if it must not run any more, and returns whether it did.
+    fn ends_unexecuted(&self, segment: &mut Segment, batch: Batch, now: Duration) -> bool {
+        let ticket = segment.request.blocking().map(|blocking| &blocking.ticket);
+        // Its client may have sent the command again elsewhere.
+        let has_left =
+            segment.return_to.as_ref().is_some_and(|receiver| !receiver.is_connected(now))
+                || ticket.is_some_and(|ticket| ticket.ending().is_some());
+        // So may the node that forwarded it.
+        let is_outdated = segment.request.receipt.is_some_and(|receipt| {
+            Some(receipt.term) != batch.fence || self.revoked.lock().contains(receipt)
+        });
+        if has_left || is_outdated {
+            segment.response.outcome = Outcome::NotLeader;
+            return true;
+        }
+        let watch = segment.request.watch();
+        let is_broken = watch.is_some_and(|watch| !watch.holds_before_entry(self.has_abandoned()));
+        if is_broken {
+            segment.abort();
+        }
+        is_broken
+    }
+}

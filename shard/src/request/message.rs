@@ -1,0 +1,337 @@
+//! Requests and responses as the messages that nodes forward to each other.
+
+use std::cmp::Reverse;
+
+use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
+use keyspace::Run;
+use keyspace::entry::{EntryWriter, RequestId};
+use metrics::Metrics;
+use metrics::report::Report;
+use raft::Level;
+use resp::{Protocol, Reply};
+
+use super::{
+    Blocking, Ending, Kind, Op, OpKind, Outcome, Receipt, Request, RunAs, ScriptUser, Seen,
+    Segment, Ticket, UnknownCause, UserName, each_command, report,
+};
+use crate::watch::{ExecWatch, WatchFlag};
+use std::sync::Arc;
+
+/// Largest message either way: an entry's worth of commands, or one command with the largest
+/// arguments (`proto-max-bulk-len`), plus room for the frame.
+pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// Longest replies in one response. The rest of the message holds the positions at which they end:
+/// a transaction may have a million replies, and each position takes five bytes.
+const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16 * 1024 * 1024;
+
+/// The reply to each command of a request whose replies are too long for one response.
+const REPLIES_TOO_LONG: &str = "ERR the command was executed, but its replies are too long to be \
+     forwarded: send fewer commands at a time";
+
+/// Reply of a leader of version 0.1.0 to a client of a node that is stopping.
+const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state \
+     changed (master -> replica?)";
+
+impl Segment {
+    /// Its request for another node, without what identifies it on the stream.
+    pub fn request_message(&self) -> ExecuteRequest {
+        let Segment { request, response, .. } = self;
+        let session = request.watch().and_then(ExecWatch::session_at_leader);
+        let user = request.scripts().map(|RunAs(user)| user.as_ref());
+        ExecuteRequest {
+            ops: encode_ops(&request.ops),
+            resp: resp_version(request.protocol),
+            writes: request.writes.raw().to_vec().into(),
+            reads: request.reads.raw().to_vec().into(),
+            literals: request.literals.to_vec().into(),
+            session: session.unwrap_or(0),
+            watched_exec: session.is_some(),
+            block_ms: request.blocking().map(Blocking::left_ms),
+            script_user: user.flatten().map(|script| proto::User {
+                name: script.user.name.clone().into(),
+                id: script.user.id,
+            }),
+            waits_on: true,
+            scripts_unrestricted: matches!(user, Some(None)),
+            receipt: request.receipt.map(proto::Receipt::from),
+            needs_all_slots: request.needs_all_slots,
+            wants_report: response.report.is_some(),
+            is_monitored: response.report.as_ref().is_some_and(|report| report.is_monitored),
+            ..ExecuteRequest::default()
+        }
+    }
+
+    /// Its response for the node that forwarded it, without the id. The shard had applied all entries up to `before`
+    /// when the request arrived.
+    pub fn into_response_message(mut self, before: u64, metrics: &Metrics) -> ExecuteResponse {
+        let lost_quorum = self.response.outcome == Outcome::Unknown(UnknownCause::Quorum);
+        if lost_quorum {
+            // Older versions know only one kind of unknown outcome, and pass these replies on.
+            self.refuse(Outcome::Done, &UnknownCause::Quorum.reply(), &metrics.errors);
+        }
+        self.limit_replies(RESPONSE_BYTES_MAX, metrics);
+        let response = self.response;
+        let report = match response.report {
+            Some(collected) => Some(report::encode(*collected, response.logged)),
+            None => {
+                // Only the node that sent it knows its client.
+                metrics.log_commands(response.logged, "", b"");
+                None
+            }
+        };
+        let outcome = match response.outcome {
+            Outcome::Done => proto::Outcome::Done,
+            Outcome::NotLeader | Outcome::Unavailable | Outcome::WatchOutdated => {
+                proto::Outcome::NotExecuted
+            }
+            Outcome::Moved => proto::Outcome::Moved,
+            Outcome::Unknown(_) | Outcome::Pending => proto::Outcome::Unknown,
+        };
+        ExecuteResponse {
+            outcome: outcome.into(),
+            index: response.index,
+            // Reads in a request with writes saw every earlier entry.
+            as_of: before.max(response.index.saturating_sub(1)),
+            ends: response.transaction.unwrap_or_default(),
+            replies: response.out.freeze(),
+            lost_quorum,
+            report,
+            ..ExecuteResponse::default()
+        }
+    }
+
+    /// Replaces replies that are too long for a message with errors. Sending them would break the
+    /// stream, and with it all of the other node's requests in flight.
+    fn limit_replies(&mut self, bytes_max: usize, metrics: &Metrics) {
+        if self.response.out.len() > bytes_max {
+            self.refuse(self.response.outcome, &Reply::error(REPLIES_TOO_LONG), &metrics.errors);
+        }
+    }
+
+    /// Takes over the final response of the node that it was forwarded to.
+    pub fn set_response(&mut self, message: ExecuteResponse) {
+        let Segment { request, response, .. } = self;
+        response.outcome = match outcome_of(&message) {
+            proto::Outcome::Done if message.lost_quorum => Outcome::Unknown(UnknownCause::Quorum),
+            proto::Outcome::Done => Outcome::Done,
+            proto::Outcome::Unknown => Outcome::Unknown(UnknownCause::Leadership),
+            proto::Outcome::Moved => Outcome::Moved,
+            proto::Outcome::NotExecuted | proto::Outcome::NotLeader | proto::Outcome::Parked => {
+                Outcome::NotLeader
+            }
+        };
+        (response.index, response.seen) = (message.index, Seen::Through(Reverse(message.as_of)));
+        if let (Some(sent), Some(wanted)) = (message.report, &mut response.report) {
+            response.logged = report::decode(sent, wanted);
+        }
+        let ending = request.blocking().and_then(|blocking| blocking.ticket.ending());
+        let error = message.replies.strip_prefix(b"-").unwrap_or_default();
+        if ending != Some(Ending::Stopping) || !error.starts_with(UNBLOCKED.as_bytes()) {
+            response.set_encoded(&message.replies, message.ends);
+        }
+    }
+
+    /// Takes over the command that the leader runs in place of a blocked one, as when `$` becomes an id. If the record
+    /// does not decode, the next leader gets the original.
+    pub fn replace_blocked_command(&mut self, record: &[u8]) {
+        if let Ok(later) = EntryWriter::from_raw(record) {
+            self.request.writes = later;
+        }
+    }
+}
+
+/// Decodes a message whose operations match its records, for a shard at this feature level. Does not check the
+/// commands. `ticket` is for a request that may block, and `watch` is this node's flag of a watched EXEC.
+pub(crate) fn decode_request(
+    message: ExecuteRequest,
+    (ticket, watch): (Option<Arc<Ticket>>, Option<Arc<WatchFlag>>),
+    level: Level,
+) -> Result<Box<Segment>, &'static str> {
+    let ops = decode_ops(&message.ops).ok_or("malformed operations")?;
+    let records = |raw| EntryWriter::from_raw(raw).map_err(|_| "malformed records");
+    let (writes, reads) = (records(&message.writes)?, records(&message.reads)?);
+    let total = |kind| ops.iter().filter(|op| op.kind == kind).map(|op| op.count as usize).sum();
+    let totals: [usize; 3] = [OpKind::Write, OpKind::Read, OpKind::Literal].map(total);
+    if totals != [writes.records(), reads.records(), message.literals.len()] {
+        return Err("the operations do not match the records");
+    }
+    if (ticket.is_some() || watch.is_some()) && totals != [1, 0, 0] {
+        return Err("a blocking or watched request with more than one command");
+    }
+    let (mut scripts, mut block) = (None, None);
+    each_command(&writes, &mut |args| match keyspace::lookup(args).map(|command| command.run) {
+        Some(Run::Draft(_)) if scripts.is_none() => {
+            scripts = Some(RunAs(script_user(&message, level)))
+        }
+        Some(Run::Block(how)) => block = Some(how),
+        _ => {}
+    });
+    let kind = match (ticket, watch) {
+        (Some(ticket), _) => {
+            let block = block.ok_or("a blocking request whose command cannot block")?;
+            Kind::Blocking(Blocking::new(ticket, block, message.block_ms.unwrap_or(0)))
+        }
+        (None, Some(flag)) => Kind::Watched(ExecWatch::of_flag(flag), scripts),
+        (None, None) => scripts.map_or(Kind::Pipeline, Kind::Scripts),
+    };
+    let mut segment = Segment::of(Request {
+        protocol: protocol(message.resp).ok_or("unknown RESP version")?,
+        needs_all_slots: message.needs_all_slots,
+        receipt: message.receipt.map(Receipt::from),
+        kind,
+        ops,
+        writes,
+        reads,
+        literals: message.literals.into(),
+        ..Request::default()
+    });
+    segment.response.report = message.wants_report.then(|| Report::new(message.is_monitored));
+    Ok(segment)
+}
+
+/// The user that a request's scripts run as, for a shard at this feature level; `None`: without
+/// restrictions.
+fn script_user(request: &ExecuteRequest, level: Level) -> Option<ScriptUser> {
+    let user = match &request.script_user {
+        Some(user) => UserName { name: user.name.to_vec(), id: user.id },
+        None if request.scripts_unrestricted || level == 0 => return None,
+        // A newer version may name users in another field. This user does not exist, so it has no
+        // permissions.
+        None => UserName { name: Vec::new(), id: u64::MAX },
+    };
+    Some(ScriptUser { user, client: None })
+}
+
+fn resp_version(protocol: Protocol) -> u32 {
+    match protocol {
+        Protocol::Resp2 => 2,
+        Protocol::Resp3 => 3,
+    }
+}
+
+fn protocol(resp: u32) -> Option<Protocol> {
+    match resp {
+        2 => Some(Protocol::Resp2),
+        3 => Some(Protocol::Resp3),
+        _ => None,
+    }
+}
+
+impl From<Receipt> for proto::Receipt {
+    fn from(Receipt { id, term }: Receipt) -> proto::Receipt {
+        proto::Receipt { boot: id.boot, number: id.number, term }
+    }
+}
+
+impl From<proto::Receipt> for Receipt {
+    fn from(proto::Receipt { boot, number, term }: proto::Receipt) -> Receipt {
+        Receipt { id: RequestId { boot, number }, term }
+    }
+}
+
+/// The outcome of a response. The generated getter would read an unknown outcome from a newer
+/// version as 0, and a command that was executed would be sent again.
+pub fn outcome_of(response: &proto::ExecuteResponse) -> proto::Outcome {
+    proto::Outcome::try_from(response.outcome).unwrap_or(proto::Outcome::Unknown)
+}
+
+/// Operations as numbers: the kind in the lowest two bits, `silent` in the third; then the count.
+fn encode_ops(ops: &[Op]) -> Vec<u32> {
+    let kind = |kind| match kind {
+        OpKind::Write => 0,
+        OpKind::Read => 1,
+        OpKind::Literal => 2,
+    };
+    ops.iter().flat_map(|op| [kind(op.kind) | u32::from(op.silent) << 2, op.count]).collect()
+}
+
+fn decode_ops(numbers: &[u32]) -> Option<Vec<Op>> {
+    let (pairs, rest) = numbers.as_chunks::<2>();
+    if !rest.is_empty() {
+        return None;
+    }
+    let decode = |&[kind, count]: &[u32; 2]| {
+        let silent = kind & 4 != 0;
+        let kind = match kind & !4 {
+            0 => OpKind::Write,
+            1 => OpKind::Read,
+            2 => OpKind::Literal,
+            _ => return None,
+        };
+        Some(Op { kind, count, silent })
+    };
+    pairs.iter().map(decode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn operations_survive_the_wire() {
+        let ops = [
+            Op { kind: OpKind::Write, count: 3, silent: false },
+            Op { kind: OpKind::Literal, count: 5, silent: false },
+            Op { kind: OpKind::Read, count: u32::MAX, silent: true },
+        ];
+        assert_eq!(decode_ops(&encode_ops(&ops)).as_deref(), Some(&ops[..]));
+    }
+
+    #[test]
+    fn an_outcome_of_a_newer_version_is_not_taken_for_not_executed() {
+        let said = |bytes: &[u8]| outcome_of(&proto::ExecuteResponse::decode(bytes).unwrap());
+        // Field 1 is the request's id, field 2 the outcome. Version 0.1.0 omits a 0.
+        assert_eq!(said(b"\x08\x07"), proto::Outcome::NotLeader);
+        assert_eq!(said(b"\x08\x07\x10\x05"), proto::Outcome::NotExecuted);
+        assert_eq!(said(b"\x08\x07\x10\x06"), proto::Outcome::Unknown);
+        let not_executed = proto::ExecuteResponse {
+            id: 7,
+            outcome: proto::Outcome::NotExecuted.into(),
+            ..proto::ExecuteResponse::default()
+        };
+        assert_eq!(not_executed.encode_to_vec(), b"\x08\x07\x10\x05");
+    }
+
+    #[test]
+    fn malformed_operations_are_refused() {
+        assert_eq!(decode_ops(&[0]), None);
+        assert_eq!(decode_ops(&[3, 1]), None);
+        assert_eq!(decode_ops(&[8, 1]), None);
+    }
+
+    #[test]
+    fn scripts_without_a_user_are_unrestricted_only_if_the_sender_says_so_or_is_old() {
+        let user = |request: ExecuteRequest, level| {
+            script_user(&request, level).map(|script| (script.user.name, script.user.id))
+        };
+        let unrestricted =
+            || ExecuteRequest { scripts_unrestricted: true, ..ExecuteRequest::default() };
+        assert_eq!(user(ExecuteRequest::default(), 0), None);
+        assert_eq!(user(unrestricted(), 0), None);
+        assert_eq!(user(unrestricted(), 1), None);
+        let nobody = user(ExecuteRequest::default(), 1);
+        assert_eq!(nobody, Some((Vec::new(), u64::MAX)));
+        let named = Some(proto::User { name: "ann".into(), id: 4 });
+        let request = || ExecuteRequest { script_user: named.clone(), ..unrestricted() };
+        assert_eq!(user(request(), 0), Some((b"ann".to_vec(), 4)));
+        assert_eq!(user(request(), 1), Some((b"ann".to_vec(), 4)));
+    }
+
+    #[test]
+    fn replies_too_long_for_a_message_become_errors() {
+        let mut segment = Segment::default();
+        segment.request.write(0, &[b"incr", b"n"], false);
+        segment.request.literal(&Reply::OK, Protocol::Resp2);
+        segment.request.read(0, &[b"get", b"k"], false);
+        let replies = b":1\r\n+OK\r\n$4\r\nlong\r\n";
+        segment.response.out.extend_from_slice(replies);
+        segment.limit_replies(replies.len(), &Metrics::default());
+        assert_eq!(&segment.response.out[..], replies);
+        segment.limit_replies(replies.len() - 1, &Metrics::default());
+        let wanted = format!("-{REPLIES_TOO_LONG}\r\n+OK\r\n-{REPLIES_TOO_LONG}\r\n");
+        assert_eq!(&segment.response.out[..], wanted.as_bytes());
+    }
+}

@@ -1,0 +1,230 @@
+//! A running replica, and what its node can ask of it besides executing requests (`execute`).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use cluster::migration::SlotSet;
+use cluster::topology::Topology;
+use keyspace::command::Flags;
+use keyspace::{Keyspace, Pin, Spec};
+use metrics::Metrics;
+use raft::Group;
+use resp::Reply;
+use settings::Settings;
+
+use crate::blocked::Blocked;
+use crate::client_events::TrackingProgress;
+use crate::clock::{shard_ms, uptime_ms};
+use crate::consistency::Consistency;
+use crate::eviction::is_full;
+use crate::moving::{MoveProgress, MoveTracker, WriteHold};
+use crate::propose::Batcher;
+use crate::psync::{PsyncFeed, PsyncPosition};
+use crate::reading::Reader;
+use crate::replica_lag::ReplicaLag;
+use crate::scripts::{ScriptServer, Scripts};
+use crate::slots::{SlotGate, Slots};
+use crate::watch::Watches;
+
+/// This node's replica of one shard.
+pub struct Shard {
+    pub(crate) id: u32,
+    pub(crate) group: Group,
+    pub(crate) keyspace: Arc<Keyspace>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) batcher: Arc<Batcher>,
+    pub(crate) reader: Arc<Reader>,
+    pub(crate) watches: Arc<Watches>,
+    pub(crate) blocked: Arc<Blocked>,
+    pub(crate) slots: Arc<Slots>,
+    pub(crate) consistency: Arc<Consistency>,
+    pub(crate) moving: Arc<MoveTracker>,
+    pub(crate) psync: Arc<PsyncFeed>,
+    pub(crate) tracking: Arc<TrackingProgress>,
+    pub(crate) replica_lag: Arc<ReplicaLag>,
+    /// DEBUG SET-ACTIVE-EXPIRE.
+    pub(crate) has_active_expiry: AtomicBool,
+    /// By [`uptime_ms`].
+    pub(crate) expiry_paused_until_ms: AtomicU64,
+}
+
+/// A replica's state, for INFO, metrics and `admin status`.
+#[derive(Clone, Debug)]
+pub struct ShardStatus {
+    /// The slots that it gives away.
+    pub moves: MoveProgress,
+    /// Memory of the slots that it is receiving.
+    pub incoming_bytes: usize,
+    /// Writes in the log that it refused, since their slots were another shard's.
+    pub foreign_writes: u64,
+    /// How its data differ from the other replicas', as the end of a sentence; empty: no known difference.
+    pub difference: String,
+    /// Comparisons with the other replicas that it took part in.
+    pub comparisons: u64,
+    /// Slots that it digested for them.
+    pub digested_slots: u64,
+    /// Memory of the Lua states for scripts and for functions.
+    pub script_memory_bytes: [u64; 2],
+}
+
+/// Its parts and its state.
+impl Shard {
+    /// The shard's number.
+    #[inline]
+    pub fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// The shard's Raft group.
+    #[inline]
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// The data as of the last applied entry. Only apply may change them.
+    #[inline]
+    pub fn keyspace(&self) -> &Arc<Keyspace> {
+        &self.keyspace
+    }
+
+    /// The time by which keys expire, in Unix milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        shard_ms(&self.group, &self.keyspace)
+    }
+
+    /// The last entry that apply has begun.
+    pub fn reached_index(&self) -> u64 {
+        self.tracking.reached_index().max(self.group.applied())
+    }
+
+    /// The last entry that all reads from now on will see.
+    pub fn visible_index(&self) -> u64 {
+        self.tracking.applied().max(self.group.applied())
+    }
+
+    /// Whether a client of this node caches keys.
+    pub fn is_tracked(&self) -> bool {
+        self.tracking.is_on()
+    }
+
+    /// Whether this replica lags no more than reads after READONLY allow.
+    pub fn allows_replica_reads(&self) -> bool {
+        self.replica_lag.allows_reads()
+    }
+
+    /// Whether it leads, but no quorum has answered for longer than a command may wait.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.batcher.quorum().is_lost()
+    }
+
+    /// Whether a snapshot is replacing the data.
+    pub fn is_restoring(&self) -> bool {
+        self.slots.is_restoring()
+    }
+
+    /// What only operators look at.
+    pub fn status(&self) -> ShardStatus {
+        ShardStatus {
+            moves: self.moving.progress(),
+            incoming_bytes: self.slots.staging_bytes(),
+            foreign_writes: self.slots.refused(),
+            difference: self.consistency.difference(),
+            comparisons: self.consistency.compared(),
+            digested_slots: self.consistency.digested(),
+            script_memory_bytes: self.batcher.scripts().map_or([0; 2], Scripts::memory_bytes),
+        }
+    }
+
+    /// What scripts use of the server; `None`: the node is still starting.
+    pub fn script_server(&self) -> Option<&dyn ScriptServer> {
+        self.batcher.scripts().map(Scripts::server)
+    }
+
+    /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.
+    #[cfg(feature = "sim")]
+    pub fn run_scripts_in_lockstep(&self) {
+        self.batcher.scripts().expect("the node has started").run_in_lockstep();
+    }
+
+    /// The commands for servers that follow by PSYNC.
+    pub fn psync(&self) -> &PsyncFeed {
+        &self.psync
+    }
+
+    /// A snapshot for such a server, and its position in the stream. If there is no stream, one with `new_id` begins.
+    pub async fn psync_snapshot(&self, client: u64, new_id: String) -> (Pin, PsyncPosition) {
+        self.psync.snapshot(&self.keyspace, &self.tracking, (client, new_id)).await
+    }
+}
+
+/// Slots.
+impl Shard {
+    /// Which slots it serves.
+    #[inline]
+    pub fn gate(&self) -> &SlotGate {
+        self.slots.gate()
+    }
+
+    /// The shard that serves a slot. This replica's log knows better than the topology about its own slots.
+    pub fn owner(&self, topology: &Topology, slot: u16) -> u32 {
+        self.slots.owner(self.id, topology, slot)
+    }
+
+    /// Whether slots are moving to or from it.
+    pub fn is_moving(&self) -> bool {
+        self.slots.is_moving()
+    }
+
+    /// Whether its log says which slots it began with.
+    pub fn has_claimed_slots(&self) -> bool {
+        self.slots.look(|group| group.is_claimed())
+    }
+
+    /// Holds writes to some slots back until the result is dropped. Resolves when no such write is in flight.
+    pub async fn hold_writes(&self, slots: &SlotSet) -> WriteHold {
+        Box::new(self.batcher.hold_writes(slots).await)
+    }
+}
+
+/// Memory and expiry.
+impl Shard {
+    /// The error for a write that is refused because memory is full.
+    #[inline]
+    pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
+        let full = spec.flags.has(Flags::DENYOOM) && self.is_out_of_memory();
+        // Not `then_some`, which would make and drop a reply for every command.
+        if full { Some(keyspace::OUT_OF_MEMORY) } else { None }
+    }
+
+    /// Whether writes that take memory are refused.
+    pub fn is_out_of_memory(&self) -> bool {
+        is_full(&self.settings, &self.keyspace, 0)
+    }
+
+    /// Passes the settings to the parts that keep copies of them.
+    pub fn settings_changed(&self) {
+        let order = self.settings.eviction().map(|eviction| eviction.order);
+        self.keyspace.set_lfu(order == Some(keyspace::Order::LeastFrequentlyUsed));
+        self.keyspace.set_notification_classes(self.settings.events());
+        self.psync
+            .set_bytes_max(self.settings.output_limit(settings::OutputClass::Replica).hard_bytes);
+        // A lower `maxmemory` may require evictions.
+        self.batcher.wake();
+    }
+
+    /// Sets whether expired keys are deleted in the background.
+    pub fn set_active_expiry(&self, is_active: bool) {
+        self.has_active_expiry.store(is_active, Ordering::Relaxed);
+    }
+
+    /// Deletes no expired keys before this time, by [`uptime_ms`], as during CLIENT PAUSE.
+    pub fn pause_expiry(&self, until_ms: u64) {
+        self.expiry_paused_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn deletes_expired(&self) -> bool {
+        self.has_active_expiry.load(Ordering::Relaxed)
+            && uptime_ms() >= self.expiry_paused_until_ms.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,176 @@
+//! Puts a replica together, and starts its tasks and its services for peers.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use base::Supervisor;
+use base::random::random_u64;
+use keyspace::DATABASES_MAX;
+use metrics::Metrics;
+use raft::{Group, GroupOptions, Peers, Storage, StorageError};
+use settings::Settings;
+use tokio::runtime::Handle;
+use tonic::service::Routes;
+
+use crate::apply::{ShardMachine, SkippingMachine};
+use crate::client_events::{ClientNotifier, TrackingProgress};
+use crate::consistency::{self, ComparedReplica, ConsistencyService};
+use crate::long_commands::LongWorkHost;
+use crate::moving::{self, MigrateService, MigrationHost, MigrationShard};
+use crate::reading::Reader;
+use crate::replica_lag::ReplicaLag;
+use crate::scripts::{ClusterRules, ScriptServer, Scripts, ShardScriptHost};
+use crate::shard::Shard;
+use crate::slots::Slots;
+use crate::upkeep::{clock_check, expiry, free};
+
+/// What a replica is started with.
+pub struct ShardOptions {
+    /// Its Raft group, whose number is the shard's.
+    pub group: GroupOptions,
+    /// The node's data folder.
+    pub data_dir: PathBuf,
+    /// The node's settings.
+    pub settings: Arc<Settings>,
+    /// The node's measurements.
+    pub metrics: Arc<Metrics>,
+    /// Shared with the clients that cache keys.
+    pub tracking: Arc<TrackingProgress>,
+    /// Tells the node's clients what has changed.
+    pub notifier: Arc<dyn ClientNotifier>,
+}
+
+/// Why a replica did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Its log or its checkpoint cannot be used.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// A file in the data folder cannot be used.
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, io::Error),
+    /// The system has no more threads.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
+impl Shard {
+    /// Loads the data, and starts to replicate and to execute requests other than scripts.
+    pub async fn start(
+        options: ShardOptions,
+        storage: &Storage,
+        peers: &Peers,
+        tasks: &Supervisor,
+    ) -> Result<Arc<Shard>, StartError> {
+        let ShardOptions { group, data_dir, settings, metrics, tracking, notifier } = options;
+        // In a cluster the number of databases may change, so every replica has room for all.
+        let data = match group.standalone {
+            true => (settings.databases(), Slots::standalone()),
+            false => (DATABASES_MAX, Slots::clustered()),
+        };
+        let machine = ShardMachine::new(random_u64(), data, settings.clone(), metrics.clone());
+        let machine = Arc::new(ShardMachine { tracking, notifier, ..machine });
+        let keyspace = machine.keyspace.clone();
+        free::start(&keyspace, metrics.clone()).map_err(StartError::Thread)?;
+        if !group.standalone {
+            let host = LongWorkHost::default();
+            keyspace.run_long_work_by(move |kind, work| host.run(kind, work));
+        }
+        let skipping = SkippingMachine::open(machine.clone(), &data_dir, settings.skip_entry());
+        let skipping = skipping.map_err(|error| StartError::File(data_dir, error))?;
+        let group = Group::start(group, storage, Arc::new(skipping), peers).await?;
+        let reader = Reader::new(keyspace.clone(), machine.slots.clone(), metrics.clone());
+        let replica_lag = ReplicaLag::new(settings.clone(), group.clone(), Handle::current());
+        let shard = Shard {
+            id: group.id(),
+            group,
+            keyspace,
+            settings,
+            metrics,
+            batcher: machine.batcher.clone(),
+            reader: Arc::new(reader),
+            watches: machine.watches.clone(),
+            blocked: machine.blocked.clone(),
+            slots: machine.slots.clone(),
+            consistency: machine.consistency.clone(),
+            moving: Arc::default(),
+            psync: machine.psync.clone(),
+            tracking: machine.tracking.clone(),
+            replica_lag: Arc::new(replica_lag),
+            has_active_expiry: AtomicBool::new(true),
+            expiry_paused_until_ms: AtomicU64::new(0),
+        };
+        shard.start_requests(tasks);
+        Ok(Arc::new(shard))
+    }
+
+    fn start_requests(&self, tasks: &Supervisor) {
+        let Shard { group, blocked, keyspace, .. } = self;
+        self.batcher.start(group, tasks);
+        tasks.spawn(blocked.clone().follow_leadership(group.clone(), group.node()));
+        tasks.spawn(blocked.clone().run_timeouts());
+        let batcher = self.batcher.clone();
+        let wake = move || batcher.wake();
+        tasks.spawn(blocked.clone().run_due_checks(keyspace.clone(), group.clone(), wake));
+    }
+
+    /// Starts the thread for scripts. Until then, they are answered as if this node did not lead.
+    pub fn start_scripts(
+        &self,
+        server: Arc<dyn ScriptServer>,
+        cluster: Option<Arc<dyn ClusterRules>>,
+    ) -> Result<(), StartError> {
+        let data = (self.keyspace.clone(), self.slots.clone());
+        let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
+        let scripts = Scripts::start(host, self.metrics.clone()).map_err(StartError::Thread)?;
+        self.batcher.run_scripts(scripts);
+        Ok(())
+    }
+
+    /// Starts expiry and the check of the clocks. In a cluster, which has a `host`, also moves of slots and the
+    /// comparison of replicas.
+    pub fn start_upkeep(
+        self: &Arc<Shard>,
+        host: Option<Arc<dyn MigrationHost>>,
+        tasks: &Supervisor,
+    ) {
+        tasks.spawn(expiry::run(self.clone()));
+        tasks.spawn(clock_check::run(self.clone()));
+        let Some(host) = host else { return };
+        tasks.spawn(consistency::report_accesses(self.compared(), self.settings.clone()));
+        tasks.spawn(moving::run(self.migrating(), host, self.moving.clone()));
+        tasks.spawn(consistency::run(self.compared()));
+    }
+
+    /// Adds its gRPC services: for slots that move here, and for the comparison of replicas.
+    pub fn add_services(&self, routes: Routes) -> Routes {
+        routes
+            .add_service(MigrateService::server(self.migrating()))
+            .add_service(ConsistencyService::server(self.compared()))
+    }
+
+    fn compared(&self) -> ComparedReplica {
+        ComparedReplica {
+            identity: self.group.peers().identity().clone(),
+            peers: self.group.peers().clone(),
+            group: self.group.clone(),
+            keyspace: self.keyspace.clone(),
+            batcher: self.batcher.clone(),
+            consistency: self.consistency.clone(),
+        }
+    }
+
+    fn migrating(&self) -> MigrationShard {
+        MigrationShard {
+            identity: self.group.peers().identity().clone(),
+            peers: self.group.peers().clone(),
+            shard: self.id,
+            group: self.group.clone(),
+            slots: self.slots.clone(),
+            keyspace: self.keyspace.clone(),
+            settings: self.settings.clone(),
+        }
+    }
+}
