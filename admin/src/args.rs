@@ -10,13 +10,24 @@ use crate::error::{Error, Result};
 /// `ringfort admin`.
 #[derive(Clone, Debug, Args)]
 pub struct AdminArgs {
-    /// Peer address of any node of the cluster, or of several, separated by commas: the first that
-    /// answers is asked [default: 127.0.0.1:17000, then 127.0.0.1:16379 for read-only commands].
-    #[arg(long, value_name = "ADDR", value_delimiter = ',', global = true)]
+    /// Peer or client address of any node, or of several, separated by commas: the first that
+    /// answers is asked. A port alone is on this machine [default: $RINGFORT_NODE, or a running node
+    /// of `ringfort up`, or 127.0.0.1:16379 for read-only commands].
+    #[arg(long, value_name = "ADDR", value_delimiter = ',', global = true, value_parser = node_address)]
     pub(crate) node: Vec<cluster::Address>,
-    /// Folder with tls.crt, tls.key and ca.crt, if the cluster's nodes use TLS between each other.
+    /// Folder with tls.crt, tls.key and ca.crt, if the cluster's nodes use TLS between each other
+    /// [default: $RINGFORT_TLS_DIR].
     #[arg(long, value_name = "DIR", global = true)]
     pub(crate) tls_dir: Option<PathBuf>,
+    /// Take the addresses and the certificates from a node's configuration file.
+    #[arg(long, value_name = "FILE", global = true)]
+    pub config: Option<PathBuf>,
+    /// Take them from the folder of a `ringfort up`.
+    #[arg(long, value_name = "DIR", global = true)]
+    pub dir: Option<PathBuf>,
+    /// How to connect without `tls_dir`, according to a file.
+    #[arg(skip)]
+    pub(crate) wire: Option<tls::Wire>,
     /// Print JSON.
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -28,11 +39,11 @@ pub struct AdminArgs {
 /// What `ringfort admin` can do.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum AdminCommand {
-    /// Show shards, slots, leaders and the lag of each replica; exits with 1 if a shard has no
-    /// leader.
+    /// Show shards, slots, leaders and the lag of each replica, and which shards would stop at the
+    /// next failure; exits with 1 if a shard has no leader.
     Status,
-    /// Show commands a second, latency, hot keys, big keys and slow commands, live until Ctrl-C; once if the output
-    /// is not a terminal.
+    /// Show commands a second, latency, hot keys, big keys and slow commands, live until q or Ctrl-C; once if the
+    /// output is not a terminal.
     Top {
         /// Seconds between two views.
         #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
@@ -338,6 +349,17 @@ pub(crate) struct RestoreArgs {
     /// With a URL: how many shards are put together at the same time. Each takes a processor, and memory for its keys.
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) parallel: u16,
+}
+
+/// `host:port`, or a port of this machine.
+pub(crate) fn node_address(text: &str) -> Result<cluster::Address> {
+    if let Ok(port @ 1..) = text.parse::<u16>() {
+        return Ok(crate::discovery::local(port));
+    }
+    text.parse().map_err(|_| {
+        let text = text.escape_debug();
+        Error::Usage(format!("'{text}' is not an address: write host:port, such as 10.0.0.1:6379"))
+    })
 }
 
 /// A time between two repetitions: 10s, 5min, 1d.

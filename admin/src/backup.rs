@@ -17,6 +17,7 @@ use super::rdb_file::check;
 use super::survey;
 use crate::args::{AdminArgs, BackupArgs};
 use crate::error::{Error, Result};
+use crate::progress::Bar;
 
 /// Longest wait for the next piece of a backup.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -77,8 +78,9 @@ async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str
     }
     for &shard in &shards {
         let source = source(&before, shard, without_leader)?;
+        let bar = Bar::new(args.json, format!("backing up shard {shard}"));
         let Written { node, keys, bytes, left_out } =
-            back_up(source, &before, &temporary(shard), target).await?;
+            back_up(source, &before, &temporary(shard), target, bar).await?;
         if args.json {
             super::print_json(&serde_json::json!({
                 "shard": shard, "node": node, "keys": keys, "bytes": bytes,
@@ -148,7 +150,9 @@ async fn back_up(
     survey: &Survey,
     path: &Path,
     target: &str,
+    bar: Bar,
 ) -> Result<Written> {
+    let keys_expected = node.answer.as_ref().map_or(0, |status| status.keys);
     let mut admin = survey.connect(node).await?;
     let started = tokio::time::timeout(SILENCE_MAX, admin.backup(applied_min, target)).await;
     let started = started
@@ -169,12 +173,15 @@ async fn back_up(
             Some(piece) => {
                 file.write_all(&piece.data).map_err(write)?;
                 keys = piece.keys;
+                bar.set(keys, keys_expected);
                 bytes += piece.data.len() as u64;
                 piece.left_out.into_iter().for_each(|what| left_out.push(what));
             }
             None => break,
         }
     }
+    bar.set(0, 0);
+    bar.set_message(format!("verifying {}", path.display()));
     file.sync_all().map_err(write)?;
     let content = check(path)?;
     if let Some(damage) = content.damage {

@@ -1,7 +1,7 @@
 //! Requests changes from a running `ringfort up`, over a socket in its folder.
 //!
 //! ```text
-//! request, one line:   scale SHARDS | force-scale SHARDS | replicas COUNT | replace NODE
+//! request, one line:   scale SHARDS | force-scale SHARDS | replicas COUNT | replace NODE | restart
 //! answer, in lines:    say TEXT ... then one of: done, failed TEXT
 //! ```
 //!
@@ -17,6 +17,8 @@ use tokio::sync::mpsc;
 #[cfg(unix)]
 use crate::error::Error;
 use crate::error::Result;
+#[cfg(unix)]
+use crate::progress::Bar;
 
 /// Limit of a request. Valid ones are far shorter.
 #[cfg(unix)]
@@ -33,6 +35,8 @@ pub enum ClusterChange {
     Replicas(u32),
     /// Have a new node in place of this one.
     Replaced(u64),
+    /// Start the nodes that have died.
+    Restart,
 }
 
 #[cfg(unix)]
@@ -43,10 +47,14 @@ impl ClusterChange {
             ClusterChange::ShardsByForce(count) => format!("force-scale {count}\n"),
             ClusterChange::Replicas(count) => format!("replicas {count}\n"),
             ClusterChange::Replaced(node) => format!("replace {node}\n"),
+            ClusterChange::Restart => "restart\n".into(),
         }
     }
 
     fn read(line: &str) -> Option<ClusterChange> {
+        if line.trim() == "restart" {
+            return Some(ClusterChange::Restart);
+        }
         let (word, number) = line.trim().split_once(' ')?;
         match word {
             "scale" => number.parse().ok().map(ClusterChange::Shards),
@@ -91,17 +99,25 @@ impl Progress {
 /// Requests a change from the supervisor at this socket, and prints its progress. `None`: no supervisor listens
 /// there.
 #[cfg(unix)]
-pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Result<()>> {
+pub async fn request_change(
+    socket: &Path,
+    wanted: ClusterChange,
+    is_json: bool,
+) -> Option<Result<()>> {
     let mut stream = tokio::net::UnixStream::connect(socket).await.ok()?;
     let broke = |error: std::io::Error| Error::context("`ringfort up` does not answer", error);
     if let Err(error) = stream.write_all(wanted.line().as_bytes()).await {
         return Some(Err(broke(error)));
     }
+    let bar = Bar::new(is_json, "changing the cluster");
     let mut lines = BufReader::new(stream).lines();
     loop {
         match lines.next_line().await {
             Ok(Some(line)) => match line.split_once(' ') {
-                Some(("say", text)) => print_progress(text),
+                Some(("say", text)) => match read_slots_moved(text) {
+                    Some((done, total)) if bar.is_visible() => bar.set(done, total),
+                    _ => bar.suspend(|| print_progress(text)),
+                },
                 Some(("failed", why)) => return Some(Err(Error::Refused(why.to_owned()))),
                 _ if line == "done" => return Some(Ok(())),
                 _ => {
@@ -120,9 +136,24 @@ pub async fn request_change(socket: &Path, wanted: ClusterChange) -> Option<Resu
     }
 }
 
+/// The step that reports moving slots. A requester on a terminal shows it as a progress bar.
+pub fn slots_moved(done: u32, total: u32) -> String {
+    format!("{done} of {total} slots moved")
+}
+
+#[cfg(unix)]
+fn read_slots_moved(text: &str) -> Option<(u64, u64)> {
+    let (done, total) = text.strip_suffix(" slots moved")?.split_once(" of ")?;
+    Some((done.parse().ok()?, total.parse().ok()?))
+}
+
 /// Without Unix sockets no supervisor listens.
 #[cfg(not(unix))]
-pub async fn request_change(_socket: &Path, _wanted: ClusterChange) -> Option<Result<()>> {
+pub async fn request_change(
+    _socket: &Path,
+    _wanted: ClusterChange,
+    _is_json: bool,
+) -> Option<Result<()>> {
     None
 }
 
@@ -204,13 +235,22 @@ mod tests {
 
     #[test]
     fn requests_survive_encoding() {
-        for wanted in
-            [ClusterChange::Shards(4), ClusterChange::Replicas(5), ClusterChange::Replaced(77)]
-        {
+        for wanted in [
+            ClusterChange::Shards(4),
+            ClusterChange::Replicas(5),
+            ClusterChange::Replaced(77),
+            ClusterChange::Restart,
+        ] {
             assert_eq!(ClusterChange::read(&wanted.line()), Some(wanted));
         }
         for garbled in ["", "scale", "scale x", "burn 3", "replicas -1"] {
             assert_eq!(ClusterChange::read(garbled), None, "{garbled}");
         }
+    }
+
+    #[test]
+    fn only_the_step_about_slots_becomes_a_bar() {
+        assert_eq!(read_slots_moved(&slots_moved(5, 8192)), Some((5, 8192)));
+        assert_eq!(read_slots_moved("all slots have moved"), None);
     }
 }

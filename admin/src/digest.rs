@@ -13,6 +13,7 @@ use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
+use crate::progress::Bar;
 
 /// Attempts before a shard counts as not comparable because of writes.
 const ATTEMPTS_MAX: usize = 10;
@@ -54,9 +55,12 @@ struct ReplicaDigest {
 pub(super) async fn run(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
     let mut shards = Vec::new();
+    let bar = Bar::new(args.json, "comparing replicas");
     for shard in &survey.topology.shards {
+        bar.set(shards.len() as u64, survey.topology.shards.len() as u64);
         shards.push(compare_shard(&survey, shard.id).await);
     }
+    drop(bar);
     if args.json {
         print_json(&shards);
     } else {

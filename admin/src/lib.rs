@@ -11,39 +11,41 @@ mod certs;
 mod configuration;
 pub mod control;
 mod digest;
+mod discovery;
 mod error;
 mod evictions;
 mod import;
 mod legacy;
 mod moment;
 mod names;
+mod progress;
 mod rdb_file;
 mod replicas;
 mod restore;
 mod ring;
 mod scale;
+mod screen;
 mod status;
 mod table;
 mod top;
 mod upgrade;
 
 use cluster::Address;
-use cluster::admin::{Admin, AdminError};
+use cluster::admin::AdminError;
 use cluster::survey::Survey;
 use tls::{Credentials, Wire};
 
 pub use crate::args::AdminArgs;
 use crate::args::AdminCommand;
 use crate::control::ClusterChange;
+pub use crate::discovery::{Contacts, Location};
 pub use crate::error::Error;
 use crate::error::Result;
+use crate::progress::Bar;
 pub use crate::scale::{check_second_shard, is_spread};
 
-/// The peer addresses that are tried without --node: the first node of `ringfort up`, then a standalone node.
-const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];
-
 /// Runs one admin command.
-pub fn run(args: &AdminArgs) -> Result<()> {
+pub fn run(args: &AdminArgs, location: Location) -> Result<()> {
     exit_on_closed_pipe();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -51,8 +53,8 @@ pub fn run(args: &AdminArgs) -> Result<()> {
         .map_err(|error| Error::context("cannot start", error))?;
     runtime.block_on(async {
         match effect(&args.command) {
-            Some(effect) if args.node.is_empty() => execute(&find_node(args, effect).await?).await,
-            _ => execute(args).await,
+            Some(effect) => execute(&discovery::resolve(args, location, effect).await?).await,
+            None => execute(args).await,
         }
     })
 }
@@ -146,40 +148,6 @@ fn effect(command: &AdminCommand) -> Option<Effect> {
     }
 }
 
-/// Adds the node to ask, if the user named none: the first default address that answers.
-async fn find_node(args: &AdminArgs, effect: Effect) -> Result<AdminArgs> {
-    let wire = wire(args)?;
-    let mut errors = Vec::new();
-    for node in DEFAULT_NODES {
-        let node: Address = node.parse().expect("are addresses");
-        let answer = async { Admin::connect(&node, &wire).await?.status().await }.await;
-        match answer {
-            Ok(_) => {
-                if let Some(notice) = fallback_notice(&node, !errors.is_empty(), effect)? {
-                    eprintln!("{notice}");
-                }
-                return Ok(AdminArgs { node: vec![node], ..args.clone() });
-            }
-            Err(error) => errors.push(error.to_string()),
-        }
-    }
-    let hint = "name a node's peer address with --node";
-    Err(Error::Unavailable(format!("{}; {hint}{}", errors.join(", "), tls_hint(args))))
-}
-
-/// The notice about a node that was found without --node. If only the `second` address answers, the first node
-/// may be down, and the second may belong to another cluster. That one must not be changed by mistake.
-fn fallback_notice(node: &Address, second: bool, effect: Effect) -> Result<Option<String>> {
-    let first = DEFAULT_NODES[0];
-    match effect {
-        _ if !second => Ok(None),
-        Effect::Reads => Ok(Some(format!("no node answers at {first}: asking {node}"))),
-        Effect::Changes => Err(Error::Usage(format!(
-            "no node answers at {first}: to use the one at {node}, add --node {node}"
-        ))),
-    }
-}
-
 async fn status(args: &AdminArgs) -> Result<()> {
     let report = status::report(&survey(args).await?);
     if args.json {
@@ -250,7 +218,9 @@ async fn checkpoint(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
     let mut rows = Vec::new();
     let mut failed = None;
+    let bar = Bar::new(args.json, "writing checkpoints");
     for replica in survey.replicas() {
+        bar.set(rows.len() as u64, survey.replicas().len() as u64);
         let made = async { survey.connect(replica).await?.checkpoint().await }.await;
         match &made {
             Ok(index) => rows.push((replica.node_id, Some(*index))),
@@ -260,6 +230,7 @@ async fn checkpoint(args: &AdminArgs) -> Result<()> {
             }
         }
     }
+    drop(bar);
     if args.json {
         let nodes = rows
             .iter()
@@ -298,15 +269,15 @@ async fn first_answer<T>(
 fn wire(args: &AdminArgs) -> Result<Wire> {
     match &args.tls_dir {
         Some(dir) => Ok(Wire::Tls(Credentials::load(dir)?)),
-        None => Ok(Wire::Plain),
+        None => Ok(args.wire.clone().unwrap_or(Wire::Plain)),
     }
 }
 
 /// The end of an error about nodes that do not answer.
 fn tls_hint(args: &AdminArgs) -> &'static str {
-    match args.tls_dir {
-        Some(_) => "",
-        None => "; if the cluster's nodes use TLS, add --tls-dir",
+    match (&args.tls_dir, &args.wire) {
+        (None, None) => "; if the cluster's nodes use TLS, add --tls-dir",
+        _ => "",
     }
 }
 
@@ -331,16 +302,5 @@ mod tests {
         let args = AdminArgs { node: args.node[..1].to_vec(), ..args };
         let error = first_answer(&args, ask).await.unwrap_err().to_string();
         assert!(error.starts_with("a:1 is unreachable: down; "), "{error}");
-    }
-
-    #[test]
-    fn another_cluster_is_changed_only_with_an_explicit_node() {
-        let node = DEFAULT_NODES[1].parse().unwrap();
-        assert_eq!(fallback_notice(&node, false, Effect::Changes).unwrap(), None);
-        let notice = fallback_notice(&node, true, Effect::Reads).unwrap().unwrap();
-        assert_eq!(notice, "no node answers at 127.0.0.1:17000: asking 127.0.0.1:16379");
-        let refused = fallback_notice(&node, true, Effect::Changes).unwrap_err().to_string();
-        assert!(refused.ends_with("add --node 127.0.0.1:16379"), "{refused}");
-        assert_eq!(effect(&AdminCommand::BalanceLeaders), Some(Effect::Changes));
     }
 }

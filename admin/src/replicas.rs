@@ -14,6 +14,7 @@ use super::survey;
 use crate::args::AdminArgs;
 use crate::control::{self, ClusterChange};
 use crate::error::{Error, Result};
+use crate::progress::Bar;
 
 /// Interval at which to check whether a node was started.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,7 +25,8 @@ pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()
     let answers = survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok());
     let mut supervisors = answers.map(|answer| &answer.supervisor).filter(|path| !path.is_empty());
     if let Some(supervisor) = supervisors.next()
-        && let Some(outcome) = control::request_change(Path::new(supervisor), wanted).await
+        && let Some(outcome) =
+            control::request_change(Path::new(supervisor), wanted, args.json).await
     {
         return outcome;
     }
@@ -37,6 +39,7 @@ pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()
         ClusterChange::Shards(_) | ClusterChange::ShardsByForce(_) => {
             Err(Error::Usage("`ringfort admin scale` changes shards".into()))
         }
+        ClusterChange::Restart => Err(Error::Usage("`ringfort up` restarts its nodes".into())),
     }
 }
 
@@ -105,7 +108,9 @@ pub(super) async fn add(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+    let bar = Bar::new(args.json, format!("node {id} receives the data of shard {shard}"));
     admin.add_replica(id).await?;
+    drop(bar);
     println!("# node {id} has joined shard {shard} as a voter");
     Ok(())
 }

@@ -16,6 +16,7 @@ use super::rdb_file::{Content, Records, check};
 use super::survey;
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
+use crate::progress::Bar;
 
 /// Bytes of keys that are restored by one call, unless a single one has more.
 const BATCH_BYTES: usize = 1024 * 1024;
@@ -95,7 +96,10 @@ pub(super) async fn restore(
     configure: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     // All files are checked before anything is changed.
-    let contents = files.iter().map(|file| check(&file.path));
+    let contents = files.iter().map(|file| {
+        let _bar = Bar::new(args.json, format!("checking {}", file.path.display()));
+        check(&file.path)
+    });
     let contents: Vec<Content> = contents.collect::<Result<_, _>>()?;
     for (Part { path, .. }, content) in files.iter().zip(&contents) {
         expect_readable(path, content, options)?;
@@ -114,7 +118,10 @@ pub(super) async fn restore(
     let mut too_large = 0;
     for (file, content) in files.iter().zip(&contents) {
         let path = &file.path;
-        let tally = restore_file(&admin, file, options.replace).await?;
+        let bar = Bar::new(args.json, format!("restoring {}", path.display()));
+        let show = |keys| bar.set(keys, content.keys);
+        let tally = restore_file(&admin, file, options.replace, show).await?;
+        drop(bar);
         too_large += tally.too_large.count();
         if args.json {
             super::print_json(&serde_json::json!({
@@ -219,7 +226,13 @@ impl Tally {
     }
 }
 
-async fn restore_file(admin: &Admin, file: &Part, replace: bool) -> Result<Tally> {
+/// `show` gets the number of keys that are done, after each batch.
+async fn restore_file(
+    admin: &Admin,
+    file: &Part,
+    replace: bool,
+    show: impl Fn(u64),
+) -> Result<Tally> {
     let records = Records::open(&file.path)?;
     let batches = futures::stream::try_unfold(records, async |mut records| {
         let batch = batch(&mut records, &file.slots, replace)?;
@@ -238,6 +251,7 @@ async fn restore_file(admin: &Admin, file: &Part, replace: bool) -> Result<Tally
     let mut all = Tally::default();
     while let Some(tally) = answers.next().await {
         all.add(tally?);
+        show(all.restored + all.existing + all.expired);
     }
     Ok(all)
 }

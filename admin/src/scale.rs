@@ -14,6 +14,7 @@ use super::print_json;
 use super::survey;
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
+use crate::progress::Bar;
 
 /// Interval at which --wait checks the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -149,6 +150,7 @@ async fn follow(
     epoch: u64,
     wanted: Option<u32>,
 ) -> Result<()> {
+    let bar = Bar::new(args.json, "moving slots");
     let mut last_line = String::new();
     let mut last_answer = std::time::Instant::now();
     loop {
@@ -163,6 +165,7 @@ async fn follow(
                         "the slots did not all move: the change was cancelled".into(),
                     ));
                 }
+                drop(bar);
                 if !args.json {
                     println!("done");
                 }
@@ -172,7 +175,8 @@ async fn follow(
                 last_answer = std::time::Instant::now();
                 let moving = known.migration.as_ref().expect("was checked above");
                 let line = Progress::of(moving, unix_ms()).to_string();
-                if !args.json && line != last_line {
+                bar.set(moving.slots_done.into(), moving.slots.into());
+                if !args.json && !bar.is_visible() && line != last_line {
                     println!("{line}");
                     last_line = line;
                 }

@@ -41,6 +41,11 @@ pub(super) struct ShardReport {
     /// First and last.
     pub(super) ranges: Vec<(u32, u32)>,
     pub(super) leader: Option<u64>,
+    /// How many more voters may fail before the shard stops; `None` while it has no leader.
+    pub(super) failures_tolerated: Option<usize>,
+    /// Voters that do not answer.
+    #[serde(skip)]
+    voters_down: usize,
     pub(super) replicas: Vec<ReplicaReport>,
 }
 
@@ -92,7 +97,12 @@ pub(super) fn report(survey: &Survey) -> Report {
             .iter()
             .zip(nodes)
             .map(|(replica, node)| replica_report(replica, node, leader, survey));
+        let voters = leader.map(|leader| voters(survey, leader)).unwrap_or_default();
+        let voters_down = voters.iter().filter(|voter| voter.answer.is_err()).count();
+        let minority = voters.len().saturating_sub(1) / 2;
         ShardReport {
+            failures_tolerated: leader.map(|_| minority.saturating_sub(voters_down)),
+            voters_down,
             id: shard.id,
             weight: shard.weight,
             slots: shard.slots.iter().map(|range| range.last - range.first + 1).sum(),
@@ -110,6 +120,32 @@ pub(super) fn report(survey: &Survey) -> Report {
         shards: shards.collect(),
         differing_settings: differing_settings(survey),
     }
+}
+
+/// The voters of a leader's shard. A replica that is still joining does not count for the majority.
+fn voters<'a>(survey: &'a Survey, leader: &Surveyed) -> Vec<&'a Surveyed> {
+    let ids = leader.group().map(|group| &group.voters[..]).unwrap_or_default();
+    let votes = |node: &&Surveyed| ids.is_empty() || ids.contains(&node.node_id);
+    survey.nodes.iter().filter(|node| node.shard == leader.shard).filter(votes).collect()
+}
+
+/// Lines about the shards that work now, but would stop at the next failure.
+fn quorum_warnings(report: &Report) -> String {
+    if report.cluster_id == STANDALONE_CLUSTER_ID {
+        return String::new();
+    }
+    let at_risk = report.shards.iter().filter(|shard| shard.failures_tolerated == Some(0));
+    let (degraded, small): (Vec<_>, Vec<_>) = at_risk.partition(|shard| shard.voters_down > 0);
+    let line = |shards: Vec<&ShardReport>, rest: &str| {
+        let ids: Vec<String> = shards.iter().map(|shard| shard.id.to_string()).collect();
+        match &ids[..] {
+            [] => String::new(),
+            [id] => format!("shard {id} stops {rest}\n"),
+            _ => format!("shards {} stop {rest}\n", ids.join(", ")),
+        }
+    };
+    line(degraded, "if another replica fails: restart or replace the nodes that are down")
+        + &line(small, "if a replica fails: it takes three replicas to survive that")
 }
 
 fn differing_settings(survey: &Survey) -> DifferingSettings {
@@ -233,9 +269,10 @@ pub(super) fn render(report: &Report) -> String {
     let led = report.shards.iter().filter(|shard| shard.leader.is_some()).count();
     let moving = report.migration.as_ref().map_or_else(String::new, |moving| format!("{moving}\n"));
     let differences = differences(&report.differing_settings);
+    let warnings = quorum_warnings(report);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
-         Ringfort {}, feature level {}\n{moving}{differences}\n{}",
+         Ringfort {}, feature level {}\n{warnings}{moving}{differences}\n{}",
         report.cluster_id,
         report.epoch,
         versions.join(" and "),
@@ -361,5 +398,22 @@ mod tests {
         survey.nodes[0].answer.as_mut().unwrap().group.as_mut().unwrap().term = 2;
         assert_eq!(survey.leader(0).unwrap().node_id, 2);
         assert!(survey.leader(1).is_none());
+    }
+
+    #[test]
+    fn a_shard_that_would_stop_at_the_next_failure_is_named() {
+        let mut survey = troubled();
+        let warnings = |survey: &Survey| quorum_warnings(&report(survey));
+        assert!(warnings(&survey).starts_with("shard 0 stops if another replica fails"));
+
+        // The dead node is only joining, so two voters remain.
+        survey.nodes[1].answer.as_mut().unwrap().group.as_mut().unwrap().voters = vec![1, 2];
+        assert!(warnings(&survey).starts_with("shard 0 stops if a replica fails"));
+
+        survey.nodes[1] = node(0, 2, Some(2), 1000);
+        survey.nodes[2] = node(0, 3, Some(2), 1000);
+        assert_eq!(warnings(&survey), "");
+        let tolerated = report(&survey).shards.into_iter().map(|shard| shard.failures_tolerated);
+        assert_eq!(tolerated.collect::<Vec<_>>(), [Some(1), None]);
     }
 }

@@ -1,9 +1,9 @@
 //! `ringfort admin top`: what the cluster does right now, and which keys it does it for.
 //!
-//! On a terminal it is shown anew every few seconds; into a file or a pipe it is printed once.
+//! On a terminal it refreshes every few seconds until `q`; into a file or a pipe it is printed once.
 
 use std::fmt::Write as _;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use base::unix_ms;
@@ -16,17 +16,10 @@ use super::table::aligned;
 use super::{first_answer, print_json, wire};
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
+use crate::screen::{self, Screen};
 
 /// Keys and commands in each list.
 const SHOWN_MAX: usize = 8;
-
-/// Terminal codes: another screen without a cursor, and back; to the top left; the rest of a line and of the screen
-/// is empty.
-const OPEN: &str = "\x1b[?1049h\x1b[?25l";
-const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
-const HOME: &str = "\x1b[H";
-const CLEAR_LINE: &str = "\x1b[K";
-const CLEAR_BELOW: &str = "\x1b[J";
 
 pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<()> {
     let connections = Connections::default();
@@ -41,12 +34,13 @@ pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<()> {
     }
     // An error before the first view is printed as those of other commands are.
     let mut text = render(&view(args, &connections).await?);
-    print!("{OPEN}");
+    let quit_signal = screen::quit_signal()?;
+    let screen = Screen::open();
     let mut ticks = tokio::time::interval(Duration::from_secs(seconds));
     ticks.tick().await;
     let refreshing = async {
         loop {
-            show(&text)?;
+            screen.show(&text)?;
             ticks.tick().await;
             text = match view(args, &connections).await {
                 Ok(view) => render(&view),
@@ -54,14 +48,13 @@ pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<()> {
             };
         }
     };
-    // Ctrl-C also ends the wait for a node that does not answer.
-    let ended = tokio::select! {
+    // A key or a signal also ends the wait for a node that does not answer.
+    tokio::select! {
         biased;
-        interrupted = tokio::signal::ctrl_c() => interrupted,
+        () = quit_signal => Ok(()),
+        () = screen::quit_key() => Ok(()),
         failed = refreshing => failed,
-    };
-    print!("{CLOSE}");
-    Ok(ended.and(io::stdout().flush())?)
+    }
 }
 
 /// Asks the given node for the topology, then every node for what it measures.
@@ -72,26 +65,6 @@ async fn view(args: &AdminArgs, connections: &Connections) -> Result<ClusterView
     let topology =
         status.topology.ok_or_else(|| Error::Protocol("the answer has no topology".into()))?;
     Ok(ClusterView::of(topology, connections, &wire, None, unix_ms).await)
-}
-
-/// Replaces the text on the screen, without a moment in which it is empty.
-fn show(text: &str) -> io::Result<()> {
-    let lines: Vec<&str> = text.lines().take(rows().saturating_sub(1)).collect();
-    let mut out = io::stdout().lock();
-    write!(out, "{HOME}{}{CLEAR_LINE}\n{CLEAR_BELOW}", lines.join(&format!("{CLEAR_LINE}\n")))?;
-    out.flush()
-}
-
-/// The terminal's height; the highest number if it is not known.
-fn rows() -> usize {
-    #[cfg(unix)]
-    {
-        rustix::termios::tcgetwinsize(io::stdout()).map_or(usize::MAX, |size| size.ws_row.into())
-    }
-    #[cfg(not(unix))]
-    {
-        usize::MAX
-    }
 }
 
 fn json(view: &ClusterView) -> serde_json::Value {

@@ -8,6 +8,7 @@ use super::{OpenBackup, shown_span};
 use crate::args::{AdminArgs, BackupsArgs};
 use crate::error::{Error, Result};
 use crate::moment::shown;
+use crate::progress::Bar;
 use crate::table::aligned;
 
 /// Concurrent reads. Most objects are so small that latency dominates.
@@ -18,7 +19,11 @@ const ATTEMPTS_MAX: usize = 5;
 /// Runs the command.
 pub(crate) async fn list(args: &AdminArgs, options: &BackupsArgs) -> Result<()> {
     let mut existing = OpenBackup::open(&options.address, options.key_file.as_deref()).await?;
-    let mut faults = if options.verify { verify(&mut existing).await? } else { Vec::new() };
+    let mut faults = Vec::new();
+    if options.verify {
+        let _bar = Bar::new(args.json, "reading and replaying the backup");
+        faults = verify(&mut existing).await?;
+    }
     let catalog = &existing.listing.catalog;
     let moments: Vec<Span> =
         catalog.moments().values().flat_map(|times| times.spans().to_vec()).collect();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::checkpoints::UploadProgress;
 use crate::error::{Error, Result};
 use crate::moment::shown;
+use crate::progress::Bar;
 
 /// How far a backup is.
 pub(super) struct Report {
@@ -41,8 +42,17 @@ impl Report {
         }
     }
 
+    /// Updates the bar, or prints a line where there is none.
+    pub(super) fn show_upload(&self, upload: &UploadProgress, bar: &Bar) {
+        if bar.is_visible() {
+            bar.set(upload.done.load(Ordering::Relaxed), upload.bytes.load(Ordering::Relaxed));
+        } else {
+            self.print_upload(upload);
+        }
+    }
+
     /// Prints how much of the checkpoints is stored. What has not changed counts as read.
-    pub(super) fn print_upload(&self, upload: &UploadProgress) {
+    fn print_upload(&self, upload: &UploadProgress) {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let bytes = load(&upload.bytes);
         // The stream is larger than the data, because of its framing.

@@ -20,6 +20,7 @@ use super::{OpenBackup, shown_span};
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
 use crate::moment::shown;
+use crate::progress::Bar;
 use crate::restore::{self as files, Part, RestoreOptions};
 use crate::{configuration, survey};
 
@@ -201,11 +202,13 @@ impl Restore<'_> {
             (BTreeMap::new(), plan(&self.existing.listing.catalog, at_ms)?.shards);
         loop {
             plans.retain(|plan| !replayed.contains_key(&plan.timeline.shard));
+            let bar = Bar::new(self.is_json, "replaying the backup");
             let replays = plans.iter().map(async |plan| {
-                (plan.timeline.shard, self.replay_one(plan, at_ms, earlier).await)
+                (plan.timeline.shard, self.replay_one(plan, at_ms, earlier, &bar).await)
             });
             let results: Vec<_> =
                 futures::stream::iter(replays).buffer_unordered(self.parallel).collect().await;
+            drop(bar);
             let mut failed = None;
             for (shard, result) in results {
                 match result {
@@ -238,6 +241,7 @@ impl Restore<'_> {
         plan: &Plan,
         at_ms: u64,
         earlier: usize,
+        bar: &Bar,
     ) -> Result<Replayed, ArchiveError> {
         let shard = plan.timeline.shard;
         let replay =
@@ -252,7 +256,7 @@ impl Restore<'_> {
             .expect("writing a file does not panic")
             .map_err(|error| ArchiveError::Refused(error.to_string()))?;
         if !self.is_json {
-            println!("shard {shard}: replayed up to entry {index}");
+            bar.suspend(|| println!("shard {shard}: replayed up to entry {index}"));
         }
         Ok(Replayed { path, slots, outgoing })
     }

@@ -18,7 +18,6 @@ mod state;
 mod target;
 
 use std::cell::{Cell, RefCell};
-use std::io::IsTerminal as _;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
@@ -182,7 +181,7 @@ async fn import_all(
             master::run(import, index, endpoint, from, &spool, status).await
         });
     }
-    let mut display = report::ProgressDisplay::new(std::io::stdout().is_terminal(), json);
+    let mut display = report::ProgressDisplay::new(json);
     let mut ticks = tokio::time::interval(STATE_INTERVAL);
     let (mut ended, mut evictions) =
         (Vec::new(), std::pin::pin!(watch_evictions(before, &target, &state)));

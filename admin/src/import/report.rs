@@ -1,7 +1,6 @@
 //! What `ringfort admin import` prints.
 
 use std::fmt::{self, Write as _};
-use std::io::Write as _;
 use std::ops::Add as _;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -15,13 +14,15 @@ use super::master::{Status, Switched};
 use super::state::ImportState;
 use super::target::Target;
 use crate::args::ImportArgs;
+use crate::progress::Bar;
 
 /// Interval of the lines if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Shows how far an import is: in one line that is replaced, or in lines from time to time, as text or JSON.
+/// Shows how far an import is: as a progress bar, or in lines from time to time, as text or JSON.
 pub(super) struct ProgressDisplay {
-    is_terminal: bool,
+    /// `None` before the first report and after the last.
+    bar: Option<Bar>,
     is_json: bool,
     shown_at: Option<Instant>,
     writes: u64,
@@ -53,14 +54,14 @@ struct ProgressReport {
 }
 
 impl ProgressDisplay {
-    pub(super) fn new(is_terminal: bool, is_json: bool) -> ProgressDisplay {
-        let is_terminal = is_terminal && !is_json;
-        ProgressDisplay { is_terminal, is_json, shown_at: None, writes: 0, last: String::new() }
+    pub(super) fn new(is_json: bool) -> ProgressDisplay {
+        ProgressDisplay { bar: None, is_json, shown_at: None, writes: 0, last: String::new() }
     }
 
     /// Prints the state if it is time to.
     pub(super) fn show(&mut self, statuses: &[Rc<Status>], target: &Target, state: &ImportState) {
-        let interval = if self.is_terminal { Duration::ZERO } else { LINE_INTERVAL };
+        let bar = self.bar.get_or_insert_with(|| Bar::new(self.is_json, ""));
+        let interval = if bar.is_visible() { Duration::ZERO } else { LINE_INTERVAL };
         let elapsed = self.shown_at.map(|at| at.elapsed());
         if elapsed.is_some_and(|elapsed| elapsed < interval) {
             return;
@@ -75,19 +76,19 @@ impl ProgressDisplay {
             true => serde_json::to_string(&report).expect("it is plain data"),
             false => report.to_string(),
         };
-        if self.is_terminal {
-            print!("\r\x1b[K{line}");
-            let _ = std::io::stdout().flush();
+        if bar.is_visible() {
+            bar.set(report.keys, if report.is_following { 0 } else { report.keys_total });
+            bar.set_message(&line);
         } else if line != self.last {
             println!("{line}");
         }
         self.last = line;
     }
 
-    /// Ends the line that was replaced.
+    /// Replaces the bar by its last message.
     pub(super) fn end(&mut self) {
-        if self.is_terminal && !std::mem::take(&mut self.last).is_empty() {
-            println!();
+        if self.bar.take().is_some_and(|bar| bar.is_visible()) {
+            println!("{}", std::mem::take(&mut self.last));
         }
     }
 }

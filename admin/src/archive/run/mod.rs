@@ -25,6 +25,7 @@ use super::report::Report;
 use super::{millis, open};
 use crate::args::{AdminArgs, ArchiveArgs};
 use crate::error::{Error, Result};
+use crate::progress::{Bar, TICK_INTERVAL};
 
 /// How long a one-time backup retries while a shard or the storage is unreachable.
 const ONCE_RETRY_MAX: Duration = Duration::from_secs(180);
@@ -152,14 +153,13 @@ impl Backup<'_> {
                 _ => {}
             }
             while !self.checkpoints.is_empty() {
-                match tokio::time::timeout(PROGRESS_INTERVAL, self.checkpoint_ended()).await {
-                    Ok(Ok(())) => worked_at = Instant::now(),
-                    Ok(Err(why)) if failures + 1 >= CHECKPOINT_ATTEMPTS_MAX => return Err(why),
-                    Ok(Err(why)) => {
+                match self.wait_for_checkpoint().await {
+                    Ok(()) => worked_at = Instant::now(),
+                    Err(why) if failures + 1 >= CHECKPOINT_ATTEMPTS_MAX => return Err(why),
+                    Err(why) => {
                         eprintln!("{why}; trying again");
                         failures += 1;
                     }
-                    Err(_) => self.report().print_upload(&self.upload),
                 }
             }
         }
@@ -167,6 +167,18 @@ impl Backup<'_> {
         let report = self.report();
         report.print();
         self.options.report.as_ref().map_or(Ok(()), |path| report.write(path, compacted.bytes))
+    }
+
+    /// Waits for the next checkpoint that ends, and shows the progress of all uploads meanwhile.
+    async fn wait_for_checkpoint(&mut self) -> Result<()> {
+        let bar = Bar::new(self.is_json, "storing checkpoints");
+        let interval = if bar.is_visible() { TICK_INTERVAL } else { PROGRESS_INTERVAL };
+        loop {
+            match tokio::time::timeout(interval, self.checkpoint_ended()).await {
+                Ok(ended) => return ended,
+                Err(_) => self.report().show_upload(&self.upload, &bar),
+            }
+        }
     }
 
     /// Stores every write soon after it was committed, until the process is ended.
