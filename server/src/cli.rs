@@ -1,12 +1,17 @@
-//! The command line; what each command does is in the module of its name.
+//! The command line: its definition, hints for mistakes, completions and manual pages. What the other commands do
+//! is in the modules of their names.
 
 use std::ffi::OsString;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use admin::AdminArgs;
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use admin::{AdminArgs, Contacts, Location};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser, Subcommand};
+use tls::Wire;
 
-use crate::config::ServeArgs;
+use crate::config::{Config, ConfigError, ServeArgs};
+use crate::up::{self, UP_DIR, UpArgs, UpError};
 
 /// Ringfort: a datastore for Redis Cluster clients that does not lose acknowledged writes.
 ///
@@ -38,15 +43,33 @@ pub(crate) enum Command {
     /// PORT` when every shard has a leader. Ctrl-C stops all nodes. Started again with the same
     /// folder, the cluster continues with its data. With a different number of shards or replicas
     /// it is resized online, whether it is running already or not; an added node listens on port +
-    /// its id - 1.
+    /// its id - 1. It asks before it shrinks a cluster.
+    ///
+    /// A node that dies stays down, and the others keep running. Run `ringfort up` again, in another
+    /// terminal, to restart dead nodes.
     Up(UpArgs),
     /// Inspect and change a cluster.
     Admin(AdminArgs),
+    /// Print the completion script for a shell.
+    ///
+    /// For bash, add this line to ~/.bashrc: source <(ringfort completions bash)
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages of all commands into a folder.
+    Manpages {
+        /// The folder, such as ~/.local/share/man/man1; it is created if necessary.
+        dir: PathBuf,
+    },
 }
 
 /// The command that the arguments ask for. Prints help and errors, and ends the process after them.
 pub(crate) fn command() -> Command {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if let Some(hint) = hint(&arguments) {
+        clap::Error::raw(ErrorKind::UnknownArgument, format!("{hint}\n")).exit();
+    }
     if is_for_redis_server(&arguments) {
         return Command::Serve(ServeArgs::of_redis_server(&arguments));
     }
@@ -58,12 +81,60 @@ pub(crate) fn command() -> Command {
     parsed.command.unwrap_or_default()
 }
 
+/// The remedy for a command or flag that exists, but elsewhere. Clap suggests only similar names on one level.
+fn hint(arguments: &[OsString]) -> Option<String> {
+    let first = arguments.first()?.to_str()?;
+    if first == "serve" {
+        let error = Cli::try_parse_from([&["ringfort".into()], arguments].concat()).err()?;
+        let flag = error.get(clap::error::ContextKind::InvalidArg)?.to_string();
+        let is_unknown = error.kind() == ErrorKind::UnknownArgument;
+        return setting_hint(flag.strip_prefix("--").filter(|_| is_unknown)?);
+    }
+    if !first.starts_with("--") && is_for_redis_server(arguments) {
+        return None;
+    }
+    let is_admin = |root: clap::Command| {
+        root.find_subcommand("admin").is_some_and(|admin| admin.find_subcommand(first).is_some())
+    };
+    let remedy = match first.split('=').next()? {
+        "version" => "run `ringfort --version`".to_owned(),
+        "start" | "run" => {
+            "run `ringfort serve` for one node, or `ringfort up` for a cluster".into()
+        }
+        "stop" | "down" => "stop `ringfort serve` or `ringfort up` with Ctrl-C or SIGTERM".into(),
+        flag @ ("--config" | "--set" | "--await-place") => {
+            return Some(format!("{flag} needs a command: run `ringfort serve {flag}`"));
+        }
+        flag @ ("--shards" | "--replicas") => {
+            return Some(format!("{flag} needs a command: run `ringfort up {flag}`"));
+        }
+        _ if is_admin(Cli::command()) => format!("run `ringfort admin {first}`"),
+        _ => return None,
+    };
+    Some(format!("there is no command '{first}': {remedy}"))
+}
+
+/// The remedy for a flag of redis-server after `serve`. It is not simply accepted, since the arguments of
+/// redis-server also bring its defaults, such as listening on all addresses.
+fn setting_hint(name: &str) -> Option<String> {
+    let name = settings::Settings::names_of(name).last()?;
+    let own = match name {
+        "port" | "bind" => "--listen IP:PORT".to_owned(),
+        "dir" => "--data-dir DIR".to_owned(),
+        _ => format!("--set {name}=VALUE"),
+    };
+    Some(format!(
+        "`ringfort serve` has no --{name}: use {own}, or leave out `serve` to pass the arguments of \
+         redis-server"
+    ))
+}
+
 /// Whether these are arguments of redis-server: a configuration file, `-`, or `--name value`.
 fn is_for_redis_server(arguments: &[OsString]) -> bool {
     let Some(first) = arguments.first() else { return false };
-    let word = first.to_string_lossy();
+    let (word, path) = (first.to_string_lossy(), Path::new(first));
     // Clap helps with a misspelt command.
-    let is_file = || word.contains(['.', '/']) || Path::new(first).exists();
+    let is_file = || word.contains(['.', '/']) || (path.exists() && !path.is_dir());
     let is_command = || Cli::command().find_subcommand(&*word).is_some() || word == "help";
     match &*word {
         "-" => true,
@@ -74,44 +145,80 @@ fn is_for_redis_server(arguments: &[OsString]) -> bool {
     }
 }
 
+/// Prints a shell's completion script.
+pub(crate) fn print_completions(shell: clap_complete::Shell) -> Result<(), CliError> {
+    // clap_complete panics if it cannot write, so it gets a buffer.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "ringfort", &mut script);
+    match io::stdout().write_all(&script) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::Print(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Writes a manual page for each command.
+pub(crate) fn write_manpages(dir: &Path) -> Result<(), CliError> {
+    std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(Cli::command(), dir))
+        .map_err(|source| CliError::Write { dir: dir.to_owned(), source })
+}
+
+/// Runs `ringfort admin`, after reading the files that say where its cluster is.
+pub(crate) fn run_admin(args: &AdminArgs) -> Result<(), CliError> {
+    let location = match (&args.config, &args.dir) {
+        (Some(_), Some(_)) => return Err(CliError::TwoLocations),
+        (Some(file), None) => Location::Named(node_contacts(file)?),
+        (None, Some(dir)) => Location::Named(up::contacts(dir)?),
+        (None, None) => up::contacts(Path::new(UP_DIR)).map_or(Location::Unknown, Location::Nearby),
+    };
+    Ok(admin::run(args, location)?)
+}
+
+/// The node of a configuration file, followed by the other nodes that the file lists.
+fn node_contacts(file: &Path) -> Result<Contacts, CliError> {
+    let config =
+        Config::load(&ServeArgs { config: Some(file.to_owned()), ..ServeArgs::default() }, crate::commands::catalog())?;
+    let listen = config.peer_listen.ok_or_else(|| CliError::NoPeerPort(file.to_owned()))?;
+    let mut nodes = Vec::new();
+    if let Some(cluster) = &config.cluster {
+        // Not the listen address: with a file from another machine, that could be an unrelated local node.
+        let mut replicas: Vec<_> =
+            cluster.shards.iter().flat_map(|shard| &shard.replicas).collect();
+        replicas.sort_by_key(|replica| replica.node_id != cluster.node_id);
+        nodes.extend(replicas.iter().map(|replica| replica.peer.clone()));
+        nodes.extend(cluster.join.iter().map(|seed| seed.peer.clone()));
+    } else {
+        let ip = if listen.ip().is_unspecified() { [127, 0, 0, 1].into() } else { listen.ip() };
+        nodes.push(cluster::Address { host: ip.to_string(), port: listen.port() });
+    }
+    let credentials = config.tls.filter(|_| config.settings.tls_cluster());
+    Ok(Contacts { nodes, wire: credentials.map_or(Wire::Plain, Wire::Tls) })
+}
+
+/// Why one of this module's commands failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CliError {
+    #[error("--config and --dir both name a cluster: leave out one of them")]
+    TwoLocations,
+    #[error("the node of {} has no peer port, which `ringfort admin` needs: set peer-listen", .0.display())]
+    NoPeerPort(PathBuf),
+    #[error("cannot write into {}: {source}", dir.display())]
+    Write { dir: PathBuf, source: io::Error },
+    #[error("cannot print: {0}")]
+    Print(io::Error),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Up(#[from] UpError),
+    #[error(transparent)]
+    Admin(#[from] admin::Error),
+}
+
 impl Default for Command {
     fn default() -> Command {
         Command::Serve(ServeArgs::default())
     }
 }
-
-/// `ringfort up`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct UpArgs {
-    /// Create one shard whose nodes answer as a single Redis does, for programs that know no cluster.
-    #[arg(long)]
-    pub(crate) single_redis: bool,
-    /// Number of shards [default: as in the folder, or 3; 1 with --single-redis].
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
-    pub(crate) shards: Option<u32>,
-    /// Replicas per shard, of which a majority must be running [default: as in the folder, or 3].
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=9))]
-    pub(crate) replicas: Option<u32>,
-    /// Client port of the first node [default: as in the folder, or 7000].
-    #[arg(long)]
-    pub(crate) port: Option<u16>,
-    /// Folder for the nodes' configuration, data and logs.
-    #[arg(long, value_name = "DIR", default_value = "ringfort-up")]
-    pub(crate) dir: PathBuf,
-    /// Configuration file whose [settings] every node gets when the cluster is created.
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Encrypt connections; takes effect when the cluster is created. DIR/tls has what clients and
-    /// `ringfort admin --tls-dir` need.
-    #[arg(long)]
-    pub(crate) tls: bool,
-    /// Add a second shard although clients use several slots in one command. Such commands then fail with CROSSSLOT.
-    #[arg(long, requires = "shards")]
-    pub(crate) force: bool,
-}
-
-/// Default client port of a new cluster's first node.
-pub(crate) const UP_PORT: u16 = 7000;
 
 #[cfg(test)]
 mod tests {
@@ -178,5 +285,46 @@ mod tests {
             panic!("not serve");
         };
         assert_eq!(serve.set, ["a=1", "a=2"]);
+    }
+
+    #[test]
+    fn a_command_or_flag_in_the_wrong_position_gets_its_remedy() {
+        let hint = |line: &str| hint(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        for (line, remedy) in [
+            ("status", "run `ringfort admin status`"),
+            ("backup folder", "run `ringfort admin backup`"),
+            ("version", "run `ringfort --version`"),
+            ("--shards 3", "run `ringfort up --shards`"),
+            ("--config=a.toml", "run `ringfort serve --config`"),
+            ("serve --port 6380", "use --listen IP:PORT"),
+            ("serve --requirepass=hunter2", "use --set requirepass=VALUE"),
+        ] {
+            let hint = hint(line).unwrap_or_default();
+            assert!(hint.contains(remedy) && !hint.contains("hunter2"), "{line}: {hint}");
+        }
+        for line in
+            ["serve", "serve --lisen x", "serve --help", "up", "help", "--port 1", "./status"]
+        {
+            assert_eq!(hint(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_mistyped_command_gets_a_suggestion() {
+        for (line, meant) in [("ringfort sevre", "'serve'"), ("ringfort admin stauts", "'status'")]
+        {
+            let error = Cli::try_parse_from(line.split(' ')).unwrap_err().to_string();
+            assert!(error.contains(meant), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_standalone_node_that_listens_everywhere_is_asked_on_this_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("node.toml");
+        std::fs::write(&file, "peer-listen = \"0.0.0.0:4321\"\n").unwrap();
+        let Contacts { nodes, wire } = node_contacts(&file).unwrap();
+        assert_eq!(nodes, ["127.0.0.1:4321".parse().unwrap()]);
+        assert!(matches!(wire, Wire::Plain));
     }
 }

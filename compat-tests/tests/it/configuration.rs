@@ -153,7 +153,8 @@ fn a_wrong_line_on_standard_input_is_named_without_its_secret() {
     node.stdin.take().expect("a pipe").write_all(b"timeout 5\nrequirepas secret\n").unwrap();
     let output = node.wait_with_output().expect("it ends");
     let text = String::from_utf8_lossy(&output.stderr);
-    let wanted = "ringfort: standard input, line 2: 'requirepas ...': Bad directive or wrong number of arguments\n";
+    let wanted = "ringfort: standard input, line 2: 'requirepas ...': Bad directive or wrong number of arguments: \
+                  did you mean 'requirepass'?\n";
     assert_eq!((output.status.success(), &*text), (false, wanted));
 }
 

@@ -96,6 +96,23 @@ fn ctrl_c_ends_top_while_its_node_does_not_answer() {
 }
 
 #[test]
+fn q_ends_top_and_restores_the_terminal() {
+    let node = Standalone::start(&[]);
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    // Types `q` once `script` has recorded the first view.
+    let typist = r#"(until grep -qs 'have a leader' screen; do sleep 0.05; done; printf q) |
+        script -qefc "$LINE" screen"#;
+    let line = r#"stty rows 24 cols 40; modes=$(stty -g)
+        "$RINGFORT" admin --node "$PORT" top && test "$modes" = "$(stty -g)""#;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", typist]).current_dir(dir.path()).env("SHELL", "/bin/sh").env("LINE", line);
+    shell.env("RINGFORT", standalone::program()).env("PORT", node.port.to_string());
+    let mut top = Process::start("top", &mut shell, dir.path());
+    assert!(wait::until("top to end", LIMIT, || top.exit_status()).success(), "{}", top.log());
+    assert!(top.log().contains("…\x1b[K"), "lines are cut: {}", top.log());
+}
+
+#[test]
 fn large_keys_and_types_are_counted_without_a_scan() {
     let node = Standalone::start(&["fsync=no"]);
     let mut client = node.client();

@@ -6,15 +6,17 @@
 use std::future::Future;
 use std::time::Duration;
 
-use admin::control::{ClusterChange, Progress};
+use admin::control::{self, ClusterChange, Progress};
 use admin::{check_second_shard, is_spread};
+use base::Backoff;
 use cluster::admin::proto::{self, StatusResponse};
 use cluster::admin::{Admin, AdminError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::Supervisor;
+use super::error::{Result, UpError};
 use super::layout::NodeLayout;
+use super::{Supervisor, restart};
 
 /// How long new nodes may take to start and to form their group.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,6 +28,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Attempts at a step that conflicts with another change.
 const ATTEMPTS_MAX: usize = 5;
+/// Longest backoff between those attempts: about one election.
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Carries out changes of the cluster.
 pub(super) struct Changer<'a> {
@@ -34,8 +38,14 @@ pub(super) struct Changer<'a> {
 }
 
 impl Changer<'_> {
-    pub(super) async fn carry_out(&self, wanted: ClusterChange) -> Result<(), String> {
+    pub(super) async fn carry_out(&self, wanted: ClusterChange) -> Result<()> {
+        // A restart needs no lock: a change in progress may be waiting for the dead nodes.
+        let lock = (wanted != ClusterChange::Restart).then(|| self.supervisor.changing.try_lock());
+        let _lock = lock.transpose().map_err(|_| {
+            UpError::Unavailable("another change is in progress: wait until it has finished".into())
+        })?;
         match wanted {
+            ClusterChange::Restart => restart::run(self.supervisor, &self.progress).await,
             ClusterChange::Shards(count) => self.shards(count, false).await,
             ClusterChange::ShardsByForce(count) => self.shards(count, true).await,
             ClusterChange::Replicas(count) => self.replicas(count).await,
@@ -48,9 +58,9 @@ impl Changer<'_> {
         let _ = self.progress.send(Progress::Step(text)).await;
     }
 
-    async fn replicas(&self, count: u32) -> Result<(), String> {
+    async fn replicas(&self, count: u32) -> Result<()> {
         if !(1..=9).contains(&count) {
-            return Err("a shard has 1 to 9 replicas".into());
+            return Err(UpError::Usage("a shard has 1 to 9 replicas".into()));
         }
         let shards: Vec<u32> = self.topology().await?.shards.iter().map(|shard| shard.id).collect();
         for shard in shards {
@@ -72,11 +82,11 @@ impl Changer<'_> {
         self.supervisor.layout.borrow_mut().resize(shards, count)
     }
 
-    async fn replace(&self, old: u64) -> Result<(), String> {
+    async fn replace(&self, old: u64) -> Result<()> {
         let topology = self.topology().await?;
         let of = |shard: &&proto::Shard| shard.replicas.iter().any(|one| one.node_id == old);
         let Some(shard) = topology.shards.iter().find(of) else {
-            return Err(format!("there is no node {old}"));
+            return Err(UpError::Usage(format!("there is no node {old}")));
         };
         let (id, before) = (shard.id, shard.replicas.len());
         let (_, count) = self.supervisor.layout.borrow().size();
@@ -89,14 +99,14 @@ impl Changer<'_> {
         self.leave(id, old).await
     }
 
-    async fn shards(&self, count: u32, force: bool) -> Result<(), String> {
+    async fn shards(&self, count: u32, force: bool) -> Result<()> {
         if count == 0 {
-            return Err("a cluster has at least one shard".into());
+            return Err(UpError::Usage("a cluster has at least one shard".into()));
         }
         let (_, replicas) = self.supervisor.layout.borrow().size();
         let topology = self.topology().await?;
         if !force {
-            check_second_shard(&topology, count).map_err(|error| error.to_string())?;
+            check_second_shard(&topology, count)?;
         }
         let mut known = topology.shards.len() as u32;
         while known < count {
@@ -114,7 +124,7 @@ impl Changer<'_> {
     }
 
     /// Starts the nodes of a new shard, and waits until it is in the cluster.
-    async fn form(&self, shard: u32, replicas: u32) -> Result<(), String> {
+    async fn form(&self, shard: u32, replicas: u32) -> Result<()> {
         let nodes: Vec<NodeLayout> = {
             let layout = self.supervisor.layout.borrow();
             layout.nodes().filter(|node| node.shard == shard).collect()
@@ -136,7 +146,9 @@ impl Changer<'_> {
                 break;
             }
             if Instant::now() >= deadline {
-                return Err(format!("shard {shard} has not joined; see its nodes' logs"));
+                return Err(UpError::Unavailable(format!(
+                    "shard {shard} has not joined; see its nodes' logs"
+                )));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -145,29 +157,33 @@ impl Changer<'_> {
 
     /// Waits until no slots move any more and `count` shards are left. Ignores topologies older than `epoch`,
     /// to which the change has led.
-    async fn follow(&self, count: u32, epoch: u64) -> Result<(), String> {
+    async fn follow(&self, count: u32, epoch: u64) -> Result<()> {
         let (mut last_text, mut printed_at) = (String::new(), None::<Instant>);
         let mut last_answer = Instant::now();
         loop {
             match self.topology().await {
                 Ok(topology) if topology.epoch < epoch => {
                     if last_answer.elapsed() > SILENCE_MAX {
-                        return Err("a node does not receive the change".into());
+                        return Err(UpError::Unavailable(
+                            "a node does not receive the change".into(),
+                        ));
                     }
                 }
                 Ok(topology) => {
                     last_answer = Instant::now();
                     let text = match &topology.migration {
-                        Some(moving) => {
-                            format!("{} of {} slots moved", moving.slots_done, moving.slots)
-                        }
+                        Some(moving) => control::slots_moved(moving.slots_done, moving.slots),
                         None if topology.shards.len() as u32 == count
                             && is_spread(&topology, count) =>
                         {
                             self.report("all slots have moved".into()).await;
                             return Ok(());
                         }
-                        None => return Err("the slots stayed: the change was cancelled".into()),
+                        None => {
+                            return Err(UpError::Refused(
+                                "the slots stayed: the change was cancelled".into(),
+                            ));
+                        }
                     };
                     if text != last_text
                         && printed_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
@@ -184,9 +200,11 @@ impl Changer<'_> {
     }
 
     /// Reserves and starts one more replica, and adds it to the shard.
-    async fn grow(&self, shard: u32) -> Result<(), String> {
-        let mut last = String::new();
-        for _ in 0..ATTEMPTS_MAX {
+    async fn grow(&self, shard: u32) -> Result<()> {
+        let mut backoff = Backoff::new(POLL_INTERVAL, RETRY_DELAY_MAX);
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
             let node_id = self.topology().await?.next_node_id.max(self.next_id());
             // Record it before it is reserved, so that a reserved replica is always found again.
             let node = self.supervisor.layout.borrow_mut().add(shard, &[node_id], false)?.remove(0);
@@ -206,16 +224,19 @@ impl Changer<'_> {
                 Err(why) => {
                     // Another change got the id.
                     self.supervisor.layout.borrow_mut().remove(node_id)?;
-                    last = why;
+                    if attempts == ATTEMPTS_MAX {
+                        return Err(why);
+                    }
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
-        Err(last)
     }
 
-    async fn join(&self, shard: u32, node_id: u64) -> Result<(), String> {
+    async fn join(&self, shard: u32, node_id: u64) -> Result<()> {
         let node = self.supervisor.node(node_id);
-        let node = node.ok_or_else(|| format!("node {node_id} was not started here"))?;
+        let node =
+            node.ok_or_else(|| UpError::Refused(format!("node {node_id} was not started here")))?;
         if !self.supervisor.is_running(node_id) {
             self.supervisor.spawn(&node)?;
         }
@@ -225,7 +246,7 @@ impl Changer<'_> {
         Ok(())
     }
 
-    async fn leave(&self, shard: u32, node_id: u64) -> Result<(), String> {
+    async fn leave(&self, shard: u32, node_id: u64) -> Result<()> {
         self.others(node_id, |mut admin| async move { admin.remove_replica(node_id).await })
             .await?;
         self.stop_removed(node_id).await?;
@@ -233,22 +254,28 @@ impl Changer<'_> {
         Ok(())
     }
 
-    async fn stop_removed(&self, node_id: u64) -> Result<(), String> {
+    async fn stop_removed(&self, node_id: u64) -> Result<()> {
         self.supervisor.stop_removed(node_id).await;
         self.supervisor.layout.borrow_mut().remove(node_id)
     }
 
     /// Waits until a node that was started answers.
-    async fn wait_for_answer(&self, node: &NodeLayout) -> Result<(), String> {
+    async fn wait_for_answer(&self, node: &NodeLayout) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            let answer =
-                async { self.supervisor.connect(&node.peer()).await?.status().await }.await;
-            match answer {
+            match self.supervisor.status(node).await {
                 Ok(answer) if answer.node_id == node.node_id => return Ok(()),
-                Ok(other) => return Err(format!("node {} answers at its port", other.node_id)),
+                Ok(other) => {
+                    return Err(UpError::Refused(format!(
+                        "node {} answers at its port",
+                        other.node_id
+                    )));
+                }
                 Err(error) if Instant::now() >= deadline => {
-                    return Err(format!("node {} does not start: {error}", node.node_id));
+                    return Err(UpError::Unavailable(format!(
+                        "node {} does not start: {error}",
+                        node.node_id
+                    )));
                 }
                 Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
@@ -263,11 +290,7 @@ impl Changer<'_> {
     }
 
     /// A replica that an earlier attempt began to add and that is not a voter yet.
-    async fn unfinished(
-        &self,
-        shard: u32,
-        replicas: &[proto::Replica],
-    ) -> Result<Option<u64>, String> {
+    async fn unfinished(&self, shard: u32, replicas: &[proto::Replica]) -> Result<Option<u64>> {
         let nodes: Vec<NodeLayout> = self.supervisor.layout.borrow().nodes().collect();
         let ours = |id: u64| nodes.iter().any(|node| node.node_id == id);
         let deadline = Instant::now() + START_TIMEOUT;
@@ -283,7 +306,7 @@ impl Changer<'_> {
                 }
             }
             if Instant::now() >= deadline {
-                return Err(format!("shard {shard} has no leader"));
+                return Err(UpError::Unavailable(format!("shard {shard} has no leader")));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -294,15 +317,17 @@ impl Changer<'_> {
         self.supervisor.connect(&peer).await.ok()?.status().await.ok()
     }
 
-    async fn topology(&self) -> Result<proto::Topology, String> {
+    async fn topology(&self) -> Result<proto::Topology> {
         let status = self.any(|mut admin| async move { admin.status().await }).await?;
-        status.topology.ok_or_else(|| "the answer has no topology".into())
+        status.topology.ok_or_else(|| UpError::Unavailable("the answer has no topology".into()))
     }
 
-    async fn replicas_of(&self, shard: u32) -> Result<Vec<proto::Replica>, String> {
+    async fn replicas_of(&self, shard: u32) -> Result<Vec<proto::Replica>> {
         let topology = self.topology().await?;
         let found = topology.shards.into_iter().find(|known| known.id == shard);
-        found.map(|shard| shard.replicas).ok_or_else(|| format!("there is no shard {shard}"))
+        found
+            .map(|shard| shard.replicas)
+            .ok_or_else(|| UpError::Usage(format!("there is no shard {shard}")))
     }
 
     /// The next free id, according to the folder.
@@ -312,7 +337,7 @@ impl Changer<'_> {
     }
 
     /// Asks nodes in turn until one answers.
-    async fn any<T, R>(&self, ask: impl Fn(Admin) -> R) -> Result<T, String>
+    async fn any<T, R>(&self, ask: impl Fn(Admin) -> R) -> Result<T>
     where
         R: Future<Output = Result<T, AdminError>>,
     {
@@ -320,24 +345,17 @@ impl Changer<'_> {
     }
 
     /// The same, but without the node `excluded`.
-    async fn others<T, R>(&self, excluded: u64, ask: impl Fn(Admin) -> R) -> Result<T, String>
+    async fn others<T, R>(&self, excluded: u64, ask: impl Fn(Admin) -> R) -> Result<T>
     where
         R: Future<Output = Result<T, AdminError>>,
     {
-        let mut last = "no node runs".to_owned();
+        let mut last = UpError::Unavailable("no node runs".into());
         let nodes: Vec<NodeLayout> = self.supervisor.running_nodes();
         for node in nodes.iter().filter(|node| node.node_id != excluded) {
-            let admin = match self.supervisor.connect(&node.peer()).await {
-                Ok(admin) => admin,
-                Err(error) => {
-                    last = error.to_string();
-                    continue;
-                }
-            };
-            match ask(admin).await {
+            match async { ask(self.supervisor.connect(&node.peer()).await?).await }.await {
                 Ok(answer) => return Ok(answer),
-                Err(AdminError::Refused { why, .. }) => return Err(why),
-                Err(error) => last = error.to_string(),
+                Err(error @ AdminError::Refused { .. }) => return Err(error.into()),
+                Err(error) => last = error.into(),
             }
         }
         Err(last)

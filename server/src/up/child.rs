@@ -40,13 +40,13 @@ pub(super) struct Exit {
 }
 
 /// Starts a node with this program, and passes it the path of the control socket.
-pub(super) fn spawn(place: &NodeLayout, control: &Path) -> io::Result<Child> {
-    let log = File::options().create(true).append(true).open(place.log())?;
+pub(super) fn spawn(node: &NodeLayout, control: &Path) -> io::Result<Child> {
+    let log = File::options().create(true).append(true).open(node.log())?;
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("serve")
         .arg("--config")
-        .arg(place.config())
+        .arg(node.config())
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

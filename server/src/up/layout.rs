@@ -22,14 +22,14 @@ use std::time::Duration;
 
 use base::atomic_file::{self, Readers};
 use base::random::random_id;
-use cluster::Address;
+use cluster::{Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use serde::{Deserialize, Serialize};
 use tls::{Authority, Credentials, Wire};
 
+use super::args::{UP_PORT, UpArgs};
+use super::error::{Result, UpError};
 use super::ports;
-use crate::cli::UpArgs;
 use crate::config::{Config, ServeArgs, describe_toml_error};
-use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 
 /// The only address on which nodes listen.
 pub(super) const HOST: Ipv4Addr = Ipv4Addr::LOCALHOST;
@@ -120,26 +120,28 @@ impl NodeLayout {
 
 impl Layout {
     /// Reads the folder, or creates the cluster in it.
-    pub(super) fn open(args: &UpArgs) -> Result<Layout, String> {
+    pub(super) fn open(args: &UpArgs) -> Result<Layout> {
         let layout = Layout::planned(args)?;
         if layout.exists() { Ok(layout) } else { layout.create(args) }
     }
 
     /// The same as [`Layout::open`], without writing anything.
-    pub(super) fn planned(args: &UpArgs) -> Result<Layout, String> {
+    pub(super) fn planned(args: &UpArgs) -> Result<Layout> {
         if let Some(layout) = Layout::find(args)? {
             return Ok(layout);
         }
         let settings = new_settings(args)?;
         let is_single_redis = has_single_redis(&settings);
         if is_single_redis && args.shards.is_some_and(|shards| shards > 1) {
-            return Err("a cluster that is a single Redis has one shard: leave out --shards".into());
+            return Err(UpError::Usage(
+                "a cluster that is a single Redis has one shard: leave out --shards".into(),
+            ));
         }
         let shape = Shape {
             cluster_id: random_id(),
             shards: args.shards.unwrap_or(if is_single_redis { 1 } else { SHARDS }),
             replicas: args.replicas.unwrap_or(REPLICAS),
-            port: args.port.unwrap_or(crate::cli::UP_PORT),
+            port: args.port.unwrap_or(UP_PORT),
             nodes: BTreeMap::new(),
         };
         check_shape(&shape)?;
@@ -148,56 +150,56 @@ impl Layout {
 
     /// Reads the folder, if there is a cluster in it. The number of shards and replicas comes from the folder;
     /// other arguments have to match it.
-    pub(super) fn find(args: &UpArgs) -> Result<Option<Layout>, String> {
-        let dir = absolute(&args.dir)?;
-        let record = dir.join(RECORD);
-        if !record.exists() {
-            return Ok(None);
-        }
-        let shown = record.display();
-        let text = std::fs::read_to_string(&record)
-            .map_err(|error| format!("cannot read {shown}: {error}"))?;
-        let shape: Shape =
-            toml::from_str(&text).map_err(|error| format!("{shown}: {}", error.message()))?;
-        check_shape(&shape).map_err(|why| format!("{shown}: {why}"))?;
+    pub(super) fn find(args: &UpArgs) -> Result<Option<Layout>> {
+        let Some(layout) = Layout::read(&args.dir)? else { return Ok(None) };
+        let Layout { dir, shape, wire } = &layout;
         if args.port.is_some_and(|port| port != shape.port) {
-            return Err(format!(
+            return Err(UpError::Usage(format!(
                 "the cluster in {} has --port {}, which cannot change: use that port, or \
                  another --dir",
                 dir.display(),
                 shape.port
-            ));
+            )));
         }
         if args.config.is_some() {
-            return Err(format!(
+            return Err(UpError::Usage(format!(
                 "--config is only for new clusters, and there already is one in {}: edit the \
                  node.toml files of its nodes instead",
                 dir.display()
-            ));
+            )));
         }
-        let certificates = dir.join(TLS);
-        if args.tls && !certificates.exists() {
-            return Err(format!(
+        if args.tls && matches!(wire, Wire::Plain) {
+            return Err(UpError::Usage(format!(
                 "--tls is only for new clusters, and the one in {} was created without it",
                 dir.display()
-            ));
+            )));
         }
-        let wire = match certificates.exists() {
-            true => load_wire(&certificates)?,
-            false => Wire::Plain,
-        };
-        let layout = Layout { dir, shape, wire };
         if args.single_redis && !layout.is_single_redis() {
-            return Err(format!(
+            return Err(UpError::Usage(format!(
                 "the cluster in {} was created without --single-redis: use another --dir, or add \
                  `single-redis = true` to the [settings] of its nodes' node.toml files",
                 layout.dir.display()
-            ));
+            )));
         }
         Ok(Some(layout))
     }
 
-    fn create(mut self, args: &UpArgs) -> Result<Layout, String> {
+    /// Reads the folder, if there is a cluster in it.
+    pub(super) fn read(dir: &Path) -> Result<Option<Layout>> {
+        let dir = absolute(dir)?;
+        let record = dir.join(RECORD);
+        if !record.exists() {
+            return Ok(None);
+        }
+        let shape: Shape = toml::from_str(&read_text(&record)?)
+            .map_err(|error| UpError::invalid(&record, error.message()))?;
+        check_shape(&shape).map_err(|why| UpError::invalid(&record, why))?;
+        let certificates = dir.join(TLS);
+        let wire = if certificates.exists() { load_wire(&certificates)? } else { Wire::Plain };
+        Ok(Some(Layout { dir, shape, wire }))
+    }
+
+    fn create(mut self, args: &UpArgs) -> Result<Layout> {
         let mut settings = new_settings(args)?;
         if args.tls {
             self.wire = certify(&self.dir.join(TLS), &self.shape.cluster_id)?;
@@ -208,17 +210,17 @@ impl Layout {
         let nodes: Vec<NodeLayout> = self.nodes().collect();
         for node in &nodes {
             if node.dir.join("data").exists() {
-                return Err(format!(
+                return Err(UpError::Usage(format!(
                     "{} has data but its cluster.toml is missing: use another --dir",
                     self.dir.display()
-                ));
+                )));
             }
             let first = nodes.iter().find(|other| other.shard == node.shard);
             let bootstrap = first.is_some_and(|first| first.node_id == node.node_id);
             self.write_node(node, &settings, bootstrap, &nodes, &[])?;
             // Reject invalid settings before any node runs.
             let args = ServeArgs { config: Some(node.config()), ..ServeArgs::default() };
-            Config::load(&args).map_err(|error| error.to_string())?;
+            Config::load(&args, crate::commands::catalog())?;
         }
         self.save()?;
         Ok(self)
@@ -229,8 +231,8 @@ impl Layout {
         self.dir.join(RECORD).exists()
     }
 
-    fn save(&self) -> Result<(), String> {
-        let text = toml::to_string(&self.shape).expect("numbers and plain words");
+    fn save(&self) -> Result<()> {
+        let text = toml::to_string(&self.shape).expect("the shape has only numbers and strings");
         write_atomically(&self.dir.join(RECORD), &text)
     }
 
@@ -241,7 +243,7 @@ impl Layout {
 
     /// Whether the first node's configuration has the setting `single-redis`.
     pub(super) fn is_single_redis(&self) -> bool {
-        let settings = self.nodes().next().and_then(|node| settings_within(&node.config()).ok());
+        let settings = self.nodes().next().and_then(|node| node_settings(&node.config()).ok());
         settings.is_some_and(|settings| has_single_redis(&settings))
     }
 
@@ -270,15 +272,9 @@ impl Layout {
         self.dir.join("control")
     }
 
-    /// The error for starting a cluster that is already running.
-    pub(super) fn already_running(&self) -> String {
-        format!(
-            "the cluster in {} is already running. Nodes that died are not restarted: stop the \
-             cluster with Ctrl-C and start it again, or replace a node with `ringfort admin --node \
-             {HOST}:PORT replace NODE`, where PORT is a running node's client port \
-             + {PEER_PORT_OFFSET}",
-            self.dir.display()
-        )
+    /// The cluster's folder, as an absolute path.
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// All nodes, in the order of their ports.
@@ -288,29 +284,28 @@ impl Layout {
     }
 
     /// The layout of a node, if there are ports for it.
-    fn node(&self, node_id: u64, shard: u32) -> Result<NodeLayout, String> {
+    fn node(&self, node_id: u64, shard: u32) -> Result<NodeLayout> {
         let port = u64::from(self.shape.port) + node_id.saturating_sub(1);
         if node_id == 0 || port + u64::from(HTTP_PORT_OFFSET) > u64::from(u16::MAX) {
-            return Err(format!("there are no ports for node {node_id}"));
+            return Err(UpError::Usage(format!("there are no ports for node {node_id}")));
         }
         let port = u16::try_from(port).expect("was compared");
         Ok(NodeLayout { node_id, shard, port, dir: self.dir.join(format!("node-{node_id}")) })
     }
 
     /// Waits until all ports are free, so that a conflict is reported in one sentence and not in many logs.
-    pub(super) fn check_ports(&self) -> Result<(), String> {
+    pub(super) fn check_ports(&self) -> Result<()> {
         // An existing cluster keeps its ports.
         let or_else = if self.exists() { "" } else { ", or choose other ports with --port" };
-        ports::wait_until_free(self.nodes(), or_else)
+        Ok(ports::wait_until_free(self.nodes(), or_else)?)
     }
 
     /// Removes the `bootstrap` setting once the groups are formed: from then on, a node with an empty disk must
     /// not form a group alone.
-    pub(super) fn finish_bootstrap(&self) -> Result<(), String> {
+    pub(super) fn finish_bootstrap(&self) -> Result<()> {
         for node in self.nodes() {
             let path = node.config();
-            let text = std::fs::read_to_string(&path)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            let text = read_text(&path)?;
             if text.contains(BOOTSTRAP) {
                 write_atomically(&path, &text.replace(BOOTSTRAP, "bootstrap = false\n"))?;
             }
@@ -320,21 +315,16 @@ impl Layout {
 
     /// Creates new nodes of one shard, and records them. With `forms`, the shard is new and they form its
     /// group. Otherwise they wait until they are added to the existing group.
-    pub(super) fn add(
-        &mut self,
-        shard: u32,
-        ids: &[u64],
-        forms: bool,
-    ) -> Result<Vec<NodeLayout>, String> {
+    pub(super) fn add(&mut self, shard: u32, ids: &[u64], forms: bool) -> Result<Vec<NodeLayout>> {
         let others: Vec<NodeLayout> = self.nodes().collect();
         let settings = match others.first() {
-            Some(node) => settings_within(&node.config())?,
+            Some(node) => node_settings(&node.config())?,
             None => toml::Table::new(),
         };
         let added: Vec<NodeLayout> =
             ids.iter().map(|id| self.node(*id, shard)).collect::<Result<_, _>>()?;
         for node in &added {
-            ports::check(node, "").map_err(|conflict| conflict.text)?;
+            ports::check(node, "")?;
             let own = std::slice::from_ref(node);
             let (bootstrap, members) = match forms {
                 true => (node.node_id == added[0].node_id, &added[..]),
@@ -349,20 +339,20 @@ impl Layout {
     }
 
     /// Removes a node from the record; its folder stays.
-    pub(super) fn remove(&mut self, node_id: u64) -> Result<(), String> {
+    pub(super) fn remove(&mut self, node_id: u64) -> Result<()> {
         let mut nodes = self.shape.nodes();
         nodes.remove(&node_id);
         self.set_nodes(&nodes)
     }
 
     /// Records the requested size.
-    pub(super) fn resize(&mut self, shards: u32, replicas: u32) -> Result<(), String> {
+    pub(super) fn resize(&mut self, shards: u32, replicas: u32) -> Result<()> {
         let nodes = self.shape.nodes();
         (self.shape.shards, self.shape.replicas) = (shards, replicas);
         self.set_nodes(&nodes)
     }
 
-    fn set_nodes(&mut self, nodes: &BTreeMap<u64, u32>) -> Result<(), String> {
+    fn set_nodes(&mut self, nodes: &BTreeMap<u64, u32>) -> Result<()> {
         self.shape.nodes = nodes.iter().map(|(id, shard)| (id.to_string(), *shard)).collect();
         self.save()
     }
@@ -374,9 +364,8 @@ impl Layout {
         bootstrap: bool,
         members: &[NodeLayout],
         contacts: &[NodeLayout],
-    ) -> Result<(), String> {
-        let cannot = |error| format!("cannot create {}: {error}", node.dir.display());
-        std::fs::create_dir_all(&node.dir).map_err(cannot)?;
+    ) -> Result<()> {
+        std::fs::create_dir_all(&node.dir).map_err(UpError::file("create", &node.dir))?;
         let text = self.node_toml(node, settings, bootstrap, members, contacts);
         write_atomically(&node.config(), &text)
     }
@@ -403,7 +392,7 @@ impl Layout {
         let settings = toml::Table::from_iter([("settings".to_owned(), settings)]);
         text.push_str(&toml::to_string(&settings).expect("was TOML before"));
         let mut line = |line: String| {
-            writeln!(text, "{line}").expect("a String takes everything");
+            writeln!(text, "{line}").expect("writing to a String cannot fail");
         };
         line(format!("\n[cluster]\ncluster-id = \"{}\"", self.shape.cluster_id));
         line(format!("node-id = {}", node.node_id));
@@ -447,51 +436,46 @@ const TLS: &str = "tls";
 const CERTIFICATE_LIFE: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// Makes one certificate for all nodes, which is also valid for clients on this machine.
-fn certify(dir: &Path, cluster: &str) -> Result<Wire, String> {
+fn certify(dir: &Path, cluster: &str) -> Result<Wire> {
     let mut names = vec![tls::names::member(cluster), tls::names::any_node(cluster)];
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
-    let made = Authority::new(cluster)
-        .and_then(|authority| authority.issue_to_folder(dir, "nodes", &names, CERTIFICATE_LIFE));
-    made.map_err(|trouble| trouble.to_string())?;
+    Authority::new(cluster)?.issue_to_folder(dir, "nodes", &names, CERTIFICATE_LIFE)?;
     load_wire(dir)
 }
 
-fn load_wire(dir: &Path) -> Result<Wire, String> {
-    Credentials::load(dir).map(Wire::Tls).map_err(|trouble| trouble.to_string())
+fn load_wire(dir: &Path) -> Result<Wire> {
+    Ok(Wire::Tls(Credentials::load(dir)?))
 }
 
 /// The settings in a node's configuration.
-fn settings_within(path: &Path) -> Result<toml::Table, String> {
-    let shown = path.display();
-    let text =
-        std::fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
-    let all: toml::Table =
-        text.parse().map_err(|error: toml::de::Error| format!("{shown}: {}", error.message()))?;
+fn node_settings(path: &Path) -> Result<toml::Table> {
+    let all: toml::Table = toml::from_str(&read_text(path)?)
+        .map_err(|error| UpError::invalid(path, error.message()))?;
     Ok(all.get("settings").and_then(toml::Value::as_table).cloned().unwrap_or_default())
 }
 
 /// The line in a first replica's file until its group is formed.
 const BOOTSTRAP: &str = "bootstrap = true\n";
 
-fn check_shape(shape: &Shape) -> Result<(), String> {
+fn check_shape(shape: &Shape) -> Result<()> {
     let nodes = match shape.nodes().keys().next_back() {
         Some(highest) if shape.shards > 0 && shape.replicas > 0 => *highest,
-        _ => return Err("a cluster needs a shard and a replica".into()),
+        _ => return Err(UpError::Usage("a cluster needs a shard and a replica".into())),
     };
     let last = u64::from(shape.port).saturating_add(nodes - 1 + u64::from(HTTP_PORT_OFFSET));
     if shape.port == 0 || last > u64::from(u16::MAX) {
         let first_max = u64::from(u16::MAX) - u64::from(HTTP_PORT_OFFSET) + 1;
-        return Err(format!(
+        return Err(UpError::Usage(format!(
             "{nodes} nodes need ports up to --port + {}: choose a port from 1 to {}",
             nodes - 1 + u64::from(HTTP_PORT_OFFSET),
             first_max.saturating_sub(nodes)
-        ));
+        )));
     }
     Ok(())
 }
 
 /// The settings that every node of a new cluster gets.
-fn new_settings(args: &UpArgs) -> Result<toml::Table, String> {
+fn new_settings(args: &UpArgs) -> Result<toml::Table> {
     let mut settings = args.config.as_deref().map(settings_of).transpose()?.unwrap_or_default();
     if args.single_redis {
         settings.insert(SINGLE_REDIS.into(), true.into());
@@ -507,29 +491,31 @@ fn has_single_redis(settings: &toml::Table) -> bool {
 }
 
 /// The `[settings]` of a file that may have nothing else, since `ringfort up` decides where nodes listen.
-fn settings_of(path: &Path) -> Result<toml::Table, String> {
+fn settings_of(path: &Path) -> Result<toml::Table> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct OnlySettings {
         #[serde(default)]
         settings: toml::Table,
     }
-    let shown = path.display();
-    let text =
-        std::fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let text = read_text(path)?;
     let only: OnlySettings = toml::from_str(&text)
-        .map_err(|error| format!("{shown}: {}", describe_toml_error(&text, &error)))?;
+        .map_err(|error| UpError::invalid(path, describe_toml_error(&text, &error)))?;
     Ok(only.settings)
 }
 
-fn absolute(dir: &Path) -> Result<PathBuf, String> {
-    std::path::absolute(dir).map_err(|error| error.to_string())
+fn absolute(dir: &Path) -> Result<PathBuf> {
+    std::path::absolute(dir).map_err(UpError::file("find", dir))
+}
+
+fn read_text(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).map_err(UpError::file("read", path))
 }
 
 /// Replaces a file atomically: half a configuration would be worse than none.
-fn write_atomically(path: &Path, text: &str) -> Result<(), String> {
+fn write_atomically(path: &Path, text: &str) -> Result<()> {
     let written = atomic_file::write(path, text.as_bytes(), Readers::AsBefore);
-    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+    written.map_err(UpError::file("write", path))
 }
 
 #[cfg(test)]
@@ -544,16 +530,13 @@ mod tests {
             replicas: Some(3),
             port: Some(7000),
             dir: dir.to_owned(),
-            config: None,
-            tls: false,
-            single_redis: false,
-            force: false,
+            ..UpArgs::default()
         }
     }
 
     fn load(node: &NodeLayout) -> Config {
         let args = ServeArgs { config: Some(node.config()), ..ServeArgs::default() };
-        Config::load(&args).unwrap()
+        Config::load(&args, crate::commands::catalog()).unwrap()
     }
 
     #[test]
@@ -597,10 +580,12 @@ mod tests {
         let other = UpArgs { shards: Some(3), port: None, ..args(dir.path()) };
         assert_eq!(Layout::open(&other).unwrap().size(), (2, 3));
         let other = UpArgs { port: Some(7001), ..args(dir.path()) };
-        let error = Layout::open(&other).unwrap_err();
+        let error = Layout::open(&other).unwrap_err().to_string();
         assert!(error.contains("has --port 7000, which cannot change"), "{error}");
         let config = UpArgs { config: Some("x".into()), ..args(dir.path()) };
-        assert!(Layout::open(&config).unwrap_err().contains("--config is only for new"));
+        assert!(
+            Layout::open(&config).unwrap_err().to_string().contains("--config is only for new")
+        );
     }
 
     #[test]
@@ -631,7 +616,7 @@ mod tests {
     fn a_folder_with_data_but_without_cluster_toml_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(dir.path().join("node-5/data")).unwrap();
-        let error = Layout::open(&args(dir.path())).unwrap_err();
+        let error = Layout::open(&args(dir.path())).unwrap_err().to_string();
         assert!(error.contains("cluster.toml is missing"), "{error}");
         assert!(!dir.path().join("cluster.toml").exists());
     }
@@ -642,9 +627,14 @@ mod tests {
         let config = dir.path().join("settings.toml");
         let args = UpArgs { config: Some(config.clone()), ..args(&dir.path().join("up")) };
         std::fs::write(&config, "[settings]\nmaxclient = 5\n").unwrap();
-        assert!(Layout::open(&args).unwrap_err().contains("there is no setting 'maxclient'"));
+        assert!(
+            Layout::open(&args)
+                .unwrap_err()
+                .to_string()
+                .contains("there is no setting 'maxclient'")
+        );
         std::fs::write(&config, "listen = \"127.0.0.1:1\"\n").unwrap();
-        assert!(Layout::open(&args).unwrap_err().contains("unknown field `listen`"));
+        assert!(Layout::open(&args).unwrap_err().to_string().contains("unknown field `listen`"));
         std::fs::write(&config, "[settings]\nmaxclients = 5\nfsync = \"no\"\n").unwrap();
         let layout = Layout::open(&args).unwrap();
         assert!(layout.nodes().all(|node| load(&node).settings.maxclients() == 5));
@@ -657,7 +647,7 @@ mod tests {
         let _taken = TcpListener::bind((HOST, port)).unwrap();
         let planned = Layout::planned(&args(dir.path())).unwrap();
         let shape = Shape { port, ..planned.shape.clone() };
-        let error = Layout { shape, ..planned }.check_ports().unwrap_err();
+        let error = Layout { shape, ..planned }.check_ports().unwrap_err().to_string();
         assert!(error.ends_with("or choose other ports with --port"), "{error}");
         assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none());
     }
@@ -666,14 +656,14 @@ mod tests {
     fn ports_must_be_valid_and_free() {
         let dir = tempfile::tempdir().unwrap();
         let high = UpArgs { port: Some(45_531), ..args(dir.path()) };
-        let error = Layout::open(&high).unwrap_err();
+        let error = Layout::open(&high).unwrap_err().to_string();
         assert!(error.contains("choose a port from 1 to 45530"), "{error}");
         let layout = Layout::open(&UpArgs { port: Some(45_530), ..args(dir.path()) }).unwrap();
 
         let port = test_ports::reserve();
         let _taken = TcpListener::bind((HOST, port)).unwrap();
         let shape = Shape { port, ..layout.shape.clone() };
-        let error = Layout { shape, ..layout }.check_ports().unwrap_err();
+        let error = Layout { shape, ..layout }.check_ports().unwrap_err().to_string();
         assert!(error.contains(&format!("port {port}, which node 1 needs, is in use")), "{error}");
     }
 }

@@ -1,20 +1,26 @@
 //! `ringfort up`: a cluster of real processes on this machine.
 //!
 //! Each node is a `ringfort serve` process with its own folder, as it would be on its own machine. This process
-//! only starts, watches and stops them. It reports a node that dies, but does not restart it, so that users can
-//! see how the cluster handles the failure.
+//! only starts, watches and stops them. It reports a node that dies, and restarts it only when a second
+//! `ringfort up` asks, so that users can see how the cluster handles the failure.
 
+mod args;
 mod change;
 mod child;
+mod error;
 mod layout;
 mod ports;
+mod resize;
+mod restart;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin::Contacts;
 use admin::control::{self, ClusterChange, Progress, print_problem, print_progress};
 use cluster::admin::proto::StatusResponse;
 use cluster::admin::{Admin, AdminError};
@@ -22,11 +28,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use crate::cli::UpArgs;
-use crate::serve::Signals;
+use crate::process::Signals;
+pub(crate) use args::{UP_DIR, UpArgs};
 use change::Changer;
 use child::{Exit, TargetState};
+use error::Result;
+pub(crate) use error::UpError;
 use layout::{Layout, NodeLayout};
+use resize::Resize;
 
 /// Interval at which to check whether the cluster is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,57 +47,76 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Nodes that exit at the same time, and requests that wait.
 const QUEUE: usize = 64;
 
-/// Runs until it is asked to stop. An error is one sentence for the user.
-pub(crate) fn run(args: &UpArgs) -> Result<(), String> {
+/// Runs the cluster until it is asked to stop, or passes the request to the `ringfort up` that runs it.
+pub(crate) fn run(args: &UpArgs) -> Result<()> {
     // One thread: a child's death signal is tied to the thread that started it.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
-    if let Some(layout) = Layout::find(args)?
-        && let Some(outcome) = runtime.block_on(forward_to_running(&layout, args))
-    {
-        return outcome;
-    }
-    // Check the ports before a new cluster is created, since it keeps them.
+        .map_err(|error| UpError::system("start", error))?;
     let planned = Layout::planned(args)?;
+    let resize = resize::decide(planned.size(), args, resize::ask);
+    if runtime.block_on(control::is_listening(&planned.control())) {
+        return runtime.block_on(forward_to_running(&planned, resize));
+    }
     if let Some(warning) = ports::warning(planned.nodes()) {
         print_problem(&warning);
     }
+    // Check the ports before a new cluster is created, since it keeps them.
     planned.check_ports()?;
-    let layout = Layout::open(args)?;
-    LocalSet::new().block_on(&runtime, supervise(layout, args))
-}
-
-/// The changes that the arguments request of an existing cluster.
-fn differences(layout: &Layout, args: &UpArgs) -> Vec<ClusterChange> {
-    let (shards, replicas) = layout.size();
-    let mut wanted = Vec::new();
-    wanted.extend(args.replicas.filter(|count| *count != replicas).map(ClusterChange::Replicas));
-    let scale = if args.force { ClusterChange::ShardsByForce } else { ClusterChange::Shards };
-    wanted.extend(args.shards.filter(|count| *count != shards).map(scale));
-    wanted
-}
-
-/// Passes the requested changes to a `ringfort up` that already runs the cluster. `None`: none does.
-async fn forward_to_running(layout: &Layout, args: &UpArgs) -> Option<Result<(), String>> {
-    let mut outcome = None;
-    for wanted in differences(layout, args) {
-        match control::request_change(&layout.control(), wanted).await? {
-            Ok(()) => outcome = Some(Ok(())),
-            Err(error) => return Some(Err(error.to_string())),
+    let changes = match resize {
+        Resize::Changes(changes) => changes,
+        Resize::Declined => Vec::new(),
+        Resize::Unconfirmed(notice) => {
+            print_problem(&notice);
+            Vec::new()
         }
+    };
+    LocalSet::new().block_on(&runtime, supervise(Layout::open(args)?, changes))
+}
+
+/// How `ringfort admin` reaches the cluster in a folder.
+pub(crate) fn contacts(dir: &Path) -> Result<Contacts> {
+    let layout = Layout::read(dir)?.ok_or_else(|| {
+        let dir = dir.display();
+        UpError::Usage(format!("there is no cluster in {dir}: name the --dir of `ringfort up`"))
+    })?;
+    let nodes = layout.nodes().map(|node| node.peer()).collect();
+    Ok(Contacts { nodes, wire: layout.wire().clone() })
+}
+
+/// Asks the `ringfort up` that runs the cluster to resize it, or else to restart its dead nodes.
+async fn forward_to_running(layout: &Layout, resize: Resize) -> Result<()> {
+    let request =
+        async |change| match control::request_change(&layout.control(), change, false).await {
+            Some(outcome) => Ok(outcome?),
+            None => {
+                Err(UpError::Unavailable("the cluster has just stopped: repeat the command".into()))
+            }
+        };
+    match resize {
+        Resize::Changes(changes) if !changes.is_empty() => {
+            for change in changes {
+                request(change).await?;
+            }
+            Ok(())
+        }
+        Resize::Changes(_) | Resize::Declined => request(ClusterChange::Restart).await,
+        // Fails, so that a script that meant to shrink the cluster notices.
+        Resize::Unconfirmed(notice) => Err(UpError::Refused(format!(
+            "{notice}; to restart dead nodes, leave out --shards and --replicas"
+        ))),
     }
-    if outcome.is_none() && control::is_listening(&layout.control()).await {
-        return Some(Err(layout.already_running()));
-    }
-    outcome
 }
 
 /// The cluster's folder and the nodes that run.
 struct Supervisor {
     layout: RefCell<Layout>,
     running: RefCell<BTreeMap<u64, RunningNode>>,
+    /// Nodes that have exited although they are still replicas.
+    dead: RefCell<BTreeMap<u64, NodeLayout>>,
+    /// Held during a change, so that there is only one at a time.
+    changing: tokio::sync::Mutex<()>,
     /// Notified whenever a node has exited.
     ended: tokio::sync::Notify,
     exits: mpsc::Sender<Exit>,
@@ -101,13 +129,14 @@ struct RunningNode {
     is_removed: bool,
 }
 
-async fn supervise(layout: Layout, args: &UpArgs) -> Result<(), String> {
-    let mut signals = Signals::listen()?;
-    let differences = differences(&layout, args);
+async fn supervise(layout: Layout, changes: Vec<ClusterChange>) -> Result<()> {
+    let mut signals = Signals::listen().map_err(|error| UpError::system("start", error))?;
     let (exits, mut exited) = mpsc::channel(QUEUE);
     let supervisor = Rc::new(Supervisor {
         layout: RefCell::new(layout),
         running: RefCell::default(),
+        dead: RefCell::default(),
+        changing: tokio::sync::Mutex::default(),
         ended: tokio::sync::Notify::new(),
         exits,
     });
@@ -116,7 +145,7 @@ async fn supervise(layout: Layout, args: &UpArgs) -> Result<(), String> {
         supervisor.spawn(node)?;
     }
     let ended = tokio::select! {
-        ended = supervisor.watch(&mut exited, differences) => ended,
+        ended = supervisor.watch(&mut exited, changes) => ended,
         _ = signals.next() => Ok(()),
     };
     supervisor.stop(&mut exited, &mut signals).await;
@@ -126,11 +155,16 @@ async fn supervise(layout: Layout, args: &UpArgs) -> Result<(), String> {
 }
 
 impl Supervisor {
-    fn spawn(&self, node: &NodeLayout) -> Result<(), String> {
+    fn spawn(&self, node: &NodeLayout) -> Result<()> {
         let control = self.layout.borrow().control();
         let process = child::spawn(node, &control).map_err(|error| {
-            format!("cannot start node {} in {}: {error}", node.node_id, node.dir.display())
+            UpError::system(format!("start node {} in {}", node.node_id, node.dir.display()), error)
         })?;
+        if let Some(pid) = process.id() {
+            let NodeLayout { node_id, shard, port, .. } = node;
+            print_problem(&format!("node {node_id}: shard {shard}, port {port}, process {pid}"));
+        }
+        self.dead.borrow_mut().remove(&node.node_id);
         let (target, received) = watch::channel(TargetState::Run);
         tokio::spawn(child::supervise(node.node_id, process, received, self.exits.clone()));
         let running_node = RunningNode { node: node.clone(), target, is_removed: false };
@@ -143,15 +177,16 @@ impl Supervisor {
         Admin::connect(peer, &wire).await
     }
 
+    async fn status(&self, node: &NodeLayout) -> Result<StatusResponse, AdminError> {
+        self.connect(&node.peer()).await?.status().await
+    }
+
     /// Waits until `at`, and returns what the cluster then lacks. `None`: every shard has a leader and every
     /// running node is ready.
     async fn find_missing(&self, at: Instant) -> Option<String> {
         tokio::time::sleep_until(at).await;
         let running = self.running_nodes();
-        let asked = running.iter().map(async |node| {
-            let answer = async { self.connect(&node.peer()).await?.status().await }.await;
-            (node, answer.map_err(|error| error.to_string()))
-        });
+        let asked = running.iter().map(async |node| (node, self.status(node).await));
         missing(&futures::future::join_all(asked).await)
     }
 
@@ -169,6 +204,7 @@ impl Supervisor {
 
     /// Stops a node that was removed from the cluster, and waits until it has exited.
     async fn stop_removed(&self, node_id: u64) {
+        self.dead.borrow_mut().remove(&node_id);
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
             let ended = self.ended.notified();
@@ -185,19 +221,19 @@ impl Supervisor {
     }
 
     /// Prints when the cluster is ready, reports nodes that die, and carries out requested changes. Returns
-    /// when a shard has no majority left.
+    /// only with an error.
     async fn watch(
         self: &Rc<Self>,
         exited: &mut mpsc::Receiver<Exit>,
         wanted: Vec<ClusterChange>,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         let (requests, mut requested) = mpsc::channel(QUEUE);
         let mut ready = false;
         let mut check_at = Instant::now();
         let mut report_at = check_at + REPORT_INTERVAL;
         loop {
             tokio::select! {
-                Some(exit) = exited.recv() => self.report(&exit)?,
+                Some(exit) = exited.recv() => self.report(&exit, ready)?,
                 missing = self.find_missing(check_at), if !ready => match missing {
                     None => {
                         ready = true;
@@ -223,8 +259,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports a node's exit. Fails if its shard has no majority left.
-    fn report(&self, exit: &Exit) -> Result<(), String> {
+    /// Reports a node's exit. Fails if the cluster can no longer become ready, or no node is left.
+    fn report(&self, exit: &Exit, is_ready: bool) -> Result<()> {
         let running_node = self.running.borrow_mut().remove(&exit.node_id);
         self.ended.notify_waiters();
         let Some(RunningNode { node, is_removed: false, .. }) = running_node else { return Ok(()) };
@@ -242,10 +278,18 @@ impl Supervisor {
         print_problem(&text);
         let left = self.running_nodes().iter().filter(|other| other.shard == shard).count();
         let replicas = self.layout.borrow().nodes().filter(|node| node.shard == shard).count();
+        self.dead.borrow_mut().insert(node_id, node);
         if left * 2 <= replicas {
-            return Err(format!(
-                "shard {shard} has {left} of {replicas} nodes left, which is no majority: stopping"
-            ));
+            let loss =
+                format!("shard {shard} has {left} of {replicas} nodes left, which is no majority");
+            if !is_ready || self.running.borrow().is_empty() {
+                return Err(UpError::Unavailable(format!("{loss}: stopping")));
+            }
+            print_problem(&format!("{loss}: it waits for its nodes"));
+        }
+        if is_ready {
+            let dir = self.layout.borrow().dir().display().to_string();
+            print_problem(&format!("to start dead nodes again, run: ringfort up --dir {dir}"));
         }
         Ok(())
     }
@@ -261,40 +305,35 @@ impl Supervisor {
         self.set_target_of_all(TargetState::Stop);
         let deadline = tokio::time::sleep(STOP_TIMEOUT);
         tokio::pin!(deadline);
-        let mut patient = true;
+        let mut is_graceful = true;
         while !self.running.borrow().is_empty() {
             tokio::select! {
                 exit = exited.recv() => match exit {
                     Some(exit) => drop(self.running.borrow_mut().remove(&exit.node_id)),
                     None => return,
                 },
-                () = &mut deadline, if patient => patient = false,
-                _ = signals.next(), if patient => patient = false,
+                () = &mut deadline, if is_graceful => is_graceful = false,
+                _ = signals.next(), if is_graceful => is_graceful = false,
             }
-            if !patient {
+            if !is_graceful {
                 self.set_target_of_all(TargetState::Kill);
             }
         }
     }
 }
 
-/// Held during a change, so that there is only one at a time.
-static CHANGE_LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 /// Carries out a requested change.
 async fn carry_out(supervisor: Rc<Supervisor>, request: control::ChangeRequest) {
-    let outcome = match CHANGE_LOCK.try_lock() {
-        Ok(_alone) => {
-            let changer = Changer { supervisor: &supervisor, progress: request.progress.clone() };
-            changer.carry_out(request.wanted).await
-        }
-        Err(_) => Err("another change is under way".into()),
-    };
-    if let Err(why) = &outcome {
-        print_problem(&format!("{:?} was not carried out: {why}", request.wanted));
+    let changer = Changer { supervisor: &supervisor, progress: request.progress.clone() };
+    let outcome = changer.carry_out(request.wanted).await;
+    if let Err(why) = &outcome
+        && request.wanted != ClusterChange::Restart
+    {
+        print_problem(&format!("the cluster was not changed as requested: {why}"));
     }
     // The requester may have disconnected.
-    let finished = outcome.map_or_else(Progress::Failed, |()| Progress::Done);
+    let finished =
+        outcome.map_or_else(|why| Progress::Failed(why.to_string()), |()| Progress::Done);
     let _ = request.progress.send(finished).await;
 }
 
@@ -312,15 +351,15 @@ async fn carry_out_all(supervisor: Rc<Supervisor>, wanted: Vec<ClusterChange>) {
     }
 }
 
-fn print_ready(layout: &Layout) -> Result<(), String> {
+fn print_ready(layout: &Layout) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let follows_redirects = if layout.is_single_redis() { "" } else { "-c " };
     writeln!(out, "ready: redis-cli {}{follows_redirects}-p {}", layout.tls_flags(), layout.port())
         .and_then(|()| out.flush())
-        .map_err(|error| format!("cannot print: {error}"))
+        .map_err(|error| UpError::system("print", error))
 }
 
-fn missing(answers: &[(&NodeLayout, Result<StatusResponse, String>)]) -> Option<String> {
+fn missing(answers: &[(&NodeLayout, Result<StatusResponse, AdminError>)]) -> Option<String> {
     // Do not wait for nodes that are not replicas: `up` may have ended after it removed one, or before it added
     // one.
     let ready = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -364,7 +403,7 @@ mod tests {
         NodeLayout { node_id, shard, port, dir: format!("node-{node_id}").into() }
     }
 
-    fn answer(node_id: u64, leader: u64, ready: bool) -> Result<StatusResponse, String> {
+    fn answer(node_id: u64, leader: u64, ready: bool) -> Result<StatusResponse, AdminError> {
         let group = Some(Group { leader: Some(leader), ..Group::default() });
         let not_ready = "restoring".into();
         Ok(StatusResponse { node_id, group, ready, not_ready, ..StatusResponse::default() })
@@ -373,16 +412,19 @@ mod tests {
     #[test]
     fn a_cluster_is_ready_when_every_shard_has_a_leader_and_every_node_serves() {
         let nodes = [node(0, 1), node(0, 2), node(1, 3)];
-        let missing = |answers: [Result<StatusResponse, String>; 3]| {
+        let missing = |answers: [Result<StatusResponse, AdminError>; 3]| {
             missing(&nodes.iter().zip(answers).collect::<Vec<_>>())
         };
         let (one, two, three) = (answer(1, 2, true), answer(2, 2, true), answer(3, 3, true));
         assert_eq!(missing([one.clone(), two.clone(), three.clone()]), None);
-        let down = Err("refused".into());
-        assert_eq!(missing([down, two.clone(), three.clone()]).unwrap(), "node 1: refused");
+        let down = Err(AdminError::Unreachable { address: nodes[0].peer(), why: "refused".into() });
+        assert_eq!(
+            missing([down, two.clone(), three.clone()]).unwrap(),
+            "node 1: 127.0.0.1:17000 is unreachable: refused"
+        );
         let slow = answer(1, 2, false);
         assert_eq!(missing([slow, two, three.clone()]).unwrap(), "node 1: restoring");
-        let astray = answer(2, 1, true);
-        assert_eq!(missing([one, astray, three]).unwrap(), "shard 0 has no leader");
+        let disagreeing = answer(2, 1, true);
+        assert_eq!(missing([one, disagreeing, three]).unwrap(), "shard 0 has no leader");
     }
 }

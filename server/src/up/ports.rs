@@ -6,14 +6,17 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::layout::{HOST, NodeLayout};
+use base::Backoff;
 use cluster::{HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
+
+use super::layout::{HOST, NodeLayout};
 
 /// How long to wait for the nodes of a killed `ringfort up` to release their ports. The kernel kills
 /// them at once, but a process with some GB of memory takes a second or two to end.
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval of the attempts.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Backoff between attempts, each of which searches all processes for the port.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The distances of a node's ports from its client port.
 const OFFSETS: [u16; 3] = [0, PEER_PORT_OFFSET, HTTP_PORT_OFFSET];
@@ -22,51 +25,57 @@ const OFFSETS: [u16; 3] = [0, PEER_PORT_OFFSET, HTTP_PORT_OFFSET];
 /// the port, or else follow `or_else`.
 pub(super) fn wait_until_free(
     nodes: impl IntoIterator<Item = NodeLayout>,
-    or_else: &str,
-) -> Result<(), String> {
+    or_else: &'static str,
+) -> Result<(), PortError> {
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     let deadline = Instant::now() + PREDECESSOR_TIMEOUT;
     for node in nodes {
         while let Err(conflict) = check(&node, or_else) {
-            if !conflict.may_end || Instant::now() >= deadline {
-                return Err(conflict.text);
+            if !conflict.may_be_released() || Instant::now() >= deadline {
+                return Err(conflict);
             }
-            std::thread::sleep(RETRY_INTERVAL);
+            std::thread::sleep(backoff.next_delay());
         }
     }
     Ok(())
 }
 
 /// A port that cannot be used.
-#[derive(Debug)]
-pub(super) struct Conflict {
-    /// One sentence for the user.
-    pub(super) text: String,
-    /// Whether the port is probably used by a node that is ending.
-    may_end: bool,
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PortError {
+    #[error(
+        "port {port}, which node {node_id} needs, is in use{}: stop the program that uses it{or_else}",
+        user.as_ref().map(|user| format!(" by {user}")).unwrap_or_default()
+    )]
+    InUse { port: u16, node_id: u64, user: Option<String>, or_else: &'static str },
+    #[error("cannot listen on {HOST}:{port}: {source}")]
+    Listen { port: u16, source: std::io::Error },
+}
+
+impl PortError {
+    /// Whether the port is probably used by a node that is ending. Such a process has no open files any more, so
+    /// its name may not be found.
+    fn may_be_released(&self) -> bool {
+        let PortError::InUse { user, .. } = self else { return false };
+        user.as_ref().is_none_or(|user| user.starts_with(env!("CARGO_PKG_NAME")))
+    }
 }
 
 /// Checks whether a node's ports are free now.
-pub(super) fn check(node: &NodeLayout, or_else: &str) -> Result<(), Conflict> {
+pub(super) fn check(node: &NodeLayout, or_else: &'static str) -> Result<(), PortError> {
     for port in OFFSETS.map(|offset| node.port + offset) {
-        let Err(error) = TcpListener::bind((HOST, port)) else { continue };
-        if error.kind() != ErrorKind::AddrInUse {
-            let text = format!("cannot listen on {HOST}:{port}: {error}");
-            return Err(Conflict { text, may_end: false });
-        }
-        let user = user_of(port);
-        // A process that is ending has no open files any more, so its name is not found.
-        let may_end = user.as_ref().is_none_or(|user| user.starts_with(env!("CARGO_PKG_NAME")));
-        let by = user.map(|user| format!(" by {user}")).unwrap_or_default();
-        let text = format!(
-            "port {port}, which node {} needs, is in use{by}: stop the program that uses it{or_else}",
-            node.node_id
-        );
-        return Err(Conflict { text, may_end });
+        let Err(source) = TcpListener::bind((HOST, port)) else { continue };
+        return Err(match source.kind() {
+            ErrorKind::AddrInUse => {
+                PortError::InUse { port, node_id: node.node_id, user: user_of(port), or_else }
+            }
+            _ => PortError::Listen { port, source },
+        });
     }
     Ok(())
 }
 
-/// The process that uses a local port, as `name (process 7)`, if the system tells.
+/// The process that uses a local port, as `name (process 7)`, if the system reports it.
 fn user_of(port: u16) -> Option<String> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string);
     let sockets: Vec<String> = tables.iter().flatten().flat_map(|t| sockets_at(t, port)).collect();
@@ -150,10 +159,10 @@ mod tests {
         // This test's process has the program's name, like a node.
         let (taken, port) = listen();
         let release = std::thread::spawn(move || {
-            std::thread::sleep(4 * RETRY_INTERVAL);
+            std::thread::sleep(RETRY_DELAY_MAX);
             drop(taken);
         });
-        assert_eq!(wait_until_free([node(port)], ""), Ok(()));
+        wait_until_free([node(port)], "").unwrap();
         release.join().unwrap();
     }
 
@@ -161,7 +170,7 @@ mod tests {
     #[test]
     fn a_port_in_use_is_reported_with_its_process() {
         let (_taken, port) = listen();
-        let text = check(&node(port), "").unwrap_err().text;
+        let text = check(&node(port), "").unwrap_err().to_string();
         assert!(
             text.contains(&format!("port {port}, which node 1 needs, is in use by ")),
             "{text}"

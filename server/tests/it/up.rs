@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use super::program::{Running, call, run, signal_process, until};
+use super::program::{Running, call, ringfort, run, signal_process, until};
 
 struct Up<'a> {
     dir: &'a Path,
@@ -91,7 +91,7 @@ fn a_stopped_cluster_starts_again_with_its_data() {
     let (fine, status) = up.admin(&["status"]);
     assert!(fine && status.contains("2 of 2 shards have a leader"), "{status}");
     let refused = up.refused();
-    assert!(refused.contains("is already running. Nodes that died are not restarted"), "{refused}");
+    assert!(refused.contains("is already running, with all its nodes"), "{refused}");
 
     let other = tempfile::tempdir().unwrap();
     let refused = Up { dir: other.path(), ..up }.refused();
@@ -144,7 +144,7 @@ fn a_single_redis_keeps_its_queue_when_its_leader_is_killed_and_keeps_its_one_sh
 }
 
 #[test]
-fn a_dead_node_is_reported_and_the_majority_keeps_serving() {
+fn dead_nodes_are_reported_do_not_stop_the_others_and_can_be_restarted() {
     let dir = tempfile::tempdir().unwrap();
     let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(3) };
     let mut running = up.start_ready();
@@ -162,14 +162,68 @@ fn a_dead_node_is_reported_and_the_majority_keeps_serving() {
     ));
     until("new leader", || call(survivor, "SET k w").ok().filter(|answer| answer == "+OK"));
 
+    let folder = dir.path().display().to_string();
+    let (status, output) = run(&["admin", "--dir", &folder, "status"]);
+    assert!(
+        status.success() && output.contains("shard 0 stops if another replica fails"),
+        "{output}"
+    );
+
     let next = up.ports().find(|port| *port != survivor && *port != up.port + leader - 1).unwrap();
     signal_process(up.pid(next), Signal::KILL);
-    running.wait_for("shard 0 has 1 of 3 nodes left, which is no majority: stopping");
+    running.wait_for("shard 0 has 1 of 3 nodes left, which is no majority: it waits");
+    assert_eq!(call(survivor, "PING").unwrap(), "+PONG");
+
+    let (status, output) = run(&["up", "--dir", &folder]);
+    assert!(status.success() && output.matches("runs again").count() == 2, "{output}");
+    running.wait_for(&format!("port {next}, process {}", up.pid(next)));
+    until("value", || up.ports().find(|port| call(*port, "GET k").is_ok_and(|v| v == "$1\r\nw")));
+
+    // Without any node, nothing is left to supervise.
+    let pids: Vec<u32> = up.ports().map(|port| up.pid(port)).collect();
+    pids.into_iter().for_each(|pid| signal_process(pid, Signal::KILL));
+    running.wait_for("shard 0 has 0 of 3 nodes left, which is no majority: stopping");
     assert_eq!(running.wait().code(), Some(1));
     up.wait_until_gone();
+}
 
-    let _again = up.start_ready();
-    assert_eq!(until("value", || call(up.port, "GET k").ok()), "$1\r\nw");
+#[test]
+fn admin_takes_a_client_port_the_environment_or_a_file_as_its_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let (folder, port) =
+        (dir.path().display().to_string(), test_ports::reserve_block(1).to_string());
+    let size = ["--shards", "1", "--replicas", "1"];
+    let running =
+        Running::start(&[&["up", "--tls", "--dir", &folder, "--port", &port], &size[..]].concat());
+    running.wait_for("ready: redis-cli");
+
+    let (tls, file) = (format!("{folder}/tls"), format!("{folder}/node-1/node.toml"));
+    for flags in
+        [&["--node", &port, "--tls-dir", &tls][..], &["--config", &file], &["--dir", &folder]]
+    {
+        let (status, output) = run(&[&["admin", "status"], flags].concat());
+        assert!(status.success() && output.contains("1 of 1 shards"), "{flags:?}: {output}");
+    }
+    let mut command = ringfort(&["admin", "status"]);
+    command.env("RINGFORT_NODE", format!("127.0.0.1:{port}")).env("RINGFORT_TLS_DIR", &tls);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let (status, output) = run(&["admin", "--dir", &tls, "status"]);
+    assert!(!status.success() && output.contains("there is no cluster in"), "{output}");
+}
+
+#[test]
+fn completions_and_manual_pages_cover_the_commands() {
+    let (status, script) = run(&["completions", "bash"]);
+    assert!(status.success() && script.contains("--shrink") && script.contains("add-replica"));
+    let dir = tempfile::tempdir().unwrap();
+    let pages = dir.path().join("man1");
+    let (status, output) = run(&["manpages", &pages.display().to_string()]);
+    assert!(status.success(), "{output}");
+    for page in ["ringfort.1", "ringfort-up.1", "ringfort-admin-status.1"] {
+        assert!(pages.join(page).exists(), "{page}");
+    }
 }
 
 /// The old leader still believes that it leads, but status pages and metrics must not say so.
@@ -188,7 +242,6 @@ fn a_leader_without_a_majority_is_not_reported_as_leader() {
     };
     let state_is = |state: &str| call(leader, "CLUSTER INFO").unwrap().contains(state);
 
-    // Suspend the process rather than kill it, so that `up` does not stop the cluster.
     let stopped = up.pid(follower);
     signal_process(stopped, Signal::STOP);
     until("report of the loss", || {
@@ -235,18 +288,19 @@ fn a_cluster_grows_and_shrinks_to_the_requested_size() {
     assert!(status.success() && output.contains("all slots have moved"), "{output}");
     let (fine, output) = up.admin(&["status"]);
     assert!(fine && output.contains("2 of 2 shards have a leader"), "{output}");
+    let refused = up.refused();
+    assert!(refused.contains("keeps its 2 shards of 1 replica: to shrink it"), "{refused}");
     running.signal(Signal::TERM);
     assert!(running.wait().success());
 
-    // A start without arguments finds the new size. Then the cluster shrinks.
-    let found = ["up", "--dir", &up.dir.display().to_string()];
-    let mut running = Running::start(&found);
-    running.wait_for(&format!("ready: redis-cli -c -p {}", up.port));
+    // The first command again keeps the new size. With --shrink, the cluster shrinks.
+    let mut running = up.start_ready();
     let (fine, output) = up.admin(&["status"]);
     assert!(fine && output.contains("2 of 2 shards have a leader"), "{output}");
     running.signal(Signal::TERM);
     assert!(running.wait().success());
-    let mut running = up.start_ready();
+    let folder = up.dir.display().to_string();
+    let mut running = Running::start(&["up", "--dir", &folder, "--shards", "1", "--shrink"]);
     running.wait_for("all slots have moved");
     for key in 0..50 {
         let wanted = format!("${}\r\n{key}", key.to_string().len());

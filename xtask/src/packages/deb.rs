@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{PROGRAMS, VERSION};
+use super::{PROGRAMS, VERSION, help};
 use crate::oci::empty_folder;
 use crate::programs::Architecture;
 use crate::shell::{TaskResult, command, read, root, run};
@@ -47,12 +47,24 @@ pub(super) fn write(
     let copyright = documentation.join("ringfort/copyright");
     std::fs::rename(documentation.join("ringfort/LICENSE"), &copyright)
         .map_err(|error| format!("{}: {error}", copyright.display()))?;
+    move_help(&documentation.join("ringfort"), &staged)?;
 
     let control = read(&packaging.join("deb/control"))?;
     let control = control.replace("VERSION", &version).replace("ARCHITECTURE", architecture.name());
     std::fs::write(staged.join("DEBIAN/control"), control).map_err(|error| error.to_string())?;
     run(command("dpkg-deb").args(["--root-owner-group", "--build"]).arg(&staged).arg(&package))?;
     std::fs::remove_dir_all(&staged).map_err(|error| format!("{}: {error}", staged.display()))
+}
+
+/// Moves the manual pages and completions from the documentation to where `man` and the shells look for them.
+fn move_help(documentation: &Path, staged: &Path) -> TaskResult {
+    run(command("mv").arg(documentation.join(help::MAN)).arg(staged.join("usr/share")))?;
+    let completions = documentation.join(help::COMPLETIONS);
+    for (_, name, folder) in help::SHELLS {
+        install(&completions.join(name), &staged.join(folder).join(name), "644")?;
+    }
+    std::fs::remove_dir_all(&completions)
+        .map_err(|error| format!("{}: {error}", completions.display()))
 }
 
 /// Copies a file with these permissions, and creates its folder.

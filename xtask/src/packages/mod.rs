@@ -4,6 +4,7 @@
 
 mod chart;
 mod deb;
+mod help;
 mod licenses;
 
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 2] = ["ringfort", "ringfort-trace"];
 /// The file with the licences of the libraries in them.
 const LICENSES: &str = "LICENSES-OF-LIBRARIES";
-/// What is packed beside them. The pages link to each other, so they keep their places.
+/// What is packed beside them. The pages link to each other, so they keep their paths.
 const PAGES: [&str; 5] = ["README.md", "LICENSE", "SECURITY.md", "CHANGELOG.md", "docs"];
 
 /// Builds all packages, or those for one processor. `quick`: from slower programs, to try the packages.
@@ -28,6 +29,10 @@ pub(crate) fn build(only: Option<Architecture>, quick: bool) -> TaskResult {
     empty_folder(&folder)?;
     deb::ensure_tools()?;
     let pages = pages()?;
+    // Only this machine's program can be run. If it is not packaged itself, a quick build of it is enough.
+    let here = Architecture::here();
+    let is_quick = quick || only.is_some_and(|only| only != here);
+    help::write(&programs::build(here, &images::PROGRAMS, is_quick)?.join("ringfort"), &pages)?;
     for architecture in Architecture::ALL {
         if only.is_some_and(|only| only != architecture) {
             continue;
@@ -69,6 +74,7 @@ fn write_archive(
         .arg("--gzip");
     pack.arg("--file").arg(folder.join(format!("{name}.tar.gz")));
     pack.arg("-C").arg(programs).args(PROGRAMS).arg("-C").arg(pages).arg(LICENSES).args(PAGES);
+    pack.args(help::FOLDERS);
     run(&mut pack)
 }
 
@@ -98,13 +104,23 @@ mod tests {
         PROGRAMS.iter().for_each(|name| std::fs::write(programs.join(name), "").unwrap());
         run(command("cp").arg("-r").args(PAGES).arg(&pages)).unwrap();
         std::fs::write(pages.join(LICENSES), "").unwrap();
+        std::fs::create_dir_all(pages.join("man/man1")).unwrap();
+        std::fs::write(pages.join("man/man1/ringfort.1"), "").unwrap();
+        help::write(Path::new("true"), &pages).unwrap();
         write_archive(&folder, &programs, &pages, Architecture::Amd64).unwrap();
         deb::write(&folder, &programs, &pages, Architecture::Arm64).unwrap();
         chart::write(&folder).unwrap();
 
         let archive = folder.join(format!("ringfort-{VERSION}-linux-amd64.tar.gz"));
         let files = output(command("tar").arg("-tzf").arg(archive)).unwrap();
-        for file in ["ringfort", "LICENSE", "README.md", "docs/reference/settings.md"] {
+        for file in [
+            "ringfort",
+            "LICENSE",
+            "README.md",
+            "docs/reference/settings.md",
+            "man/man1/ringfort.1.gz",
+            "completions/_ringfort",
+        ] {
             let path = format!("ringfort-{VERSION}-linux-amd64/{file}");
             assert!(files.lines().any(|line| line == path), "no {path} in\n{files}");
         }
@@ -112,8 +128,13 @@ mod tests {
         let fields = output(command("dpkg-deb").arg("--field").arg(&package)).unwrap();
         assert!(fields.contains("Architecture: arm64\n"), "{fields}");
         let files = output(command("dpkg-deb").arg("--contents").arg(&package)).unwrap();
-        for file in ["-rwxr-xr-x root/root", "-rw-r----- root/root", "./etc/ringfort/ringfort.conf"]
-        {
+        for file in [
+            "-rwxr-xr-x root/root",
+            "-rw-r----- root/root",
+            "./etc/ringfort/ringfort.conf",
+            "./usr/share/man/man1/ringfort.1.gz",
+            "./usr/share/bash-completion/completions/ringfort",
+        ] {
             assert!(files.contains(file), "no {file} in\n{files}");
         }
         let chart = folder.join(format!("ringfort-operator-{VERSION}.tgz"));

@@ -1,0 +1,108 @@
+//! Decides how the arguments resize an existing cluster.
+//!
+//! A cluster never shrinks without consent: users repeat the command that created it, long after it has grown.
+
+use std::io::{self, IsTerminal as _};
+
+use admin::control::ClusterChange;
+
+use super::args::UpArgs;
+
+/// What to do about the cluster's size.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Resize {
+    /// Carry out these changes, in order. There may be none.
+    Changes(Vec<ClusterChange>),
+    /// The user was asked, and wants to keep the size.
+    Declined,
+    /// The arguments would shrink it, and nobody can be asked. Has the sentence that says so.
+    Unconfirmed(String),
+}
+
+/// `size` is the current number of shards and replicas. `confirm` asks a question; `None`: it cannot.
+pub(super) fn decide(
+    size: (u32, u32),
+    args: &UpArgs,
+    confirm: impl FnOnce(&str) -> Option<bool>,
+) -> Resize {
+    let (shards, replicas) = size;
+    let wanted = (args.shards.unwrap_or(shards), args.replicas.unwrap_or(replicas));
+    if !args.shrink && (wanted.0 < shards || wanted.1 < replicas) {
+        let (now, then) = (in_words(size), in_words(wanted));
+        match confirm(&format!("The cluster has {now}. Shrink it to {then}?")) {
+            Some(true) => {}
+            Some(false) => return Resize::Declined,
+            None => {
+                return Resize::Unconfirmed(format!(
+                    "the cluster keeps its {now}: to shrink it to {then}, add --shrink"
+                ));
+            }
+        }
+    }
+    let scale = if args.force { ClusterChange::ShardsByForce } else { ClusterChange::Shards };
+    let mut changes = Vec::new();
+    changes.extend((wanted.1 != replicas).then_some(ClusterChange::Replicas(wanted.1)));
+    changes.extend((wanted.0 != shards).then_some(scale(wanted.0)));
+    Resize::Changes(changes)
+}
+
+/// Asks a question whose default answer is no. `None`: there is no terminal to ask on.
+pub(super) fn ask(question: &str) -> Option<bool> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() || is_in_background() {
+        return None;
+    }
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).ok()?;
+    Some(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
+}
+
+/// Whether this is a job like `ringfort up &`, which the shell would suspend when it reads the terminal.
+fn is_in_background() -> bool {
+    #[cfg(unix)]
+    {
+        let foreground = rustix::termios::tcgetpgrp(io::stdin());
+        foreground.is_ok_and(|group| group != rustix::process::getpgrp())
+    }
+    #[cfg(not(unix))]
+    {
+        false
+    }
+}
+
+fn in_words((shards, replicas): (u32, u32)) -> String {
+    let plural = |count| if count == 1 { "" } else { "s" };
+    format!("{shards} shard{} of {replicas} replica{}", plural(shards), plural(replicas))
+}
+
+#[cfg(test)]
+mod tests {
+    use admin::control::ClusterChange::{Replicas, Shards};
+
+    use super::*;
+
+    fn args(shards: Option<u32>, replicas: Option<u32>) -> UpArgs {
+        UpArgs { shards, replicas, ..UpArgs::default() }
+    }
+
+    #[test]
+    fn the_first_command_again_shrinks_a_grown_cluster_only_with_consent() {
+        let first = args(Some(3), Some(3));
+        let shrunk = Resize::Changes(vec![Replicas(3), Shards(3)]);
+        assert_eq!(decide((4, 5), &first, |_| Some(true)), shrunk);
+        assert_eq!(decide((4, 5), &first, |_| Some(false)), Resize::Declined);
+        let notice = "the cluster keeps its 4 shards of 5 replicas: to shrink it to 3 shards of 3 \
+                      replicas, add --shrink";
+        assert_eq!(decide((4, 5), &first, |_| None), Resize::Unconfirmed(notice.into()));
+        assert_eq!(decide((1, 5), &first, |_| Some(false)), Resize::Declined, "nor does it grow");
+        let flagged = UpArgs { shrink: true, ..first };
+        assert_eq!(decide((4, 5), &flagged, |_| panic!("asked")), shrunk);
+    }
+
+    #[test]
+    fn growing_or_keeping_the_size_asks_nothing() {
+        let decided = |args| decide((3, 3), &args, |_| panic!("asked"));
+        assert_eq!(decided(args(None, None)), Resize::Changes(vec![]));
+        assert_eq!(decided(args(Some(4), Some(3))), Resize::Changes(vec![Shards(4)]));
+    }
+}
