@@ -146,7 +146,7 @@ fn with_default_ports(command: &str) -> String {
     } else if command.starts_with("ringfort up") {
         format!("{command} --port 7000")
     } else if command.starts_with("ringfort admin") && !command.contains("--node") {
-        command.replacen("admin", "admin --node 127.0.0.1:17000", 1)
+        command.replacen("admin", "admin --node 17000,17001", 1)
     } else if let Some(arguments) = command.strip_prefix("redis-cli") {
         // A later `-p` wins. `--no-raw` prints replies as in a terminal.
         format!("redis-cli --no-raw -p 6379{arguments}")
