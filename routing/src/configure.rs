@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raft::NodeId;
+use resp::Reply;
 
 use crate::router::Router;
 use proto::forward::ConfigureRequest;
@@ -14,7 +15,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sets something at every other node that answers, if this is a node of a single Redis. Fails with the error for the
 /// client if one refuses, or if the leader, which applies most settings, does not answer.
-pub async fn configure_others(router: &Router, request: ConfigureRequest) -> Result<(), String> {
+pub async fn configure_others(
+    router: &Router,
+    request: ConfigureRequest,
+) -> Result<(), Reply<'static>> {
     if !router.clustered || !router.settings.is_single_redis() {
         return Ok(());
     }
@@ -24,10 +28,16 @@ pub async fn configure_others(router: &Router, request: ConfigureRequest) -> Res
         let node = replica.node_id;
         match ask(router, node, request.clone()).await {
             Some(error) if error.is_empty() => Ok(()),
-            Some(error) => Err(format!("{error} (at node {node}; the other nodes have the new value)")),
-            None if router.leader_of(shard.id) == Some(node) => Err(format!(
-                "ERR the leader, node {node}, did not answer, and may lack the new value: send the command again"
-            )),
+            Some(error) => {
+                let text = format!("{error} (at node {node}; the other nodes have the new value)");
+                Err(Reply::Error(text.into()))
+            }
+            None if router.leader_of(shard.id) == Some(node) => {
+                let text = format!(
+                    "ERR the leader, node {node}, did not answer, and may lack the new value: send the command again"
+                );
+                Err(Reply::Error(text.into()))
+            }
             None => {
                 tracing::warn!("node {node} did not answer, and lacks a setting that a client has changed");
                 Ok(())

@@ -112,7 +112,7 @@ async fn check(router: &Router) -> Option<String> {
 async fn needs(
     router: &Router,
     topology: &Topology,
-) -> Result<Vec<(NodeId, DatabaseNeed)>, String> {
+) -> Result<Vec<(NodeId, DatabaseNeed)>, upgrade::StatusError> {
     let asked = topology.replicas().map(async |(_, replica)| {
         let id = replica.node_id;
         if id == router.node_id {

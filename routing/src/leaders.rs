@@ -18,6 +18,8 @@ use tokio_util::task::AbortOnDropHandle;
 use proto::forward::forward_client::ForwardClient;
 use proto::forward::{FollowLeaderRequest, Leader};
 
+use crate::peer_error::PeerError;
+
 /// Delay before a replica is asked again after a failure: short compared with an election.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -204,16 +206,16 @@ impl ReplicaFollower {
         }
     }
 
-    async fn listen(&self) -> Result<(), String> {
+    async fn listen(&self) -> Result<(), PeerError> {
         let (shard, node) = self.replica;
-        let channel = self.peers.channel(node).ok_or("no address is known")?;
+        let channel = self.peers.channel(node).ok_or(PeerError::NoAddress)?;
         let mut client = ForwardClient::new(channel);
         let asked =
             client.follow_leader(self.identity.request(node, FollowLeaderRequest { shard }));
         let asked =
-            tokio::time::timeout(ASK_TIMEOUT, asked).await.map_err(|_| "no answer in time")?;
-        let mut updates = asked.map_err(|status| status.to_string())?.into_inner();
-        while let Some(leader) = updates.message().await.map_err(|status| status.to_string())? {
+            tokio::time::timeout(ASK_TIMEOUT, asked).await.map_err(|_| PeerError::NoAnswer)?;
+        let mut updates = asked?.into_inner();
+        while let Some(leader) = updates.message().await? {
             self.leaders.record(self.replica, leader);
         }
         Ok(())

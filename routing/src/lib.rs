@@ -24,6 +24,7 @@ mod meta;
 mod meta_service;
 mod moves;
 pub mod multi_shard;
+mod peer_error;
 pub mod replicas;
 mod router;
 mod start;
@@ -43,5 +44,6 @@ pub use self::meta::{
     ChangeError, META_GROUP, META_SHARD, Meta, MetaHost, MetaMachine, TopologyCache,
     UPGRADE_UNFINISHED,
 };
+pub use self::peer_error::PeerError;
 pub use self::router::Router;
 pub use self::start::RouterOptions;

@@ -24,6 +24,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::leaders::Leaders;
+use crate::peer_error::PeerError;
 use ::proto::forward::forward_client::ForwardClient;
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use shard::{
@@ -324,8 +325,8 @@ async fn run_stream(
     context: &Context,
     link_requests: &mut mpsc::Receiver<LinkRequest>,
     in_flight: &mut InFlight,
-) -> Result<(), String> {
-    let channel = context.peers.channel(context.to).ok_or("no address is known")?;
+) -> Result<(), PeerError> {
+    let channel = context.peers.channel(context.to).ok_or(PeerError::NoAddress)?;
     let mut client = ForwardClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -333,8 +334,8 @@ async fn run_stream(
     let opened =
         client.execute(context.identity.request(context.to, ReceiverStream::new(outgoing)));
     let opened = tokio::time::timeout(CONNECT_TIMEOUT, opened).await;
-    let opened = opened.map_err(|_| "no connection in time")?;
-    let mut responses = opened.map_err(|status| status.to_string())?.into_inner();
+    let opened = opened.map_err(|_| PeerError::NoConnection)?;
+    let mut responses = opened?.into_inner();
     let mut sweep = tokio::time::interval(SWEEP);
     // After this process was stalled, missed ticks would count as silence of the other node.
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -344,7 +345,7 @@ async fn run_stream(
             response = responses.message() => match response {
                 Ok(Some(response)) => in_flight.answered(response),
                 Ok(None) => return Ok(()),
-                Err(status) => return Err(status.to_string()),
+                Err(status) => return Err(status.into()),
             },
             next = next_link_request(&requests, link_requests, in_flight.is_unresponsive()) => {
                 let Some((room, link_request)) = next else { return Ok(()) };

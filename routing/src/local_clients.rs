@@ -31,7 +31,7 @@ pub trait LocalClients: Send + Sync {
 
     /// Changes settings of this node as a client has at another one: names and values in turn. Fails with the error
     /// of CONFIG SET.
-    fn configure(&self, settings: &[&[u8]]) -> Result<(), String>;
+    fn configure(&self, settings: &[&[u8]]) -> Result<(), Reply<'static>>;
 
     /// Resolves when the users of the topology with this epoch are in force.
     fn users_applied(&self, epoch: u64) -> BoxFuture<'_, ()>;

@@ -61,7 +61,7 @@ impl MetaApi for MetaService {
                 };
                 match admitted {
                     Ok(()) => host.change(&change).await,
-                    Err(why) => ChangeAnswer::Refused(why),
+                    Err(why) => ChangeAnswer::Refused(why.to_string()),
                 }
             }
             Some(host) => ChangeAnswer::NotLeader(

@@ -160,7 +160,7 @@ pub async fn change_member(
     })?;
     if request.change() == MemberChange::Add && group.leads() {
         let admitted = upgrade::admit(router, request.node_id, &request.peer, group).await;
-        admitted.map_err(ReplicaError::Refused)?;
+        admitted.map_err(|why| ReplicaError::Refused(why.to_string()))?;
     }
     let changed = match request.change() {
         MemberChange::Add => group.add_learner(request.node_id, &request.peer).await,

@@ -12,6 +12,7 @@ use raft::NodeId;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::meta::{META_SHARD, Meta, TOPOLOGY_BYTES_MAX};
+use crate::peer_error::PeerError;
 use crate::router::Router;
 
 /// Delay before a node is asked again after a failure: short compared with an election.
@@ -61,13 +62,13 @@ async fn follow_node(meta: Arc<Meta>, id: NodeId) {
     }
 }
 
-async fn receive(meta: &Meta, id: NodeId) -> Result<(), String> {
-    let channel = meta.peers.channel(id).ok_or("no address is known")?;
+async fn receive(meta: &Meta, id: NodeId) -> Result<(), PeerError> {
+    let channel = meta.peers.channel(id).ok_or(PeerError::NoAddress)?;
     let mut client = MetaClient::new(channel).max_decoding_message_size(TOPOLOGY_BYTES_MAX);
     let asked = client.watch(meta.peers.identity().request(id, WatchRequest {}));
-    let asked = tokio::time::timeout(ASK_TIMEOUT, asked).await.map_err(|_| "no answer in time")?;
-    let mut updates = asked.map_err(|status| status.to_string())?.into_inner();
-    while let Some(update) = updates.message().await.map_err(|status| status.to_string())? {
+    let asked = tokio::time::timeout(ASK_TIMEOUT, asked).await.map_err(|_| PeerError::NoAnswer)?;
+    let mut updates = asked?.into_inner();
+    while let Some(update) = updates.message().await? {
         let known = meta.topology.now();
         let same = update.cluster_id == known.cluster_id();
         // Several nodes send each change.
@@ -78,8 +79,8 @@ async fn receive(meta: &Meta, id: NodeId) -> Result<(), String> {
             Ok(topology) if topology.cluster_id() == meta.topology.now().cluster_id() => {
                 meta.topology.update(topology);
             }
-            Ok(_) => return Err("another cluster's topology".into()),
-            Err(bad) => return Err(bad.to_string()),
+            Ok(_) => return Err(PeerError::Invalid("another cluster's topology".into())),
+            Err(bad) => return Err(PeerError::Invalid(bad.to_string())),
         }
     }
     Ok(())

@@ -86,6 +86,52 @@ pub async fn run(router: Arc<Router>) {
     }
 }
 
+/// Why the feature level was not raised, or a node was not admitted.
+#[derive(Debug, thiserror::Error)]
+pub enum UpgradeError {
+    /// Try again.
+    #[error("this node has not received the cluster's topology yet: try again")]
+    NoTopology,
+    /// Try again when that node runs.
+    #[error(transparent)]
+    Unreachable(#[from] StatusError),
+    /// This group did not commit the new level: try again.
+    #[error("group {0}: {1}")]
+    NotRaised(u32, String),
+    /// Wait, or finish the upgrade explicitly.
+    #[error("node {0} may still be downgraded: its version has run for less than a day")]
+    MayDowngrade(NodeId),
+    /// Upgrade this member, which runs this version.
+    #[error("node {0} runs Ringfort {1}: upgrade it first")]
+    NotUpgraded(NodeId, String),
+    /// Upgrade this node before it joins.
+    #[error(
+        "node {0} runs Ringfort {1}, which does not understand what this cluster writes: start it with {ours}",
+        ours = env!("CARGO_PKG_VERSION")
+    )]
+    TooOld(NodeId, String),
+    /// Correct the joining node's address.
+    #[error(transparent)]
+    Address(#[from] raft::StorageError),
+}
+
+/// Why another node's status is unknown.
+#[derive(Debug, thiserror::Error)]
+pub enum StatusError {
+    /// The topology lacks it.
+    #[error("node {0} has no address")]
+    NoAddress(NodeId),
+    /// It is down or slow.
+    #[error("node {0} does not answer")]
+    NoAnswer(NodeId),
+    /// The call failed.
+    #[error("node {0}: {1}")]
+    Failed(NodeId, String),
+    /// The first node has taken over the address of the second.
+    #[error("node {0} answers at the address of node {1}")]
+    OtherNode(NodeId, NodeId),
+}
+
 /// Waits until a node that began empty is at the highest level, so that its first clients can use every command.
 pub async fn wait_for_first_rise(router: &Router) {
     if !router.shard.group().began_empty() {
@@ -109,13 +155,13 @@ pub async fn wait_for_first_rise(router: &Router) {
 
 /// Raises the groups that this node leads now, if every node understands a higher level. Downgrades are then
 /// impossible.
-pub async fn finish(router: &Router) -> Result<(), String> {
+pub async fn finish(router: &Router) -> Result<(), UpgradeError> {
     raise(router, |_| true).await
 }
 
 /// Raises the groups that this node leads to the highest level that all nodes understand, if all are `ready` for
 /// that. Otherwise the error names a node that is not.
-async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(), String> {
+async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(), UpgradeError> {
     let led: Vec<&Group> =
         router.groups().filter(|group| group.leads() && group.level() < LEVEL_MAX).collect();
     if led.is_empty() {
@@ -123,7 +169,7 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
     }
     let topology = router.topology();
     if router.clustered && !(router.is_in_cluster() && router.meta.topology.is_confirmed()) {
-        return Err("this node has not received the cluster's topology yet: try again".into());
+        return Err(UpgradeError::NoTopology);
     }
     let nodes = topology.shards().iter().flat_map(|shard| &shard.replicas);
     let asked = join_all(nodes.map(|replica| ask(router, replica.node_id))).await;
@@ -131,23 +177,21 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
     for answer in asked {
         let (id, status) = answer?;
         if led.iter().any(|group| status.level_max <= group.level()) {
-            return Err(format!("node {id} runs Ringfort {}: upgrade it first", status.version));
+            return Err(UpgradeError::NotUpgraded(id, status.version));
         }
         if !ready(&status) {
-            return Err(format!(
-                "node {id} may still be downgraded: its version has run for less than a day"
-            ));
+            return Err(UpgradeError::MayDowngrade(id));
         }
         target = target.min(status.level_max);
     }
     for group in led {
         let raised = group.raise_level(target).await;
-        raised.map_err(|error| format!("group {}: {error}", group.id()))?;
+        raised.map_err(|error| UpgradeError::NotRaised(group.id(), error.to_string()))?;
     }
     Ok(())
 }
 
-async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), String> {
+async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), StatusError> {
     match id == router.node_id {
         true => Ok((id, UpgradeStatus::of(router))),
         false => Ok((id, ask_status(router, id).await?.into())),
@@ -155,24 +199,29 @@ async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), Str
 }
 
 /// The status of another node.
-pub async fn ask_status(router: &Router, id: NodeId) -> Result<StatusResponse, String> {
-    let channel = router.peers.channel(id).ok_or_else(|| format!("node {id} has no address"))?;
+pub async fn ask_status(router: &Router, id: NodeId) -> Result<StatusResponse, StatusError> {
+    let channel = router.peers.channel(id).ok_or(StatusError::NoAddress(id))?;
     let mut admin = AdminClient::new(channel);
     let answer = tokio::time::timeout(STATUS_TIMEOUT, admin.status(StatusRequest {})).await;
-    let answer = answer.map_err(|_| format!("node {id} does not answer"))?;
-    let answer = answer.map_err(|status| format!("node {id}: {}", status.message()))?;
+    let answer = answer.map_err(|_| StatusError::NoAnswer(id))?;
+    let answer = answer.map_err(|status| StatusError::Failed(id, status.message().into()))?;
     let status = answer.into_inner();
     match status.node_id == id {
         true => Ok(status),
-        false => Err(format!("node {} answers at the address of node {id}", status.node_id)),
+        false => Err(StatusError::OtherNode(status.node_id, id)),
     }
 }
 
 /// Refuses a node whose version is too old for a group.
-pub async fn admit(router: &Router, id: NodeId, peer: &str, group: &Group) -> Result<(), String> {
+pub async fn admit(
+    router: &Router,
+    id: NodeId,
+    peer: &str,
+    group: &Group,
+) -> Result<(), UpgradeError> {
     // Keep a known address: a request with another node's id must not redirect that node's traffic.
     if router.peers.address(id).is_none() {
-        router.peers.set(id, peer).map_err(|trouble| trouble.to_string())?;
+        router.peers.set(id, peer)?;
     }
     // Accept a node that does not answer: the next step, catching up, fails with an error that names it.
     let asked = tokio::time::timeout(ADMISSION_TIMEOUT, ask(router, id)).await;
@@ -180,15 +229,15 @@ pub async fn admit(router: &Router, id: NodeId, peer: &str, group: &Group) -> Re
     if status.level_max >= group.level() {
         return Ok(());
     }
-    let (theirs, ours) = (status.version, env!("CARGO_PKG_VERSION"));
-    Err(format!(
-        "node {id} runs Ringfort {theirs}, which does not understand what this cluster writes: start it with \
-         {ours}"
-    ))
+    Err(UpgradeError::TooOld(id, status.version))
 }
 
 /// Refuses a shard that joins the cluster if the version of any of its nodes is too old.
-pub async fn admit_shard(router: &Router, shard: &Shard, group: &Group) -> Result<(), String> {
+pub async fn admit_shard(
+    router: &Router,
+    shard: &Shard,
+    group: &Group,
+) -> Result<(), UpgradeError> {
     let admitted = shard.replicas.iter().map(async |replica| {
         admit(router, replica.node_id, &replica.peer.to_string(), group).await
     });

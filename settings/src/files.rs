@@ -7,6 +7,7 @@
 use super::Settings;
 use super::table::Id;
 use super::value::Value;
+use crate::InvalidValue;
 
 /// File descriptors reserved for other purposes: a standalone node uses about 100, mostly for
 /// checkpoints; each other node adds a few, and HTTP up to 512.
@@ -31,12 +32,14 @@ pub fn adjust_open_files_limit(settings: &Settings) {
 
 /// Checks a new value of CONFIG SET: fails with Redis' error if the system's limit of open files is
 /// too low for that many clients.
-pub(super) fn check_open_files(id: Id, value: Value) -> Result<Value, String> {
+pub(super) fn check_open_files(id: Id, value: Value) -> Result<Value, InvalidValue> {
     match value {
-        Value::Number(wanted) if id == Id::Maxclients && servable(wanted) < wanted => Err(format!(
-            "The operating system is not able to handle the specified number of clients, try with {}",
-            servable(wanted)
-        )),
+        Value::Number(wanted) if id == Id::Maxclients && servable(wanted) < wanted => {
+            Err(InvalidValue(format!(
+                "The operating system is not able to handle the specified number of clients, try with {}",
+                servable(wanted)
+            )))
+        }
         value => Ok(value),
     }
 }

@@ -10,6 +10,7 @@
 //! changed values back to the file (`rewrite`).
 
 pub mod databases;
+mod error;
 pub mod files;
 pub mod inert;
 pub mod limits;
@@ -18,6 +19,7 @@ mod page;
 pub mod shared;
 mod single_redis;
 pub mod startup;
+mod suggestion;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,8 @@ use keyspace::{Eviction, Order};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+pub use error::{ConfigureError, InvalidValue, SetError};
+pub use suggestion::did_you_mean;
 pub use table::{Change, Id, Kind, ROWS, Row, find};
 pub use value::{OutputClass, OutputLimit};
 
@@ -127,7 +131,7 @@ pub enum Unfit {
     /// The setting with this name only reports a state of the node.
     ReadOnly(&'static str),
     /// The value does not fit the setting with this name: Redis' reason, without the value.
-    Value(&'static str, String),
+    Value(&'static str, InvalidValue),
 }
 
 /// New values that have passed all checks and can be applied.
@@ -206,18 +210,18 @@ impl Settings {
     }
 
     /// CONFIG SET of one setting.
-    pub fn set(&self, name: &str, value: &str) -> Result<(), String> {
+    pub fn set(&self, name: &str, value: &str) -> Result<(), SetError> {
         self.set_all(&[(name, value)])
     }
 
-    /// CONFIG SET: changes all of them or none. The error is the complete reply text.
-    pub fn set_all(&self, pairs: &[(&str, &str)]) -> Result<(), String> {
+    /// CONFIG SET: changes all of them or none.
+    pub fn set_all(&self, pairs: &[(&str, &str)]) -> Result<(), SetError> {
         self.apply(self.check(pairs)?);
         Ok(())
     }
 
-    /// The first half of CONFIG SET: checks all values. The error is the complete reply text.
-    pub fn check(&self, pairs: &[(&str, &str)]) -> Result<CheckedValues, String> {
+    /// The first half of CONFIG SET: checks all values.
+    pub fn check(&self, pairs: &[(&str, &str)]) -> Result<CheckedValues, SetError> {
         let mut checked = Vec::with_capacity(pairs.len());
         let (mut texts, mut kept) = (Vec::new(), Vec::new());
         for (index, (name, text)) in pairs.iter().enumerate() {
@@ -247,10 +251,7 @@ impl Settings {
         // is stored before everything is checked.
         let mut accepted = Vec::with_capacity(checked.len());
         for (row, value) in checked {
-            let value = value.map_err(|reason| {
-                let name = row.name;
-                format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
-            })?;
+            let value = value.map_err(|reason| SetError::Invalid(row.name.into(), reason))?;
             accepted.push((row, value));
         }
         Ok(CheckedValues { values: accepted, texts, kept })
@@ -311,19 +312,23 @@ impl Settings {
 
     /// Sets a value from a TOML file or `--set`, before the node starts. The error names the setting but
     /// never the value, which may be a secret.
-    pub fn configure(&self, name: &str, text: &str) -> Result<(), String> {
+    pub fn configure(&self, name: &str, text: &str) -> Result<(), ConfigureError> {
         if startup::is_only_for_redis_format(name) {
             let name = printable(name);
-            return Err(format!(
+            return Err(ConfigureError(format!(
                 "'{name}' is no setting here, but a line of a file in Redis' format: see `ringfort serve --help` for \
                  the flag and the key that replace it"
-            ));
+            )));
         }
-        self.configure_any(name, text).map_err(|unfit| match unfit {
-            Unfit::Unknown => format!("there is no setting '{}'", printable(name)),
-            Unfit::ReadOnly(name) => format!("setting '{name}' is read-only: remove it"),
-            Unfit::Value(name, reason) => format!("setting '{name}': {reason}"),
-        })
+        self.configure_any(name, text)
+            .map_err(|unfit| match unfit {
+                Unfit::Unknown => {
+                    format!("there is no setting '{}'{}", printable(name), did_you_mean(name))
+                }
+                Unfit::ReadOnly(name) => format!("setting '{name}' is read-only: remove it"),
+                Unfit::Value(name, reason) => format!("setting '{name}': {reason}"),
+            })
+            .map_err(ConfigureError)
     }
 
     /// Sets a value from a file of Redis' format, before the node starts.
@@ -741,20 +746,15 @@ impl Settings {
     }
 }
 
-/// Checks CONFIG SET of a [`TextRow`]. The error is the complete reply text.
-fn check_text(name: &str, text: &str, repeated: bool) -> Result<&'static TextRow, String> {
-    let row = text_row::find(name).ok_or_else(|| {
-        let name = printable(name);
-        format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")
-    })?;
+/// Checks CONFIG SET of a [`TextRow`].
+fn check_text(name: &str, text: &str, repeated: bool) -> Result<&'static TextRow, SetError> {
+    let row = text_row::find(name).ok_or_else(|| SetError::Unknown(printable(name)))?;
     let checked = match row.change {
         _ if repeated => Err("duplicate parameter".into()),
         Change::Live => value::parse(row.kind, text).map(|_| row),
         Change::AtStart | Change::Never => Err("can't set immutable config".into()),
     };
-    checked.map_err(|reason| {
-        format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
-    })
+    checked.map_err(|reason| SetError::Invalid(name.into(), reason))
 }
 
 /// A client's text, made safe for an error reply: control characters would break the protocol's

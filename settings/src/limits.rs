@@ -6,6 +6,7 @@
 use keyspace::limits::{LIMITS, Limit, LimitRow};
 
 use super::value::parse_bytes;
+use crate::InvalidValue;
 
 /// The limit with that name or alias; case is ignored.
 pub fn find(name: &str) -> Option<&'static LimitRow> {
@@ -18,7 +19,7 @@ pub fn names(row: &'static LimitRow) -> impl Iterator<Item = &'static str> {
 }
 
 /// Parses a limit's value; the error is the reason that CONFIG SET reports.
-pub fn parse(row: &LimitRow, text: &str) -> Result<i64, String> {
+pub fn parse(row: &LimitRow, text: &str) -> Result<i64, InvalidValue> {
     let number = match text.parse() {
         Ok(number) => Some(number),
         Err(_) if counts_bytes(row.limit) => {
@@ -31,7 +32,7 @@ pub fn parse(row: &LimitRow, text: &str) -> Result<i64, String> {
     if (min..=max).contains(&number) {
         Ok(number)
     } else {
-        Err(format!("argument must be between {min} and {max} inclusive"))
+        Err(InvalidValue(format!("argument must be between {min} and {max} inclusive")))
     }
 }
 
@@ -62,8 +63,16 @@ mod tests {
     #[test]
     fn invalid_values_fail_with_redis_errors() {
         let row = find("set-max-intset-entries").unwrap();
-        assert_eq!(parse(row, "many").unwrap_err(), "argument couldn't be parsed into an integer");
-        assert!(parse(row, "-1").unwrap_err().starts_with("argument must be between 0 and "));
+        assert_eq!(
+            parse(row, "many").unwrap_err().to_string(),
+            "argument couldn't be parsed into an integer"
+        );
+        assert!(
+            parse(row, "-1")
+                .unwrap_err()
+                .to_string()
+                .starts_with("argument must be between 0 and ")
+        );
         assert!(parse(row, "1kb").is_err());
     }
 }

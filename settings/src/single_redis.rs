@@ -2,6 +2,7 @@
 
 use super::value::{self, Value};
 use super::{Id, Redirect, Row, Settings};
+use crate::{ConfigureError, InvalidValue};
 
 /// The default of `forward-timeout-ms`. Programs for a single Redis know no error that means "try again", so their
 /// commands wait, long enough for a machine to restart.
@@ -20,7 +21,7 @@ impl Settings {
 
     /// Derives the settings that depend on others, once the configuration is read. `is_clustered`: the node has
     /// peers.
-    pub fn complete(&self, is_clustered: bool) -> Result<(), String> {
+    pub fn complete(&self, is_clustered: bool) -> Result<(), ConfigureError> {
         let shows_cluster = is_clustered && !self.is_single_redis();
         self.store(Id::ClusterEnabled.row(), Value::Number(u64::from(shows_cluster)));
         for id in CHANGED.into_iter().filter(|id| !self.configured.read().contains(id)) {
@@ -30,7 +31,7 @@ impl Settings {
         }
         let redirect = Value::Number(self.number(Id::Redirect));
         let checked = self.check_single_redis(Id::Redirect, redirect);
-        checked.map(drop).map_err(|why| format!("setting 'redirect': {why}"))
+        checked.map(drop).map_err(|why| ConfigureError(format!("setting 'redirect': {why}")))
     }
 
     /// The value that a setting has unless the configuration names it.
@@ -45,7 +46,7 @@ impl Settings {
     }
 
     /// Refuses a value that contradicts `single-redis`.
-    pub(super) fn check_single_redis(&self, id: Id, value: Value) -> Result<Value, String> {
+    pub(super) fn check_single_redis(&self, id: Id, value: Value) -> Result<Value, InvalidValue> {
         let redirects = id == Id::Redirect && value != Value::Number(Redirect::Forward as u64);
         if redirects && self.is_single_redis() { Err(NEEDS_FORWARD.into()) } else { Ok(value) }
     }
@@ -55,7 +56,7 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn completed(pairs: &[(&str, &str)]) -> Result<Settings, String> {
+    fn completed(pairs: &[(&str, &str)]) -> Result<Settings, ConfigureError> {
         let settings = Settings::default();
         pairs.iter().for_each(|(name, value)| settings.configure(name, value).unwrap());
         settings.complete(true).map(|()| settings)
@@ -80,10 +81,11 @@ mod tests {
 
     #[test]
     fn a_single_redis_never_redirects() {
-        let refused = completed(&[("single-redis", "yes"), ("redirect", "moved")]).unwrap_err();
+        let refused =
+            completed(&[("single-redis", "yes"), ("redirect", "moved")]).unwrap_err().to_string();
         assert_eq!(refused, format!("setting 'redirect': {NEEDS_FORWARD}"));
         let single = completed(&[("single-redis", "yes")]).unwrap();
-        assert!(single.set("redirect", "moved").unwrap_err().ends_with(NEEDS_FORWARD));
+        assert!(single.set("redirect", "moved").unwrap_err().to_string().ends_with(NEEDS_FORWARD));
         assert_eq!(single.set("redirect", "forward"), Ok(()));
     }
 }

@@ -111,15 +111,19 @@ fn config_set_fails_with_redis_errors() {
         ),
     ];
     for (name, value, reason) in cases {
-        assert_eq!(settings.set(name, value), Err(failed(name, reason)), "{name} {value}");
+        assert_eq!(
+            settings.set(name, value).unwrap_err().to_string(),
+            failed(name, reason),
+            "{name} {value}"
+        );
     }
     assert_eq!(
-        settings.set("no\r\nsuch", "1"),
-        Err("ERR Unknown option or number of arguments for CONFIG SET - 'no  such'".into())
+        settings.set("no\r\nsuch", "1").unwrap_err().to_string(),
+        "ERR Unknown option or number of arguments for CONFIG SET - 'no  such'"
     );
     assert_eq!(
-        settings.set_all(&[("timeout", "1"), ("TIMEOUT", "2")]),
-        Err(failed("timeout", "duplicate parameter"))
+        settings.set_all(&[("timeout", "1"), ("TIMEOUT", "2")]).unwrap_err().to_string(),
+        failed("timeout", "duplicate parameter")
     );
 }
 
@@ -157,10 +161,13 @@ fn settings_fixed_at_runtime_can_be_configured_at_start() {
     settings.configure("appendfsync", "no").unwrap();
     assert_eq!(settings.fsync(), Fsync::No);
     assert_eq!(
-        settings.configure("cluster-enabled", "yes").unwrap_err(),
+        settings.configure("cluster-enabled", "yes").unwrap_err().to_string(),
         "setting 'cluster-enabled' is read-only: remove it"
     );
-    assert_eq!(settings.configure("nosuch", "1").unwrap_err(), "there is no setting 'nosuch'");
+    assert_eq!(
+        settings.configure("nosuch", "1").unwrap_err().to_string(),
+        "there is no setting 'nosuch'"
+    );
 }
 
 #[test]
@@ -179,7 +186,7 @@ fn setup_scripts_for_redis_can_set_how_it_persists() {
     assert_eq!(settings.fsync(), Fsync::Always, "the node does more than was asked for");
     assert_eq!(get(&settings, "appendfsync"), "always");
     settings.configure("fsync", "everysec").unwrap();
-    let refused = settings.set("appendfsync", "always").unwrap_err();
+    let refused = settings.set("appendfsync", "always").unwrap_err().to_string();
     assert!(refused.ends_with("can't set immutable config"), "it would do less: {refused}");
     settings.set("appendfsync", "no").unwrap();
     assert!(settings.set("tls-cluster", "no").is_err());
@@ -196,8 +203,8 @@ fn settings_without_effect_are_checked_and_stored() {
     assert_eq!(get(&settings, "repl-backlog-size"), "2097152");
     let wrong = "ERR CONFIG SET failed (possibly related to argument 'hz') - argument couldn't \
                      be parsed into an integer";
-    assert_eq!(settings.set("hz", "often").unwrap_err(), wrong);
-    let fixed = settings.set("daemonize", "yes").unwrap_err();
+    assert_eq!(settings.set("hz", "often").unwrap_err().to_string(), wrong);
+    let fixed = settings.set("daemonize", "yes").unwrap_err().to_string();
     assert!(fixed.ends_with("can't set immutable config"), "{fixed}");
     settings.configure("daemonize", "yes").unwrap();
     assert_eq!(get(&settings, "daemonize"), "yes");

@@ -5,6 +5,7 @@
 use keyspace::events::Classes;
 
 use super::table::Kind;
+use crate::InvalidValue;
 
 /// A checked value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,7 +75,7 @@ pub struct OutputLimit {
 }
 
 /// Parses `text` as a value of that kind; the error is the reason that CONFIG SET reports.
-pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, String> {
+pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
     match kind {
         Kind::Bool => match text {
             _ if text.eq_ignore_ascii_case("yes") => Ok(Value::Number(1)),
@@ -93,7 +94,10 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, String> {
         Kind::Choice(words) => {
             let found = words.iter().position(|word| word.eq_ignore_ascii_case(text));
             found.map(|index| Value::Number(index as u64)).ok_or_else(|| {
-                format!("argument(s) must be one of the following: {}", words.join(", "))
+                InvalidValue(format!(
+                    "argument(s) must be one of the following: {}",
+                    words.join(", ")
+                ))
             })
         }
         Kind::Events => {
@@ -110,15 +114,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, String> {
             Ok(_) => Err("argument must be between 0 and 777 inclusive".into()),
             Err(_) => Err("argument couldn't be parsed as an octal number".into()),
         },
-        Kind::SavePoints => {
-            let numbers: Option<Vec<u32>> =
-                text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
-            let is_point = |pair: &[u32]| pair.len() == 2 && pair[0] > 0;
-            match numbers.is_some_and(|numbers| numbers.chunks(2).all(is_point)) {
-                true => Ok(Value::Text(text.to_owned())),
-                false => Err("Invalid save parameters".into()),
-            }
-        }
+        Kind::SavePoints => parse_save_points(text),
         Kind::Percentiles => {
             let is_one = |word: &str| word.parse::<f64>().is_ok_and(|n| (0.0..=100.0).contains(&n));
             let all = text.split_ascii_whitespace().all(is_one);
@@ -130,16 +126,30 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, String> {
         // INFO has the name on a line of its own.
         Kind::Zone => match text.len() <= ZONE_BYTES_MAX && !text.contains(char::is_control) {
             true => Ok(Value::Zone(text.to_owned())),
-            false => Err(format!("argument must be one line of at most {ZONE_BYTES_MAX} bytes")),
+            false => Err(InvalidValue(format!(
+                "argument must be one line of at most {ZONE_BYTES_MAX} bytes"
+            ))),
         },
         Kind::OrNone { max } if text == "-1" => Ok(Value::Number(none_above(max))),
         Kind::OrNone { max } => {
             let number: i128 =
                 text.parse().map_err(|_| "argument couldn't be parsed into an integer")?;
             let within = within(number, 0, max);
-            within.map_err(|_| format!("argument must be between -1 and {max} inclusive"))
+            within.map_err(|_| {
+                InvalidValue(format!("argument must be between -1 and {max} inclusive"))
+            })
         }
         Kind::Alias(id) => parse(id.row().kind, text),
+    }
+}
+
+fn parse_save_points(text: &str) -> Result<Value, InvalidValue> {
+    let numbers: Option<Vec<u32>> =
+        text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
+    let is_point = |pair: &[u32]| pair.len() == 2 && pair[0] > 0;
+    match numbers.is_some_and(|numbers| numbers.chunks(2).all(is_point)) {
+        true => Ok(Value::Text(text.to_owned())),
+        false => Err("Invalid save parameters".into()),
     }
 }
 
@@ -148,10 +158,10 @@ pub(super) fn none_above(max: u64) -> u64 {
     max + 1
 }
 
-fn within(number: i128, min: u64, max: u64) -> Result<Value, String> {
+fn within(number: i128, min: u64, max: u64) -> Result<Value, InvalidValue> {
     match u64::try_from(number) {
         Ok(number) if (min..=max).contains(&number) => Ok(Value::Number(number)),
-        _ => Err(format!("argument must be between {min} and {max} inclusive")),
+        _ => Err(InvalidValue(format!("argument must be between {min} and {max} inclusive"))),
     }
 }
 
@@ -172,7 +182,7 @@ pub(super) fn parse_bytes(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-fn parse_master_names(text: &str) -> Result<String, String> {
+fn parse_master_names(text: &str) -> Result<String, InvalidValue> {
     let names: Vec<&str> = text.split_ascii_whitespace().take(MASTERS_MAX + 1).collect();
     let is_new = |(index, name): (usize, &&str)| !names[..index].contains(name);
     let fits = |name: &&str| name.len() <= MASTER_NAME_BYTES_MAX;
@@ -181,14 +191,14 @@ fn parse_master_names(text: &str) -> Result<String, String> {
         && names.iter().all(fits)
     {
         true => Ok(names.join(" ")),
-        false => Err(format!(
+        false => Err(InvalidValue(format!(
             "argument must be up to {MASTERS_MAX} different names of at most \
              {MASTER_NAME_BYTES_MAX} bytes"
-        )),
+        ))),
     }
 }
 
-fn parse_output_limits(text: &str) -> Result<Vec<(OutputClass, OutputLimit)>, String> {
+fn parse_output_limits(text: &str) -> Result<Vec<(OutputClass, OutputLimit)>, InvalidValue> {
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     if words.is_empty() || !words.len().is_multiple_of(4) {
         return Err("Wrong number of arguments in buffer limit configuration.".into());

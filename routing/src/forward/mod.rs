@@ -116,7 +116,12 @@ impl Forward for ForwardService {
         }
         let settings: Vec<&[u8]> = settings.iter().map(|word| &word[..]).collect();
         let set = router.clients.upgrade().ok_or_else(stopping)?.configure(&settings);
-        Ok(Response::new(proto::ConfigureResponse { error: set.err().unwrap_or_default() }))
+        let error = match set {
+            Ok(()) => String::new(),
+            Err(resp::Reply::Error(text)) => text.into_owned(),
+            Err(_) => unreachable!("a refusal is an error"),
+        };
+        Ok(Response::new(proto::ConfigureResponse { error }))
     }
 }
 
