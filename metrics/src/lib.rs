@@ -6,8 +6,9 @@
 //! threshold (SLOWLOG, LATENCY) is below [`EXACT_BELOW`].
 //!
 //! Each thread counts in a table of its own ([`table`]), with plain loads and stores. Times are
-//! execution times, without replication and network.
+//! execution times, without replication and network, except in [`client_latency`].
 
+pub mod client_latency;
 pub mod command_log;
 pub mod errors;
 pub mod heat;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use settings::Settings;
 
+use self::client_latency::ClientLatency;
 use self::command_log::{CommandLog, Reason};
 use self::errors::ErrorCounts;
 use self::heat::Heat;
@@ -44,6 +46,8 @@ pub struct Metrics {
     pub stats: Stats,
     /// Calls and times of each command.
     pub commands: CommandTable,
+    /// How long clients wait for replies.
+    pub client_latency: ClientLatency,
     /// Error replies.
     pub errors: ErrorCounts,
     /// Latency spikes.
@@ -124,7 +128,7 @@ impl Metrics {
 
     /// Called once a second.
     pub fn tick(&self) {
-        self.recent.tick(&self.commands);
+        self.recent.tick(self.commands.all_calls(), self.client_latency.times());
         self.heat.tick();
     }
 

@@ -1,11 +1,10 @@
-//! How many commands ran in the last seconds, and how long they took.
+//! How many commands ran in the last seconds, and how long clients waited.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
 use super::histogram::Times;
-use super::table::CommandTable;
 
 /// Seconds that count.
 const SECONDS: usize = 10;
@@ -19,17 +18,17 @@ pub(super) struct RecentSeconds(Mutex<VecDeque<(u64, Times)>>);
 pub struct Recent {
     /// Commands a second.
     pub rate: f64,
-    /// Their execution times; empty if they are not measured.
+    /// How long this node's clients waited for replies.
     pub times: Times,
 }
 
 impl RecentSeconds {
-    pub(super) fn tick(&self, commands: &CommandTable) {
+    pub(super) fn tick(&self, calls: u64, latencies: Times) {
         let mut seen = self.0.lock();
         if seen.len() > SECONDS {
             seen.pop_front();
         }
-        seen.push_back(commands.overall());
+        seen.push_back((calls, latencies));
     }
 
     pub(super) fn sum(&self) -> Recent {

@@ -171,16 +171,10 @@ impl CommandTable {
         total
     }
 
-    /// The calls and execution times of all commands since the start, whether reset or not.
-    pub(super) fn overall(&self) -> (u64, Times) {
-        let (mut calls, mut times) = (0, Times::default());
-        for counts in self.by_thread.iter().flat_map(|table| table.iter()) {
-            calls += counts.calls.load(Ordering::Relaxed);
-            if let Some(histogram) = counts.times.get() {
-                times.add(histogram);
-            }
-        }
-        (calls, times)
+    /// The calls of all commands since the start.
+    pub(super) fn all_calls(&self) -> u64 {
+        let counts = self.by_thread.iter().flat_map(|table| table.iter());
+        counts.map(|counts| counts.calls.load(Ordering::Relaxed)).sum()
     }
 
     pub(super) fn set_histograms(&self, are_kept: bool) {
