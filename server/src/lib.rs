@@ -2,6 +2,19 @@
 //!
 //! A library, so that it is compiled once for the program and for the simulation (`tests/sim`), which uses the public
 //! modules.
+//!
+//! Modules import only those in later rows, or earlier in their own row.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `cli`, `up` | the command line |
+//! | `callbacks`, `serve` | starts, runs and stops a node |
+//! | `connection`, `listener`, `admin_service`, `http` | serve the ports |
+//! | `commands`, `dispatch` | decide what a request does |
+//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `sentinel`, `data_copy` | need the whole node |
+//! | `node` | holds the state |
+//! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
+//! | `process`, `catalog`, `redis_conf` | import no other module |
 
 // In the other modules, `pub` only means that the rest of the crate uses an item.
 #![allow(unreachable_pub)]
@@ -10,50 +23,40 @@
 
 mod acl;
 mod admin_service;
-mod allocator;
-mod archive_times;
-mod background;
+mod authorize;
+mod callbacks;
+mod catalog;
 mod cli;
-mod client_notifier;
-mod client_stream;
+mod clients;
 mod commands;
 pub mod config;
 mod connection;
+mod data_copy;
 mod dispatch;
-mod drain;
-mod exchange;
-mod history;
 mod http;
-mod keyspace_notifications;
+mod legacy;
 pub mod listener;
-mod log;
-mod monitor;
 pub mod node;
-mod pause;
-mod place;
-mod psync;
+mod process;
 mod pubsub;
+mod readiness;
 mod redirect;
-mod restart;
-mod rewrite;
-mod script_server;
+mod redis_conf;
 mod sentinel;
 pub mod serve;
 mod session;
-mod shared_settings;
-mod systemd;
+mod shared_config;
 mod tracking;
-mod transaction;
-#[cfg(unix)]
-mod unix_socket;
 mod up;
 
+use std::error::Error;
 use std::process::ExitCode;
 
 use settings::Fsync;
 
 use crate::cli::Command;
 use crate::config::{Config, ServeArgs};
+use crate::process::{allocator, daemon, log};
 
 /// Small objects are often allocated on one thread and freed on another, which costs more with the
 /// system's allocator.
@@ -62,25 +65,34 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Does what the command line asks for.
 pub fn main() -> ExitCode {
-    let result = match cli::command() {
-        Command::Serve(args) => serve(&args),
-        Command::Up(args) => log::start(None, None).and_then(|()| up::run(&args)),
-        Command::Admin(args) => log::start(None, None)
-            .and_then(|()| admin::run(&args).map_err(|error| error.to_string())),
-    };
-    match result {
+    match run(cli::command()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            log::print_error(&message);
+        Err(error) => {
+            log::print_error(&error.to_string());
             ExitCode::FAILURE
         }
     }
 }
 
-fn serve(args: &ServeArgs) -> Result<(), String> {
-    let config = Config::load(args).map_err(|error| error.to_string())?;
-    if config.startup.daemonize && !background::is_here() {
-        return background::start();
+/// Every error ends the process, so its kind no longer matters here.
+fn run(command: Command) -> Result<(), Box<dyn Error>> {
+    if matches!(command, Command::Up(_) | Command::Admin(_)) {
+        log::start(None, None)?;
+    }
+    match command {
+        Command::Serve(args) => serve(&args)?,
+        Command::Up(args) => up::run(&args)?,
+        Command::Admin(args) => cli::run_admin(&args)?,
+        Command::Completions { shell } => cli::print_completions(shell)?,
+        Command::Manpages { dir } => cli::write_manpages(&dir)?,
+    }
+    Ok(())
+}
+
+fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
+    let config = Config::load(args, commands::catalog())?;
+    if config.startup.daemonize && !daemon::is_daemon() {
+        return Ok(daemon::start()?);
     }
     log::start(config.startup.logfile.as_deref(), config.startup.loglevel.as_deref())?;
     config.settings.log_settings_without_effect();
@@ -97,5 +109,5 @@ fn serve(args: &ServeArgs) -> Result<(), String> {
             tracing::warn!("{notice}");
         }
     }
-    serve::run(config)
+    Ok(serve::run(config)?)
 }

@@ -6,8 +6,8 @@
 //! change of the topology, such commands are forwarded, and the client learns the new owner with
 //! its next single command. Decision 0009.
 //!
-//! A follower forwards the commands for its own shard, except those of clients that take it for the
-//! leader, since they connected while it was: they would take a hop more for ever.
+//! A follower forwards the commands for its own shard, except those of clients that connected while it
+//! was the leader: all their commands would take an extra hop.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use resp::Reply;
 use routing::RequestGrouping;
 use settings::Redirect;
 
+use crate::clients::Client;
 use crate::node::Node;
-use crate::session::Client;
 
 /// How long after a change of the topology clients may not know of it yet. Longer than a busy
 /// client takes to send a single command, but short enough that clients do not rely on forwarding.
@@ -61,7 +61,7 @@ pub fn redirection(
         }
     };
     // The segments of tasks, and of other nodes' clients, have no client here.
-    let side = client.map_or(Side::Inside, |client| client.entrance.side);
+    let side = client.map_or(Side::Inside, |client| client.listener.side);
     (grouping == RequestGrouping::Alone || !may_be_unknown)
         .then(|| moved(node, slot, shard, side))
         .flatten()

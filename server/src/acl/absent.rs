@@ -1,12 +1,12 @@
 //! Commands and categories of Redis and Valkey that this server lacks.
 //!
-//! Rules may name them, so that users of those servers can be taken over. Such a rule is kept with the user, and has
+//! Rules may name them, so that the users of those servers can be imported. Such a rule is kept with the user, and has
 //! nothing to allow or deny. Any other unknown name is an error: a misspelt `-flushal` must not pass for a restriction.
 
 /// The categories of arrays and of modules.
 const CATEGORIES: [&str; 3] = ["array", "search", "timeseries"];
 
-/// How the commands of search and time series begin.
+/// Prefixes of the commands of search and time series.
 const PREFIXES: [&str; 5] = ["ft.", "_ft.", "search.", "ts.", "timeseries."];
 
 /// The others of Redis 8.8 and Valkey 9.1. A test compares them with these servers.

@@ -2,11 +2,11 @@
 //! user's password (`requirepass`).
 //!
 //! They apply until users are changed for the first time. Afterwards each new configuration is
-//! imported once, by the first node that starts with it (`change`). So a new file takes effect
+//! imported once, by the first node that starts with it (`shared_config`). So a new file takes effect
 //! everywhere, and a node that returns with an old one undoes nothing.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base::atomic_file::{self, Readers};
@@ -16,7 +16,41 @@ use shard::DEFAULT_USER;
 
 use super::sha256::sha256_u64;
 use super::user::{RuleError, User, has_spaces, join_selectors, words};
-use crate::config::line::{content, without_mark};
+use crate::catalog::Catalog;
+use crate::redis_conf::{content, without_mark};
+
+/// Why configured users cannot be loaded. No error contains what may be a password.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error("there are `user` lines and an aclfile: choose one of them")]
+    TwoSources,
+    #[error("the user '{0}' is configured twice")]
+    Twice(String),
+    #[error(transparent)]
+    User(#[from] UserError),
+    #[error("Error loading ACLs, opening file '{path}': {1}", path = .0.display())]
+    Open(PathBuf, io::Error),
+    /// A sentence for each wrong line of a file.
+    #[error(
+        "{0}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
+    )]
+    Mistakes(String),
+}
+
+/// What is wrong with the line of one user, in Redis' words.
+#[derive(Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("should start with user keyword followed by the username")]
+    NoKeyword,
+    #[error("the username contains invalid characters")]
+    Name,
+    #[error("Unmatched parenthesis in selector definition")]
+    Unmatched,
+    #[error("Error in applying operation '{0}': {1}")]
+    Rule(String, RuleError),
+    #[error("{1} (rule {0} of the user, which may be a password)")]
+    SecretRule(usize, RuleError),
+}
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -28,23 +62,23 @@ pub struct Configured {
 }
 
 impl Configured {
-    /// Reads the settings; the error is a message for the operator.
-    pub fn of(settings: &Settings) -> Result<Configured, String> {
+    /// Reads the settings.
+    pub fn of(catalog: &'static Catalog, settings: &Settings) -> Result<Configured, LoadError> {
         let lines = settings.users();
         if let Some(path) = settings.aclfile() {
             if !lines.is_empty() {
-                return Err("there are `user` lines and an aclfile: choose one of them".into());
+                return Err(LoadError::TwoSources);
             }
             return Ok(Configured {
-                list: load(&path, settings.all_channels_by_default())?,
+                list: load(catalog, &path, settings.all_channels_by_default())?,
                 password: None,
             });
         }
         if !lines.is_empty() {
-            return Ok(Configured { list: of_lines(settings, &lines)?, password: None });
+            return Ok(Configured { list: of_lines(catalog, settings, &lines)?, password: None });
         }
         let password = settings.password();
-        let users = Arc::new(vec![User::default_user(&password).to_record()]);
+        let users = Arc::new(vec![User::default_user(catalog, &password).to_record()]);
         let taken_in =
             if password.is_empty() { vec![] } else { vec![digest_of_password(&password)] };
         let list = UserList { version: 0, users, taken_in };
@@ -57,22 +91,29 @@ pub fn digest_of_password(password: &str) -> u64 {
     sha256_u64(&[b"requirepass ", password.as_bytes()].concat())
 }
 
-/// Checks the words of a `user` line without the first; the error is Redis' text.
-pub fn check_configured_user(words: &[Vec<u8>]) -> Result<(), String> {
-    user_of_words(&words[0], &words[1..], false).map(|_| ())
+/// Checks the words of a `user` line without the first.
+pub fn check_configured_user(
+    catalog: &'static Catalog,
+    words: &[Vec<u8>],
+) -> Result<(), UserError> {
+    user_of_words(catalog, &words[0], &words[1..], false).map(|_| ())
 }
 
 /// The users of the configuration's `user` lines. A line for the default user overrides `requirepass`.
-fn of_lines(settings: &Settings, lines: &[Vec<Vec<u8>>]) -> Result<UserList, String> {
+fn of_lines(
+    catalog: &'static Catalog,
+    settings: &Settings,
+    lines: &[Vec<Vec<u8>>],
+) -> Result<UserList, LoadError> {
     let password = settings.password();
-    let mut users = vec![User::default_user(&password)];
+    let mut users = vec![User::default_user(catalog, &password)];
     for words in lines {
-        let user = user_of_words(&words[0], &words[1..], settings.all_channels_by_default())?;
+        let user =
+            user_of_words(catalog, &words[0], &words[1..], settings.all_channels_by_default())?;
         match users.iter_mut().find(|known| known.name == user.name) {
             Some(known) if known.name == DEFAULT_USER => *known = user,
             Some(_) => {
-                let name = String::from_utf8_lossy(&user.name);
-                return Err(format!("the user '{name}' is configured twice"));
+                return Err(LoadError::Twice(String::from_utf8_lossy(&user.name).into()));
             }
             None => users.push(user),
         }
@@ -86,14 +127,17 @@ fn of_lines(settings: &Settings, lines: &[Vec<Vec<u8>>]) -> Result<UserList, Str
 
 /// Loads a file; the error is Redis' text with all mistakes in the file, without anything that
 /// could be a password.
-pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
+pub fn load(
+    catalog: &'static Catalog,
+    path: &Path,
+    all_channels: bool,
+) -> Result<UserList, LoadError> {
     let shown = path.display();
-    let text = std::fs::read(path)
-        .map_err(|error| format!("Error loading ACLs, opening file '{shown}': {error}"))?;
+    let text = std::fs::read(path).map_err(|error| LoadError::Open(path.to_owned(), error))?;
     let mut users: Vec<User> = Vec::new();
     let mut errors = String::new();
     for (index, line) in without_mark(&text).split(|byte| *byte == b'\n').enumerate() {
-        match user_of_line(line, all_channels) {
+        match user_of_line(catalog, line, all_channels) {
             Ok(None) => {}
             Ok(Some(user)) if users.iter().any(|known| known.name == user.name) => {
                 let name = String::from_utf8_lossy(&user.name);
@@ -105,12 +149,10 @@ pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
         }
     }
     if !errors.is_empty() {
-        return Err(errors
-            + "WARNING: ACL errors detected, no change to the previously active ACL rules was \
-               performed");
+        return Err(LoadError::Mistakes(errors));
     }
     if !users.iter().any(|user| user.name == DEFAULT_USER) {
-        users.push(User::default_user(""));
+        users.push(User::default_user(catalog, ""));
     }
     let mut users: Vec<UserRecord> = users.iter().map(User::to_record).collect();
     users.sort_by(|a, b| a.name.cmp(&b.name));
@@ -118,28 +160,36 @@ pub fn load(path: &Path, all_channels: bool) -> Result<UserList, String> {
 }
 
 /// Parses `user <name> <rule> ...`; `None`: the line is empty or a comment.
-fn user_of_line(line: &[u8], all_channels: bool) -> Result<Option<User>, String> {
+fn user_of_line(
+    catalog: &'static Catalog,
+    line: &[u8],
+    all_channels: bool,
+) -> Result<Option<User>, UserError> {
     let mut words = words(content(line).unwrap_or_default());
     let Some(first) = words.next() else { return Ok(None) };
     let (b"user", Some(name)) = (first, words.next()) else {
-        return Err("should start with user keyword followed by the username".into());
+        return Err(UserError::NoKeyword);
     };
     let rules: Vec<Vec<u8>> = words.map(<[u8]>::to_vec).collect();
-    user_of_words(name, &rules, all_channels).map(Some)
+    user_of_words(catalog, name, &rules, all_channels).map(Some)
 }
 
-fn user_of_words(name: &[u8], rules: &[Vec<u8>], all_channels: bool) -> Result<User, String> {
+fn user_of_words(
+    catalog: &'static Catalog,
+    name: &[u8],
+    rules: &[Vec<u8>],
+    all_channels: bool,
+) -> Result<User, UserError> {
     if has_spaces(name) {
-        return Err("the username contains invalid characters".into());
+        return Err(UserError::Name);
     }
-    let mut user = User::new(name, 0, all_channels);
+    let mut user = User::new(catalog, name, 0, all_channels);
     let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
-    let rules =
-        join_selectors(&rules).map_err(|_| "Unmatched parenthesis in selector definition")?;
+    let rules = join_selectors(&rules).map_err(|_| UserError::Unmatched)?;
     for (index, rule) in rules.into_iter().enumerate() {
         user.apply(&rule, all_channels).map_err(|why| match shown_rule(&rule, why) {
-            Some(rule) => format!("Error in applying operation '{rule}': {why}"),
-            None => format!("{why} (rule {} of the user, which may be a password)", index + 1),
+            Some(rule) => UserError::Rule(rule, why),
+            None => UserError::SecretRule(index + 1, why),
         })?;
     }
     Ok(user)
@@ -148,7 +198,7 @@ fn user_of_words(name: &[u8], rules: &[Vec<u8>], all_channels: bool) -> Result<U
 /// A wrong rule for its error; `None`: it may be a password, or the part of one after a space.
 fn shown_rule(rule: &[u8], why: RuleError) -> Option<String> {
     let is_permission = |word: &[u8]| matches!(word, [b'+' | b'-' | b'~' | b'%' | b'&', ..]);
-    // Most rules that are words begin so, those of later servers too.
+    // Prefixes of most keywords, also those of newer servers.
     let is_keyword = |word: &[u8]| {
         ["all", "reset", "db="].iter().any(|start| word.starts_with(start.as_bytes()))
     };
@@ -170,15 +220,20 @@ pub fn save(path: &Path, users: &[UserRecord]) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::catalog;
 
     fn loaded(text: &str) -> Result<Vec<String>, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("users.acl");
         std::fs::write(&path, text).unwrap();
-        let list =
-            load(&path, false).map_err(|why| why.replace(&path.display().to_string(), "FILE"))?;
+        let list = load(catalog(), &path, false)
+            .map_err(|why| why.to_string().replace(&path.display().to_string(), "FILE"))?;
         save(&path, &list.users).unwrap();
-        assert_eq!(load(&path, false).unwrap().users, list.users, "what is saved is loaded");
+        assert_eq!(
+            load(catalog(), &path, false).unwrap().users,
+            list.users,
+            "what is saved is loaded"
+        );
         let text = std::fs::read_to_string(&path).unwrap();
         Ok(text.lines().map(str::to_owned).collect())
     }

@@ -2,45 +2,56 @@
 //!
 //! In a cluster the meta group replicates the users with the topology; a standalone node keeps them
 //! in a file. Until they are changed for the first time, every node uses its own configuration
-//! (`configured`). Changes are made in `change`; `gate` checks what a connection may do.
+//! (`configured`). `shared_config` changes them, and `authorize` checks what a connection may do.
 //!
 //! Invariants: [`Acl::generation`] is raised after the users were replaced, so a reader that sees a
 //! generation and then reads the users gets at least that version. Nothing here stores a password,
 //! only digests.
 
 mod absent;
-mod change;
 mod configured;
-mod gate;
+mod draft;
 mod log;
 mod selector;
 mod sha256;
 mod user;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster::meta::proto;
 use cluster::topology::{UserList, UserRecord};
 use parking_lot::{Mutex, RwLock};
+use prost::Message as _;
+use settings::Settings;
 use shard::{DEFAULT_USER, UserName};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-pub use self::change::{
-    UsersDraft, change, follow, set_password, start, sync_before_serving, wait_for_all_nodes,
-};
-use self::configured::Configured;
-pub use self::configured::{check_configured_user, load, save};
-pub use self::gate::{
-    Refusal, admit, admits_script, check, log_failed_auth, log_failed_dashboard_login, recheck,
-};
-pub use self::log::{Context, Entry, Log, Reason};
+pub use self::configured::{Configured, check_configured_user, load, save};
+pub use self::draft::{UsersDraft, is_in_force};
+pub use self::log::{Context, Entry, Event, Log, Reason};
 pub use self::selector::{Denied, Selector};
 pub use self::user::{User, has_spaces};
+use crate::catalog::Catalog;
+use crate::clients::{Client, Clients};
 use crate::pubsub::{Kind, PubSub};
-use crate::session::{Client, Clients};
+
+/// The file with a standalone node's users, in its data folder.
+const FILE: &str = "users";
+
+/// Why a node cannot start with its users.
+#[derive(Debug, thiserror::Error)]
+pub enum AclError {
+    /// Correct the configuration.
+    #[error("cannot load the configured users: {0}")]
+    Configured(#[from] configured::LoadError),
+    /// Repair the file. Without it, users that were deleted or restricted would get access again.
+    #[error("cannot read the users from {path}: {1}", path = .0.display())]
+    Saved(PathBuf, io::Error),
+}
 
 /// The users in force.
 pub struct Users {
@@ -53,28 +64,31 @@ pub struct Users {
 
 impl Users {
     /// Parses a list. Users that are unchanged since `before` are reused instead of parsed again.
-    fn of(list: UserList, before: Option<&Users>) -> Users {
+    fn of(catalog: &'static Catalog, list: UserList, before: Option<&Users>) -> Users {
         let unchanged = |record: &UserRecord| {
             let before = before?;
             let index = before.list.users.binary_search_by(|other| other.name.cmp(&record.name));
             let same = before.list.users[index.ok()?] == *record;
             same.then(|| before.by_name.get(&record.name).cloned()).flatten()
         };
-        let user = |record| unchanged(record).unwrap_or_else(|| Arc::new(User::of_record(record)));
+        let user = |record| {
+            unchanged(record).unwrap_or_else(|| Arc::new(User::of_record(catalog, record)))
+        };
         let by_name: BTreeMap<_, _> =
             list.users.iter().map(|record| (record.name.clone(), user(record))).collect();
         let default = by_name.get(DEFAULT_USER).cloned();
         // Every list has a default user; if it were missing, no one could use a connection without
         // AUTH.
-        let default = default.unwrap_or_else(|| Arc::new(User::new(DEFAULT_USER, 0, false)));
+        let default =
+            default.unwrap_or_else(|| Arc::new(User::new(catalog, DEFAULT_USER, 0, false)));
         Users { list, by_name, default }
     }
 
     /// Only the default user, with this password.
     #[cfg(test)]
-    pub fn with_password(password: &str) -> Users {
-        let users = Arc::new(vec![User::default_user(password).to_record()]);
-        Users::of(UserList { users, ..UserList::default() }, None)
+    pub fn with_password(catalog: &'static Catalog, password: &str) -> Users {
+        let users = Arc::new(vec![User::default_user(catalog, password).to_record()]);
+        Users::of(catalog, UserList { users, ..UserList::default() }, None)
     }
 
     /// The user of that name.
@@ -97,40 +111,57 @@ impl Users {
 pub struct Acl {
     generation: AtomicU64,
     users: RwLock<Arc<Users>>,
-    configured: Configured,
+    /// The users in this node's configuration.
+    pub configured: Configured,
     /// The epoch of the topology whose users were applied last.
-    applied_epoch: watch::Sender<u64>,
+    pub applied_epoch: watch::Sender<u64>,
     /// Serializes the changes that are requested on this node.
-    changing: tokio::sync::Mutex<()>,
+    pub changing: tokio::sync::Mutex<()>,
     /// The file in which a standalone node stores its users.
-    file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
     /// ACL LOG.
     pub log: Mutex<Log>,
-    /// The runtime for changes, so that they complete even if the client disconnects.
-    pub runtime: Handle,
+    /// The commands that rules may name.
+    pub catalog: &'static Catalog,
+    /// The permissions of clients that have not logged in, if `sentinel-auth-required` is off.
+    pub sentinel_guest: User,
 }
 
 impl Acl {
-    /// Starts with the configured users, or with the `saved` ones if users were ever changed.
-    /// `file` is where a standalone node stores them. Must be called on a tokio runtime.
-    fn new(configured: Configured, saved: UserList, file: Option<PathBuf>) -> Acl {
+    /// Starts with the configured users, or with the saved ones if users were ever changed: in a cluster these are
+    /// `replicated`, and a standalone node reads them from its data folder.
+    pub fn open(
+        catalog: &'static Catalog,
+        settings: &Settings,
+        replicated: Option<UserList>,
+        data_dir: &Path,
+    ) -> Result<Acl, AclError> {
+        let configured = Configured::of(catalog, settings)?;
+        let (saved, file) = match (replicated, data_dir.join(FILE)) {
+            (Some(users), _) => (users, None),
+            (None, file) => {
+                (read(&file).map_err(|error| AclError::Saved(file.clone(), error))?, Some(file))
+            }
+        };
         let list = if saved.version == 0 { configured.list.clone() } else { saved };
-        Acl {
+        Ok(Acl {
             // New connections start with generation 0, so the first check always loads the user.
             generation: AtomicU64::new(1),
-            users: RwLock::new(Arc::new(Users::of(list, None))),
+            users: RwLock::new(Arc::new(Users::of(catalog, list, None))),
             configured,
             applied_epoch: watch::Sender::new(0),
             changing: tokio::sync::Mutex::default(),
             file,
             log: Mutex::default(),
-            runtime: Handle::current(),
-        }
+            catalog,
+            sentinel_guest: User::sentinel_guest(catalog),
+        })
     }
 
-    /// The users in this node's configuration.
-    pub fn configured(&self) -> &UserList {
-        &self.configured.list
+    /// Waits until this node has applied the users of this epoch or a later one.
+    pub async fn wait_until_applied(&self, epoch: u64) {
+        // The sender lives as long as this.
+        let _ = self.applied_epoch.subscribe().wait_for(|applied| *applied >= epoch).await;
     }
 
     /// Raised with every change of the users.
@@ -144,8 +175,8 @@ impl Acl {
     }
 
     /// Applies a list, and closes the connections of users who were deleted, or who subscribed to
-    /// channels that they may no longer use. Until users are changed, those that were `configured` in the cluster are in
-    /// force, or else this node's.
+    /// channels that they may no longer use. Until users are changed, those that were `configured` in the cluster are
+    /// in force, or else this node's.
     pub fn apply(
         &self,
         list: &UserList,
@@ -159,7 +190,7 @@ impl Acl {
         if before.list == *list {
             return;
         }
-        let now = Arc::new(Users::of(list.clone(), Some(&before)));
+        let now = Arc::new(Users::of(self.catalog, list.clone(), Some(&before)));
         *self.users.write() = now.clone();
         self.generation.fetch_add(1, Ordering::AcqRel);
         let close = |client: &Client| {
@@ -181,4 +212,14 @@ impl Acl {
         };
         pubsub.clients_that(|client, kind, name| !may_subscribe(client, kind, name), close);
     }
+}
+
+/// The users in a standalone node's file; none if there is no file.
+fn read(file: &Path) -> io::Result<UserList> {
+    let saved = match std::fs::read(file) {
+        Ok(bytes) => proto::Users::decode(&*bytes).map_err(io::Error::other)?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => proto::Users::default(),
+        Err(error) => return Err(error),
+    };
+    Ok(UserList::of_message(&saved))
 }

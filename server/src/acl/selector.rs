@@ -7,7 +7,7 @@ use keyspace::{Args, Spec, glob};
 
 use super::absent;
 use super::user::{RuleError, has_spaces};
-use crate::commands::{Access, REGISTRY};
+use crate::catalog::{Access, Catalog};
 
 /// Capacity of a set; more commands than there will ever be.
 const COMMANDS_MAX: usize = 1024;
@@ -25,7 +25,7 @@ const GROUP_CATEGORIES: [(&str, Group); 5] = [
     ("@topk", Group::TopK),
 ];
 
-/// A set of commands, by their positions in the registry.
+/// A set of commands, by their positions in the catalog.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct CommandSet([u64; COMMANDS_MAX / 64]);
 
@@ -45,9 +45,9 @@ impl CommandSet {
     }
 
     /// Allows or denies a command with its subcommands.
-    fn set_with_subcommands(&mut self, number: usize, allowed: bool) {
+    fn set_with_subcommands(&mut self, catalog: &Catalog, number: usize, allowed: bool) {
         self.set(number, allowed);
-        for subcommand in REGISTRY.entries[number].subcommands.clone() {
+        for subcommand in catalog.entries[number].subcommands.clone() {
             self.set(subcommand, allowed);
         }
     }
@@ -61,8 +61,10 @@ struct KeyPattern {
 }
 
 /// See the module's documentation.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Selector {
+    /// The commands that rules may name.
+    pub(super) catalog: &'static Catalog,
     commands: CommandSet,
     /// Whether all commands are allowed, those of later versions included.
     all_commands: bool,
@@ -106,7 +108,7 @@ pub enum Denied {
 
 /// A request to be checked.
 pub struct AccessRequest<'a> {
-    /// The command's position in the registry.
+    /// The command's position in the catalog.
     pub number: usize,
     /// The command's row.
     pub spec: &'static Spec,
@@ -118,8 +120,18 @@ pub struct AccessRequest<'a> {
 
 impl Selector {
     /// A selector that allows nothing, except all channels if `all_channels` is set.
-    pub fn new(all_channels: bool) -> Selector {
-        Selector { all_channels, ..Selector::default() }
+    pub fn new(catalog: &'static Catalog, all_channels: bool) -> Selector {
+        Selector {
+            catalog,
+            commands: CommandSet::default(),
+            all_commands: false,
+            command_rules: Vec::new(),
+            first_args: BTreeMap::new(),
+            all_keys: false,
+            keys: Vec::new(),
+            all_channels,
+            channels: Vec::new(),
+        }
     }
 
     /// Whether everything is allowed.
@@ -163,7 +175,7 @@ impl Selector {
                 self.record(true, name);
             }
             [b'-', name @ ..] => {
-                self.set(REGISTRY.named(name).ok_or(RuleError::Unknown)?, false);
+                self.set(self.catalog.named(name).ok_or(RuleError::Unknown)?, false);
                 self.record(false, name);
             }
             _ => return Err(RuleError::Syntax),
@@ -173,8 +185,8 @@ impl Selector {
 
     /// Allows or denies the commands of `@category`.
     fn set_category(&mut self, name: &[u8], allowed: bool) -> Result<(), RuleError> {
-        let entries = REGISTRY.entries.iter().enumerate();
-        if let Some(category) = REGISTRY.category(&name[1..]) {
+        let entries = self.catalog.entries.iter().enumerate();
+        if let Some(category) = self.catalog.category(&name[1..]) {
             for (number, _) in entries.filter(|(_, listed)| listed.categories & category != 0) {
                 self.set(number, allowed);
             }
@@ -183,7 +195,7 @@ impl Selector {
         }
         let is_named = |(known, _): &&(&str, Group)| name.eq_ignore_ascii_case(known.as_bytes());
         let (_, group) = GROUP_CATEGORIES.iter().find(is_named).ok_or(RuleError::Unknown)?;
-        for (number, listed) in entries.filter(|(_, listed)| listed.row.spec().group == *group) {
+        for (number, listed) in entries.filter(|(_, listed)| listed.spec.group == *group) {
             self.set(number, allowed);
             self.record(allowed, listed.name.as_bytes());
         }
@@ -209,7 +221,7 @@ impl Selector {
     }
 
     fn set(&mut self, number: usize, allowed: bool) {
-        self.commands.set_with_subcommands(number, allowed);
+        self.commands.set_with_subcommands(self.catalog, number, allowed);
         self.all_commands = self.commands == CommandSet::ALL;
         self.first_args.remove(&number);
     }
@@ -217,12 +229,12 @@ impl Selector {
     /// Applies `+name`, or `+name|word`: a subcommand, or a command with that first argument only.
     fn allow(&mut self, name: &[u8]) -> Result<(), RuleError> {
         let Some(bar) = name.iter().rposition(|byte| *byte == b'|') else {
-            self.set(REGISTRY.named(name).ok_or(RuleError::Unknown)?, true);
+            self.set(self.catalog.named(name).ok_or(RuleError::Unknown)?, true);
             return Ok(());
         };
         let (command, word) = (&name[..bar], &name[bar + 1..]);
-        let number = REGISTRY.named(command).ok_or(RuleError::Unknown)?;
-        let listed = &REGISTRY.entries[number];
+        let number = self.catalog.named(command).ok_or(RuleError::Unknown)?;
+        let listed = &self.catalog.entries[number];
         if listed.is_subcommand {
             return Err(RuleError::FirstArgOfSubcommand);
         }
@@ -230,7 +242,7 @@ impl Selector {
             return Err(RuleError::Syntax);
         }
         if !listed.subcommands.is_empty() {
-            self.set(REGISTRY.named(name).ok_or(RuleError::Unknown)?, true);
+            self.set(self.catalog.named(name).ok_or(RuleError::Unknown)?, true);
             return Ok(());
         }
         let words = self.first_args.entry(number).or_default();

@@ -43,8 +43,8 @@ const HASH_BYTES: usize = 16;
 /// A stream for an archive.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<ArchivePiece, Status>> + Send>>;
 
-fn unavailable(trouble: &StorageError) -> Status {
-    Status::unavailable(trouble.to_string())
+fn unavailable(error: &StorageError) -> Status {
+    Status::unavailable(error.to_string())
 }
 
 /// Streams everything that is committed by now after the last entry in the archive.
@@ -58,7 +58,7 @@ pub(super) async fn log(node: &Arc<Node>, request: ArchiveLogRequest) -> Result<
     node.archives.record(&request.archive, request.archived_until_ms);
     let start = start(&group, &request).await?;
     let kept = group.keep_log_for_archive(start.at.map_or(0, |at| at.index)).await;
-    kept.map_err(|trouble| unavailable(&trouble))?;
+    kept.map_err(|error| unavailable(&error))?;
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     tokio::spawn(async move {
         let sent = send_log(&group, start, end, now_ms, &pieces).await;
@@ -72,11 +72,11 @@ pub(super) async fn log(node: &Arc<Node>, request: ArchiveLogRequest) -> Result<
 
 /// Where the stream begins: after the last entry in the archive if this log has it, else after the checkpoint.
 async fn start(group: &Group, request: &ArchiveLogRequest) -> Result<ArchiveStart, Status> {
-    let checkpoint = group.archived_checkpoint().await.map_err(|trouble| unavailable(&trouble))?;
+    let checkpoint = group.archived_checkpoint().await.map_err(|error| unavailable(&error))?;
     if let Some(after) = request.after {
         let at = Position { index: after.index, term: after.term };
         let entries = group.archived_entries(at.index, at.index).await;
-        let entries = entries.map_err(|trouble| unavailable(&trouble))?.unwrap_or_default();
+        let entries = entries.map_err(|error| unavailable(&error))?.unwrap_or_default();
         let is_same = entries.first().is_some_and(|entry| {
             entry.at == at && crc32c::crc32c(&entry.payload) == request.checksum
         });
@@ -94,7 +94,7 @@ async fn describe(group: &Group, checkpoint: &ArchivedCheckpoint) -> Result<Arch
     let (mut at_ms, mut checksum) = (None, 0);
     for before in (0..=index).rev().take(UNTIMED_ENTRIES_MAX) {
         let entries = group.archived_entries(before, before).await;
-        let entries = entries.map_err(|trouble| unavailable(&trouble))?.unwrap_or_default();
+        let entries = entries.map_err(|error| unavailable(&error))?.unwrap_or_default();
         let Some(entry) = entries.first() else { break };
         if before == index {
             checksum = crc32c::crc32c(&entry.payload);
@@ -127,7 +127,7 @@ async fn send_log(
     let mut last_ms = 0;
     while next <= end {
         let entries = group.archived_entries(next, end).await;
-        let entries = entries.map_err(|trouble| Some(unavailable(&trouble)))?;
+        let entries = entries.map_err(|error| Some(unavailable(&error)))?;
         let entries = entries.filter(|entries| !entries.is_empty());
         let entries = entries.ok_or_else(|| {
             Some(Status::aborted("the log was purged while it was read: the archive starts again"))
@@ -162,7 +162,7 @@ pub(super) async fn checkpoint(
     request: ArchiveCheckpointRequest,
 ) -> Result<Pieces, Status> {
     let group = node.shard.group().clone();
-    let checkpoint = group.archived_checkpoint().await.map_err(|trouble| unavailable(&trouble))?;
+    let checkpoint = group.archived_checkpoint().await.map_err(|error| unavailable(&error))?;
     let start = describe(&group, &checkpoint).await?;
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     let known = request.known.into_iter().map(|known| (known.unit, known.hash)).collect();
@@ -188,7 +188,7 @@ fn send_checkpoint(
     let first = ArchivedUnit { level, ..ArchivedUnit::default() };
     put_head(&mut data, &first, DATA_FIELD, 0);
     for unit in checkpoint.units() {
-        let (unit, bytes) = unit.map_err(|trouble| Some(unavailable(&trouble)))?;
+        let (unit, bytes) = unit.map_err(|error| Some(unavailable(&error)))?;
         let hash = digest::digest(&digest::SHA256, &bytes);
         let hash = Bytes::copy_from_slice(&hash.as_ref()[..HASH_BYTES]);
         let is_unchanged = known.get(&unit) == Some(&hash);

@@ -7,11 +7,13 @@ use cluster::meta::proto::Users;
 use cluster::topology::UserList;
 use prost::Message;
 use settings::shared::{SHARED, is_shared};
+use tonic::Status;
 
+use crate::legacy;
 use crate::node::Node;
-use crate::{acl, shared_settings};
+use crate::shared_config::{self, settings as shared_settings};
 
-/// What is in force.
+/// The users and settings in force.
 pub(super) fn get(node: &Node) -> Configuration {
     let settings = &node.config.settings;
     let settings = SHARED.map(|id| {
@@ -23,22 +25,26 @@ pub(super) fn get(node: &Node) -> Configuration {
     Configuration { users, settings: settings.into() }
 }
 
-/// Puts it in force, except for settings that had their defaults. The error is a sentence.
-pub(super) async fn set(node: &Arc<Node>, wanted: Configuration) -> Result<(), String> {
+/// Applies them, except for settings that had their defaults.
+pub(super) async fn set(node: &Arc<Node>, wanted: Configuration) -> Result<(), Status> {
     if !wanted.users.is_empty() {
         let users = Users::decode(wanted.users)
-            .map_err(|error| format!("the users are damaged: {error}"))?;
+            .map_err(|error| refused(format!("the users are damaged: {error}")))?;
         let users = UserList::of_message(&users);
-        acl::change(node, move |draft| {
+        shared_config::change_users(node, move |draft| {
             draft.replace(&users);
             Ok(())
         })
-        .await?;
+        .await
+        .map_err(refused)?;
     }
     let mut names = Vec::new();
     for NodeSetting { name, value, is_default } in wanted.settings {
         if is_shared(&name) && !is_default {
-            node.config.settings.set(&name, &value).map_err(|why| format!("{name}: {why}"))?;
+            node.config
+                .settings
+                .set(&name, &value)
+                .map_err(|why| refused(format!("{name}: {why}")))?;
             names.push(name);
         }
     }
@@ -46,12 +52,17 @@ pub(super) async fn set(node: &Arc<Node>, wanted: Configuration) -> Result<(), S
     if names.is_empty() || !node.router.is_clustered() {
         return Ok(());
     }
-    if !shared_settings::is_possible(node) {
-        return Err("only one node has the settings, since the upgrade is not finished".into());
+    if !legacy::can_share_settings(node) {
+        return Err(refused("only one node has the settings, since the upgrade is not finished"));
     }
     shared_settings::set(
         node.clone(),
-        shared_settings::present_values(&node.config.settings, &names),
+        shared_settings::current_values(&node.config.settings, &names),
     )
     .await
+    .map_err(refused)
+}
+
+fn refused(why: impl ToString) -> Status {
+    Status::failed_precondition(why.to_string())
 }

@@ -8,16 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use cluster::admin::proto::{BackupPiece, RestoreRequest, RestoreResponse, RestoredKey};
 use futures::Stream;
-use keyspace::slot::{SLOTS, slot_of};
+use keyspace::slot::slot_of;
 use keyspace::{RdbTarget, RdbWriter};
 use resp::Value;
-use shard::Admission;
-use shard::TaskReplySink;
-use shard::{Outcome, RunAs, Segment};
+use shard::{Outcome, RunAs, Segment, TaskReplySink};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::data_copy::Copying;
 use crate::node::Node;
 
 /// Bytes of one message: enough to make gRPC's overhead small, and little to keep in memory.
@@ -72,31 +71,6 @@ pub(super) fn backup(node: &Arc<Node>, target: &str) -> Result<Pieces, Status> {
         }
     });
     Ok(Box::pin(ReceiverStream::new(taken)))
-}
-
-/// Notices whether slots move while the data are pinned.
-pub(crate) struct Copying(Admission);
-
-impl Copying {
-    /// Call it before the data are pinned.
-    pub(crate) fn begin(node: &Node) -> Copying {
-        Copying(node.shard.gate().admission())
-    }
-
-    /// Which slots belong to the copy. Call it after the data were pinned. Fails if they may be incomplete.
-    pub(crate) fn slots(&self, node: &Node) -> Result<Box<[bool]>, &'static str> {
-        let shard = &node.shard;
-        let owned = (0..SLOTS).map(|slot| !node.router.is_clustered() || shard.gate().serves(slot));
-        let owned = owned.collect();
-        // A restore or move that has ended since the pin has outdated the admission.
-        if shard.is_restoring() {
-            return Err("the replica is being restored from a snapshot: try again later");
-        }
-        if shard.is_moving() || shard.gate().admission() != self.0 {
-            return Err("slots are moving: wait until they have moved");
-        }
-        Ok(owned)
-    }
 }
 
 /// Restores keys on the shards that own them, and function libraries on all shards.

@@ -15,11 +15,11 @@ use tonic::Status;
 use super::copies;
 use crate::node::Node;
 
-/// The commands of one shard, with their places in the answer.
+/// The commands of one shard, with their positions in the answer.
 #[derive(Default)]
 struct ShardCommands {
     segment: Box<Segment>,
-    places: Vec<usize>,
+    positions: Vec<usize>,
 }
 
 /// Runs the commands and returns their replies.
@@ -29,33 +29,34 @@ pub(super) async fn import(
 ) -> Result<ImportResponse, Status> {
     let ImportRequest { commands, for_all_shards } = request;
     let mut by_shard: BTreeMap<u32, ShardCommands> = BTreeMap::new();
-    for (place, command) in commands.iter().enumerate() {
+    for (position, command) in commands.iter().enumerate() {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_import = |spec: &Spec| spec.flags.has(Flags::INTERNAL.and(Flags::KEPT_REPLIES));
         let db = check(node, command, &args, is_import)?;
         let shard = by_shard.entry(node.router.owner(slot_of(args[1]))).or_default();
         shard.segment.request.write(db, &args, false);
-        shard.places.push(place);
+        shard.positions.push(position);
     }
-    for (place, command) in (commands.len()..).zip(for_all_shards) {
+    for (position, command) in (commands.len()..).zip(for_all_shards) {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_about_functions = |spec: &Spec| matches!(spec.coverage, Coverage::Scripts);
         let db = check(node, command, &args, is_about_functions)?;
         for shard in node.router.topology().shards() {
             let shard = by_shard.entry(shard.id).or_default();
             shard.segment.request.script(db, &args, false, RunAs(None));
-            shard.places.push(place);
+            shard.positions.push(position);
         }
     }
-    let run = by_shard.into_iter().map(async |(shard, ShardCommands { mut segment, places })| {
-        segment.request.protocol = Protocol::Resp3;
-        (copies::execute(node, shard, segment).await.response.out, places)
-    });
+    let run =
+        by_shard.into_iter().map(async |(shard, ShardCommands { mut segment, positions })| {
+            segment.request.protocol = Protocol::Resp3;
+            (copies::execute(node, shard, segment).await.response.out, positions)
+        });
     let mut replies = vec![Bytes::new(); commands.len() + for_all_shards.len()];
-    for (out, places) in futures::future::join_all(run).await {
-        for (place, (reply, is_error)) in places.into_iter().zip(split_replies(out)?) {
-            if replies[place].is_empty() || is_error {
-                replies[place] = reply;
+    for (out, positions) in futures::future::join_all(run).await {
+        for (position, (reply, is_error)) in positions.into_iter().zip(split_replies(out)?) {
+            if replies[position].is_empty() || is_error {
+                replies[position] = reply;
             }
         }
     }

@@ -2,12 +2,12 @@
 
 mod archive;
 mod configuration;
-pub(crate) mod copies;
+mod copies;
 mod import;
 mod measurements;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base::unix_ms;
@@ -16,6 +16,7 @@ use cluster::admin::proto;
 use cluster::admin::proto::admin_server::{Admin, AdminServer};
 use cluster::load;
 use cluster::ring::Weighted;
+use cluster::survey::{Survey, Surveyed};
 use cluster::topology::{Change, Migration, MoveState, Replica};
 use keyspace::Keyspace;
 use keyspace::slot::SLOTS;
@@ -27,9 +28,8 @@ use shard::MESSAGE_BYTES_MAX;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::measurements::{CELL_SLOTS, history, measurements};
-use crate::http::ready;
 use crate::node::Node;
-use cluster::survey::{Survey, Surveyed};
+use crate::{legacy, readiness};
 
 /// The environment variable in which `ringfort up` tells a node the path of its control socket.
 pub(crate) const SUPERVISOR: &str = "RINGFORT_UP";
@@ -42,14 +42,16 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which it looks for leaders.
 const ELECTION_POLL: Duration = Duration::from_millis(200);
 
-/// The service of this node. It does not keep the node alive.
+/// The service of this node.
 pub(crate) fn service(node: &Arc<Node>) -> AdminServer<AdminService> {
-    AdminServer::new(AdminService(Arc::downgrade(node)))
+    AdminServer::new(AdminService { node: node.clone() })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// Answers for one node.
-pub(crate) struct AdminService(Weak<Node>);
+pub(crate) struct AdminService {
+    node: Arc<Node>,
+}
 
 #[tonic::async_trait]
 impl Admin for AdminService {
@@ -57,14 +59,14 @@ impl Admin for AdminService {
         &self,
         _request: Request<proto::StatusRequest>,
     ) -> Result<Response<proto::StatusResponse>, Status> {
-        Ok(Response::new(status(&*self.node()?).await))
+        Ok(Response::new(status(&self.node).await))
     }
 
     async fn transfer_leader(
         &self,
         request: Request<proto::TransferLeaderRequest>,
     ) -> Result<Response<proto::TransferLeaderResponse>, Status> {
-        let node = self.node()?;
+        let node = &self.node;
         let proto::TransferLeaderRequest { shard, to } = request.into_inner();
         if shard != node.shard.id() || !node.shard.group().leads() {
             let (id, leads) = (node.router.node_id(), "does not lead shard");
@@ -72,7 +74,7 @@ impl Admin for AdminService {
         }
         let to = match to {
             Some(to) => to,
-            None => least_lagging(&node)
+            None => least_lagging(node)
                 .ok_or_else(|| Status::failed_precondition("the shard has no other replica"))?,
         };
         if to != node.router.node_id() {
@@ -87,9 +89,9 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::DigestRequest>,
     ) -> Result<Response<proto::DigestResponse>, Status> {
-        let node = self.node()?;
+        let node = &self.node;
         let proto::DigestRequest { per_slot, applied_min } = request.into_inner();
-        wait_applied(&node, applied_min).await?;
+        wait_applied(node, applied_min).await?;
         let before = node.shard.group().status().applied;
         let keyspace = node.shard.keyspace().clone();
         let slots = tokio::task::spawn_blocking(move || slot_digests(&keyspace))
@@ -101,7 +103,7 @@ impl Admin for AdminService {
             exact: before == after && !node.shard.is_restoring(),
             digest: combined_digest(&slots),
             slots: if per_slot { slots } else { Vec::new() },
-            keys: keys(&node),
+            keys: keys(node),
         }))
     }
 
@@ -109,11 +111,11 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ScaleRequest>,
     ) -> Result<Response<proto::ScaleResponse>, Status> {
-        let node = self.node()?;
+        let node = &self.node;
         let proto::ScaleRequest { shards, epoch, weights, force } = request.into_inner();
-        let weights = weights_to_set(&node, shards, weights)?;
+        let weights = weights_to_set(node, shards, weights)?;
         let deadline = Instant::now() + ELECTION_TIMEOUT;
-        while let Some(shard) = shard_without_leader(&node, shards, &weights).await {
+        while let Some(shard) = shard_without_leader(node, shards, &weights).await {
             if Instant::now() >= deadline {
                 let why = format!("shard {shard} has no leader that is ready: no slots can move");
                 return Err(Status::failed_precondition(why));
@@ -121,7 +123,7 @@ impl Admin for AdminService {
             tokio::time::sleep(ELECTION_POLL).await;
         }
         let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms(), force };
-        let epoch = change_topology(&node, &change).await?;
+        let epoch = change_topology(node, &change).await?;
         Ok(Response::new(proto::ScaleResponse { epoch }))
     }
 
@@ -129,12 +131,12 @@ impl Admin for AdminService {
         &self,
         _request: Request<proto::CancelScaleRequest>,
     ) -> Result<Response<proto::CancelScaleResponse>, Status> {
-        let node = self.node()?;
+        let node = &self.node;
         let topology = node.router.topology();
         let migration = topology.migration();
         let migration =
             migration.ok_or_else(|| Status::failed_precondition("no slots are moving"))?;
-        let epoch = change_topology(&node, &Change::Cancel(migration.id)).await?;
+        let epoch = change_topology(node, &Change::Cancel(migration.id)).await?;
         Ok(Response::new(proto::CancelScaleResponse { epoch }))
     }
 
@@ -186,8 +188,8 @@ impl Admin for AdminService {
             "" => None,
             text => Some(parsed(text)?),
         };
-        let node = self.node()?;
-        change_topology(&node, &Change::Announce { node_id, address }).await?;
+        let node = &self.node;
+        change_topology(node, &Change::Announce { node_id, address }).await?;
         Ok(Response::new(proto::AnnounceResponse {}))
     }
 
@@ -195,15 +197,15 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::MeasurementsRequest>,
     ) -> Result<Response<proto::MeasurementsResponse>, Status> {
-        let node = self.node()?;
-        Ok(Response::new(measurements(&node, request.get_ref().per_slot)))
+        let node = &self.node;
+        Ok(Response::new(measurements(node, request.get_ref().per_slot)))
     }
 
     async fn history(
         &self,
         request: Request<proto::HistoryRequest>,
     ) -> Result<Response<proto::HistoryResponse>, Status> {
-        let steps = history(&*self.node()?, request.get_ref());
+        let steps = history(&self.node, request.get_ref());
         Ok(Response::new(proto::HistoryResponse { steps }))
     }
 
@@ -211,8 +213,8 @@ impl Admin for AdminService {
         &self,
         _request: Request<proto::FinishUpgradeRequest>,
     ) -> Result<Response<proto::FinishUpgradeResponse>, Status> {
-        let finished = upgrade::finish(&self.node()?.router).await;
-        finished.map_err(Status::failed_precondition)?;
+        let finished = upgrade::finish(&self.node.router).await;
+        finished.map_err(|why| Status::failed_precondition(why.to_string()))?;
         Ok(Response::new(proto::FinishUpgradeResponse {}))
     }
 
@@ -233,9 +235,9 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::BackupRequest>,
     ) -> Result<Response<copies::Pieces>, Status> {
-        let node = self.node()?;
-        wait_applied(&node, request.get_ref().applied_min).await?;
-        copies::backup(&node, &request.get_ref().target).map(Response::new)
+        let node = &self.node;
+        wait_applied(node, request.get_ref().applied_min).await?;
+        copies::backup(node, &request.get_ref().target).map(Response::new)
     }
 
     type ArchiveLogStream = archive::Pieces;
@@ -244,15 +246,15 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ArchiveLogRequest>,
     ) -> Result<Response<archive::Pieces>, Status> {
-        archive::log(&self.node()?, request.into_inner()).await.map(Response::new)
+        archive::log(&self.node, request.into_inner()).await.map(Response::new)
     }
 
     async fn keep_log(
         &self,
         request: Request<proto::KeepLogRequest>,
     ) -> Result<Response<proto::KeepLogResponse>, Status> {
-        let kept = self.node()?.shard.group().keep_log_for_archive(request.get_ref().from).await;
-        kept.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
+        let kept = self.node.shard.group().keep_log_for_archive(request.get_ref().from).await;
+        kept.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(proto::KeepLogResponse {}))
     }
 
@@ -262,22 +264,21 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ArchiveCheckpointRequest>,
     ) -> Result<Response<archive::Pieces>, Status> {
-        archive::checkpoint(&self.node()?, request.into_inner()).await.map(Response::new)
+        archive::checkpoint(&self.node, request.into_inner()).await.map(Response::new)
     }
 
     async fn get_configuration(
         &self,
         _request: Request<proto::GetConfigurationRequest>,
     ) -> Result<Response<proto::Configuration>, Status> {
-        Ok(Response::new(configuration::get(&*self.node()?)))
+        Ok(Response::new(configuration::get(&self.node)))
     }
 
     async fn set_configuration(
         &self,
         request: Request<proto::Configuration>,
     ) -> Result<Response<proto::SetConfigurationResponse>, Status> {
-        let set = configuration::set(&self.node()?, request.into_inner()).await;
-        set.map_err(Status::failed_precondition)?;
+        configuration::set(&self.node, request.into_inner()).await?;
         Ok(Response::new(proto::SetConfigurationResponse {}))
     }
 
@@ -285,23 +286,23 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::RestoreRequest>,
     ) -> Result<Response<proto::RestoreResponse>, Status> {
-        copies::restore(&self.node()?, request.get_ref()).await.map(Response::new)
+        copies::restore(&self.node, request.get_ref()).await.map(Response::new)
     }
 
     async fn import(
         &self,
         request: Request<proto::ImportRequest>,
     ) -> Result<Response<proto::ImportResponse>, Status> {
-        import::import(&self.node()?, request.get_ref()).await.map(Response::new)
+        import::import(&self.node, request.get_ref()).await.map(Response::new)
     }
 
     async fn checkpoint(
         &self,
         _request: Request<proto::CheckpointRequest>,
     ) -> Result<Response<proto::CheckpointResponse>, Status> {
-        let node = self.node()?;
+        let node = &self.node;
         let made = node.shard.group().checkpoint_now().await;
-        made.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
+        made.map_err(|error| Status::unavailable(error.to_string()))?;
         let index = node.shard.group().status().checkpoint;
         Ok(Response::new(proto::CheckpointResponse { index }))
     }
@@ -311,29 +312,27 @@ impl Admin for AdminService {
         _request: Request<proto::AcceptDataRequest>,
     ) -> Result<Response<proto::AcceptDataResponse>, Status> {
         let accepted = self.clustered()?.shard.group().accept_data().await;
-        let accepted = accepted.map_err(|trouble| Status::unavailable(trouble.to_string()))?;
+        let accepted = accepted.map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(Response::new(proto::AcceptDataResponse { accepted }))
     }
 }
 
 impl AdminService {
-    fn node(&self) -> Result<Arc<Node>, Status> {
-        self.0.upgrade().ok_or_else(|| Status::unavailable("the node is stopping"))
-    }
-
-    fn clustered(&self) -> Result<Arc<Node>, Status> {
-        let alone =
-            || Status::failed_precondition("this is a standalone node, not part of a cluster");
-        self.node()
-            .and_then(|node| if node.router.is_clustered() { Ok(node) } else { Err(alone()) })
+    fn clustered(&self) -> Result<&Node, Status> {
+        match self.node.router.is_clustered() {
+            true => Ok(&self.node),
+            false => {
+                Err(Status::failed_precondition("this is a standalone node, not part of a cluster"))
+            }
+        }
     }
 }
 
 /// The node's own answer to [`Admin::status`].
 pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
-    let not_ready = ready::check(node).await.err();
+    let not_ready = readiness::check(node).await.err();
     // A leader may be ready without a lease: then a quorum has just confirmed it.
-    let is_led = not_ready.is_none() || ready::has_working_leader(node.shard.group());
+    let is_led = not_ready.is_none() || readiness::has_working_leader(node.shard.group());
     let (upgrade, need) = (UpgradeStatus::of(&node.router), DatabaseNeed::of(&node.router));
     proto::StatusResponse {
         version: env!("CARGO_PKG_VERSION").into(),
@@ -349,7 +348,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         now_ms: node.shard.now_ms(),
         evicted_keys: node.metrics.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
         ready: not_ready.is_none(),
-        not_ready: not_ready.unwrap_or_default(),
+        not_ready: not_ready.map(|why| why.to_string()).unwrap_or_default(),
         supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),
         difference: node.shard.status().difference,
         level_max: upgrade.level_max,
@@ -384,7 +383,7 @@ async fn wait_applied(node: &Node, index: u64) -> Result<(), Status> {
     let applied = tokio::time::timeout(APPLY_TIMEOUT, node.shard.group().wait_applied(index)).await;
     applied
         .map_err(|_| Status::deadline_exceeded("the replica lags too far behind"))?
-        .map_err(|trouble| Status::unavailable(trouble.to_string()))
+        .map_err(|error| Status::unavailable(error.to_string()))
 }
 
 fn refused(error: &ReplicaError) -> Status {
@@ -397,9 +396,7 @@ fn refused(error: &ReplicaError) -> Status {
 /// The weights that a request to scale sets: those that it names, or those of new shards in a cluster that is balanced
 /// by load.
 fn weights_to_set(node: &Node, shards: u32, named: Vec<u32>) -> Result<Vec<u32>, Status> {
-    /// Nodes of older versions ignore weights in a request.
-    const LEVEL: u32 = 2;
-    let understood = UpgradeStatus::of(&node.router).level >= LEVEL;
+    let understood = legacy::understands_weights(node);
     if !named.is_empty() {
         let why = "other weights need a finished upgrade: see `ringfort admin upgrade`";
         return if understood { Ok(named) } else { Err(Status::failed_precondition(why)) };

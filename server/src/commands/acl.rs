@@ -13,9 +13,10 @@ use resp::Reply;
 use shard::DEFAULT_USER;
 
 use super::server::BASE;
-use super::{EVERY_NODE, REGISTRY, Scope, ServerCommand, ServerRun, errors, registry};
+use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, catalog, errors, registry};
 use crate::acl::{self, Context, Denied, Reason, Selector};
 use crate::node::Node;
+use crate::shared_config::{self, UpdateError};
 
 /// The container.
 pub(super) const ACL: ServerCommand = ServerCommand {
@@ -207,14 +208,14 @@ fn text(text: String) -> Reply<'static> {
 
 fn cat(_: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let name = match args[2..] {
-        [] => return Reply::Array(bulks(REGISTRY.categories.iter().copied())),
+        [] => return Reply::Array(bulks(catalog().categories.iter().copied())),
         [name] => name,
         _ => return errors::wrong_form("ACL", args),
     };
-    let Some(category) = REGISTRY.category(name) else {
+    let Some(category) = catalog().category(name) else {
         return text(format!("ERR Unknown category '{}'", errors::word(name)));
     };
-    let commands = REGISTRY.entries.iter().filter(|listed| listed.categories & category != 0);
+    let commands = catalog().entries.iter().filter(|listed| listed.categories & category != 0);
     Reply::Array(bulks(commands.map(|listed| &listed.name[..])))
 }
 
@@ -231,7 +232,7 @@ fn setuser(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'s
         move |draft| {
             let mut user = draft.user(&name).unwrap_or_else(|| draft.new_user(&name));
             let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
-            user.apply_all(&rules, draft.all_channels).map_err(|why| format!("ERR {why}"))?;
+            user.apply_all(&rules, draft.all_channels).map_err(UpdateError::refused)?;
             draft.put(&user);
             Ok(())
         },
@@ -253,10 +254,11 @@ fn deluser(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'s
 fn change_users<T: Send + 'static>(
     node: &Arc<Node>,
     answer: fn(T) -> Reply<'static>,
-    edit: impl Fn(&mut acl::UsersDraft) -> Result<T, String> + Send + Sync + 'static,
+    edit: impl Fn(&mut acl::UsersDraft) -> Result<T, UpdateError> + Send + Sync + 'static,
 ) -> BoxFuture<'static, Reply<'static>> {
     let node = node.clone();
-    async move { acl::change(&node, edit).await.map_or_else(text, answer) }.boxed()
+    async move { shared_config::change_users(&node, edit).await.map_or_else(Reply::from, answer) }
+        .boxed()
 }
 
 const NO_FILE: Reply<'static> = Reply::error(
@@ -279,7 +281,8 @@ fn load(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>
         scope.node,
         |()| Reply::OK,
         move |draft| {
-            let users = acl::load(&path, draft.all_channels).map_err(|why| format!("ERR {why}"))?;
+            let users = acl::load(draft.catalog, &path, draft.all_channels)
+                .map_err(UpdateError::refused)?;
             draft.replace(&users);
             Ok(())
         },
@@ -297,8 +300,9 @@ fn save(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>
         move |draft| {
             let saved = acl::save(&path, draft.records()).map_err(|error| {
             tracing::warn!("cannot save users in {}: {error}", path.display());
-            "ERR There was an error trying to save the ACLs. Please check the server logs for more \
-             information"
+            UpdateError::refused(
+"There was an error trying to save the ACLs. Please check the server logs for more information",
+)
         })?;
             // A node that starts with this file must not import it again.
             draft.mark_imported(saved);
@@ -354,7 +358,7 @@ fn dryrun(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     if !row.spec().accepts(request.len()) {
         return super::wrong_arity(row);
     }
-    let (verb, name, what): (&[u8], &[u8], &[u8]) = match acl::check(user, row.spec(), request) {
+    let (verb, name, what): (&[u8], &[u8], &[u8]) = match user.check(row.spec(), request) {
         Ok(()) => return Reply::OK,
         Err(Denied::Command) => (b"run", registry::full_name(row.spec()).as_bytes(), b"command"),
         Err(Denied::Key(index)) => (b"access", request[index], b"key"),

@@ -11,7 +11,8 @@ use shard::DEFAULT_USER;
 
 use super::client::valid_name;
 use super::{Scope, errors, module};
-use crate::acl::{self, User, Users};
+use crate::acl::{User, Users};
+use crate::authorize;
 use crate::session::Session;
 
 const WRONG_PASSWORD: Reply<'static> =
@@ -42,7 +43,7 @@ pub(super) fn auth(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         }
         // A client that was authenticated stays so, as in Redis.
         Err(error) => {
-            acl::log_failed_auth(scope.node, scope.session, name, args[0]);
+            authorize::log_failed_auth(scope.node, scope.session, name, args[0]);
             error
         }
     }
@@ -74,7 +75,7 @@ pub(super) fn hello(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let is_open = users.default.is_open() || !scope.node.config.settings.sentinel_auth_required();
     if let Err(error) = apply_hello(scope.session, &users, is_open, args, &mut refused) {
         if let Some(name) = refused {
-            acl::log_failed_auth(scope.node, scope.session, name, args[0]);
+            authorize::log_failed_auth(scope.node, scope.session, name, args[0]);
         }
         return error;
     }
@@ -170,7 +171,7 @@ fn text(text: &str) -> Reply<'static> {
 mod tests {
     use super::super::testing::{encoded, error_text, session};
     use super::*;
-    use crate::session::Clients;
+    use crate::clients::Clients;
 
     fn authenticate(users: &Users, line: &str) -> Result<(), Reply<'static>> {
         let args = split(line);
@@ -184,7 +185,7 @@ mod tests {
 
     #[test]
     fn auth_accepts_only_the_exact_password() {
-        let users = Users::with_password("secret");
+        let users = Users::with_password(crate::commands::catalog(), "secret");
         let refused = |line: &str| error_text(authenticate(&users, line));
         for wrong in ["auth wrong", "auth secre", "auth secrets", "auth default x", "auth a secret"]
         {
@@ -199,7 +200,7 @@ mod tests {
 
     #[test]
     fn auth_without_a_password_set_is_as_in_redis() {
-        let users = Users::with_password("");
+        let users = Users::with_password(crate::commands::catalog(), "");
         assert_eq!(
             error_text(authenticate(&users, "auth x")),
             "ERR AUTH <password> called without any password configured for the default user. Are \
@@ -211,7 +212,7 @@ mod tests {
 
     #[tokio::test]
     async fn hello_changes_all_or_nothing() {
-        let users = Users::with_password("secret");
+        let users = Users::with_password(crate::commands::catalog(), "secret");
         let clients = Clients::default();
         let mut session = session(&clients, false).await;
         let mut refused = |line: &str| {
@@ -254,7 +255,7 @@ mod tests {
              $7\r\nmodules\r\n*0\r\n"
         );
         keyspace.set_level(2);
-        let users = Users::with_password("");
+        let users = Users::with_password(crate::commands::catalog(), "");
         apply_hello(&mut session, &users, true, &split("hello 3"), &mut None).unwrap();
         let reply = hello_reply(&session, &keyspace, ["cluster", "replica"], "eu-1a");
         let map = encoded(&reply, Protocol::Resp3);

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::pause::Paused;
+use crate::clients::Paused;
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
 use resp::Reply;

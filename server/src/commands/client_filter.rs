@@ -10,8 +10,8 @@ use keyspace::Args;
 use keyspace::command::{Arg, ArgKind};
 use resp::Reply;
 
-use super::{client_list, errors};
-use crate::session::Client;
+use super::errors;
+use crate::clients::Client;
 
 /// The filters, for the rows of both commands.
 pub(super) const FILTERS: &[Arg] = &[
@@ -168,8 +168,8 @@ fn yes_or_no(word: &[u8]) -> Result<bool, Reply<'static>> {
     }
 }
 
-/// Divides the arguments after ID into ids, of which there is at least one, and further options. What Redis takes for
-/// an invalid id of CLIENT LIST, it takes for an option of CLIENT KILL.
+/// Divides the arguments after ID into ids, of which there is at least one, and further options. What Redis reads as
+/// an invalid id of CLIENT LIST, it reads as an option of CLIENT KILL.
 fn split_ids<'a>(command: ClientCommand, args: Args<'a>) -> (Args<'a>, Args<'a>) {
     let is_option = |word: &[u8]| {
         let mut tokens = FILTERS.iter().filter_map(|filter| filter.token);
@@ -239,7 +239,7 @@ impl Wanted {
             Wanted::LibName(name) => client.names().lib_name == *name,
             Wanted::LibVer(version) => client.names().lib_ver == *version,
             Wanted::Flags(wanted) => {
-                let flags = client_list::flags(client);
+                let flags = client.flags();
                 wanted.iter().all(|flag| flags.as_bytes().contains(flag))
             }
             Wanted::Db(db) => client.db.load(Ordering::Relaxed) == *db,
@@ -298,7 +298,7 @@ impl ClientType {
 mod tests {
     use super::super::testing::{error_text, session};
     use super::*;
-    use crate::session::Clients;
+    use crate::clients::Clients;
 
     fn parse(command: ClientCommand, line: &str) -> Result<ClientFilter, Reply<'static>> {
         let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();

@@ -11,7 +11,8 @@ use resp::Reply;
 use super::client::OWN;
 use super::connection::BASE;
 use super::{Scope, ServerCommand, ServerRun, errors};
-use crate::session::{Client, Session, TrackingFlag, Tracks};
+use crate::clients::{Client, TrackingFlag};
+use crate::session::{Session, Tracks};
 use crate::tracking::Mode;
 
 pub(super) const CACHING: ServerCommand = ServerCommand {
@@ -162,7 +163,7 @@ fn tracking(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             start(scope, options);
             Reply::OK
         }
-        Err(text) => Reply::Error(text.into()),
+        Err(error) => error,
     }
 }
 
@@ -237,8 +238,8 @@ impl<'a> Options<'a> {
     }
 
     /// Checks that the options are compatible with each other and with the current mode.
-    fn check(&self, before: Option<Tracks>, own: &[Vec<u8>]) -> Result<(), String> {
-        let wrong = |text: &str| Err(text.to_owned());
+    fn check(&self, before: Option<Tracks>, own: &[Vec<u8>]) -> Result<(), Reply<'static>> {
+        let wrong = |text: &'static str| Err(Reply::error(text));
         if !self.bcast && !self.prefixes.is_empty() {
             return wrong("ERR PREFIX option requires BCAST mode to be enabled");
         }
@@ -265,7 +266,7 @@ impl<'a> Options<'a> {
     }
 
     /// Prefixes of one client must not overlap.
-    fn check_prefixes(&self, own: &[Vec<u8>]) -> Result<(), String> {
+    fn check_prefixes(&self, own: &[Vec<u8>]) -> Result<(), Reply<'static>> {
         let overlap = |a: &[u8], b: &[u8]| a.starts_with(b) || b.starts_with(a);
         for (index, prefix) in self.prefixes.iter().enumerate() {
             let existing = own.iter().map(Vec::as_slice).find(|other| overlap(prefix, other));
@@ -275,12 +276,12 @@ impl<'a> Options<'a> {
                 (None, Some(other)) => (*other, "another provided"),
                 (None, None) => continue,
             };
-            return Err(format!(
+            return Err(Reply::Error(format!(
                 "ERR Prefix '{}' overlaps with {which} prefix '{}'. Prefixes for a single client \
                  must not overlap.",
                 errors::word(prefix),
                 errors::word(other)
-            ));
+            ).into()));
         }
         Ok(())
     }

@@ -338,7 +338,7 @@ fn refuse(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     Reply::Error(format!("ERR CLUSTER {name} is not available: {instead}").into())
 }
 
-/// Whether a command asks for what is true already. Tools for Redis Cluster send such commands, and stop
+/// Whether a command requests a state that already holds. Tools for Redis Cluster send such commands, and stop
 /// at an error.
 fn is_already_so(node: &Node, name: &str, args: Args<'_>) -> bool {
     match name {
@@ -368,7 +368,7 @@ fn query(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let subcommand = args[1].to_ascii_lowercase();
     let topology = node.router.topology();
     let (keyspace, db) = (node.shard.keyspace(), scope.session.db);
-    let view = || View::of(node, &topology, scope.session.client.entrance.side);
+    let view = || View::of(node, &topology, scope.session.client.listener.side);
     let answer = match subcommand.as_slice() {
         b"count-failure-reports" => view().find(args[2]).map(|_| Reply::Integer(0)),
         b"countkeysinslot" => slot(args[2]).map(|slot| count(keyspace.slot_len(db, slot))),

@@ -17,8 +17,8 @@ use cluster::topology::{Replica, Shard, Side, Topology, join_ranges};
 use resp::Reply;
 use routing::Presence;
 
-use crate::http::ready;
 use crate::node::Node;
+use crate::readiness;
 
 /// A snapshot of the cluster.
 pub(super) struct View<'a> {
@@ -89,7 +89,7 @@ impl<'a> View<'a> {
         let mut view = View::new(topology, side, &known);
         let own = topology.shards().iter().position(|shard| shard.id == node.shard.id());
         if let Some(own) = own {
-            view.shards[own].has_leader = ready::has_working_leader(node.shard.group());
+            view.shards[own].has_leader = readiness::has_working_leader(node.shard.group());
         }
         view
     }
@@ -152,10 +152,10 @@ impl<'a> View<'a> {
 
     /// The node with that name: its shard and its index in it.
     pub(super) fn find(&self, name: &[u8]) -> Result<(&ShardView<'a>, usize), Reply<'static>> {
-        let places = self.shards.iter().flat_map(|shard| {
+        let positions = self.shards.iter().flat_map(|shard| {
             shard.nodes.iter().enumerate().map(move |(index, node)| (shard, index, node))
         });
-        let mut named = places.filter(|(_, _, node)| node.name.as_bytes() == name);
+        let mut named = positions.filter(|(_, _, node)| node.name.as_bytes() == name);
         let (shard, index, _) = named.next().ok_or_else(|| {
             let name = super::errors::word(name);
             Reply::Error(format!("ERR Unknown node {name}").into())

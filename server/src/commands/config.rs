@@ -14,12 +14,14 @@ use proto::forward::ConfigureRequest;
 use resp::Reply;
 use routing::configure_others;
 use settings::{CheckedValues, Settings, limits as names, shared};
-use tokio::task::JoinHandle;
+use tokio::sync::oneshot;
 
 use super::server::BASE;
 use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
+use crate::legacy;
 use crate::node::Node;
-use crate::{acl, log, shared_settings};
+use crate::process::log;
+use crate::shared_config::{self, UpdateError, settings as shared_settings};
 
 /// The container.
 pub(super) const CONFIG: ServerCommand = ServerCommand {
@@ -113,7 +115,7 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// changes are refused.
 const PROTECTED: [&str; 2] = ["dir", "dbfilename"];
 
-/// How the names of settings begin that CONFIG SET never passes on. The password has a way of its own.
+/// Prefixes of the settings that CONFIG SET never sends to other nodes. The password is replicated with the users.
 const NOT_SHARED: [&str; 4] =
     ["requirepass", "availability-zone", "cluster-announce-", "replica-announce-"];
 
@@ -185,36 +187,34 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
             }
         }
         if let Some(password) = own.password() {
-            let changed = acl::change(&node, move |draft| {
-                acl::set_password(draft, &password);
+            let changed = shared_config::change_users(&node, move |draft| {
+                draft.set_password(&password);
                 Ok(())
             });
-            if let Err(text) = changed.await {
-                return Reply::Error(text.into());
+            if let Err(error) = changed.await {
+                return error.into();
             }
         }
         apply(&node, own);
         tracing::info!(client, settings = %shown.join(" "), "CONFIG SET");
         if let Some(sharing) = share(&node, &shown)
-            && let Ok(Err(text)) = sharing.await
+            && let Ok(Err(error)) = sharing.await
         {
-            return Reply::Error(text.into());
+            return error.into();
         }
         if shared.settings.is_empty() {
             return Reply::OK;
         }
-        configure_others(&node.router, shared)
-            .await
-            .map_or_else(|text| Reply::Error(text.into()), |()| Reply::OK)
+        configure_others(&node.router, shared).await.err().unwrap_or(Reply::OK)
     }
     .boxed()
 }
 
-/// Begins to give the whole cluster this node's values of those of these settings that belong to it, if there are any.
-fn share(node: &Arc<Node>, names: &[String]) -> Option<JoinHandle<Result<(), String>>> {
-    let values = shared_settings::present_values(&node.config.settings, names);
-    let is_needed = !values.is_empty() && shared_settings::is_possible(node);
-    is_needed.then(|| node.acl.runtime.spawn(shared_settings::set(node.clone(), values)))
+/// Starts to replicate this node's values of the named settings, if any of them belongs to the cluster.
+fn share(node: &Arc<Node>, names: &[String]) -> Option<oneshot::Receiver<Result<(), UpdateError>>> {
+    let values = shared_settings::current_values(&node.config.settings, names);
+    let is_needed = !values.is_empty() && legacy::can_share_settings(node);
+    is_needed.then(|| node.tasks.spawn_with_result(shared_settings::set(node.clone(), values)))
 }
 
 fn names_in(args: Args<'_>) -> Vec<String> {
@@ -238,15 +238,9 @@ fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
 }
 
 /// Changes settings that a client has changed at another node. Fails with the error for that client.
-pub fn set_for_peer(node: &Node, settings: Args<'_>) -> Result<(), String> {
-    match change(&node.config.settings, settings) {
-        Ok(Change { own, .. }) => {
-            apply(node, own);
-            Ok(())
-        }
-        Err(Reply::Error(text)) => Err(text.into_owned()),
-        Err(_) => unreachable!("a refusal is an error"),
-    }
+pub fn set_for_peer(node: &Node, settings: Args<'_>) -> Result<(), Reply<'static>> {
+    apply(node, change(&node.config.settings, settings)?.own);
+    Ok(())
 }
 
 /// CONFIG SET inside MULTI, which cannot wait for a log entry.
@@ -258,8 +252,8 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             share(scope.node, &names_in(&args[2..]));
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.config.settings.is_single_redis() {
-                tokio::spawn(async move {
-                    if let Err(why) = configure_others(&node.router, shared).await {
+                scope.node.tasks.spawn(async move {
+                    if let Err(Reply::Error(why)) = configure_others(&node.router, shared).await {
                         tracing::warn!("CONFIG SET in a transaction: {why}");
                     }
                 });
@@ -314,7 +308,10 @@ fn change(settings: &Settings, args: Args<'_>) -> Result<Change, Reply<'static>>
         if sizes.iter().any(|(limit, _)| *limit == row.limit) {
             return Err(fail("duplicate parameter"));
         }
-        sizes.push((row.limit, names::parse(row, value).map_err(|reason| fail(&reason))?));
+        sizes.push((
+            row.limit,
+            names::parse(row, value).map_err(|reason| fail(&reason.to_string()))?,
+        ));
     }
     let own: Vec<(&str, &str)> = own.iter().map(|(name, value)| (&**name, *value)).collect();
     match settings.check(&own) {
@@ -325,7 +322,7 @@ fn change(settings: &Settings, args: Args<'_>) -> Result<Change, Reply<'static>>
              separate command from the sizes of encodings, which are replicated separately",
         )),
         Ok(own) => Ok(Change { own, sizes }),
-        Err(text) => Err(Reply::Error(text.into())),
+        Err(error) => Err(Reply::Error(error.to_string().into())),
     }
 }
 
@@ -366,7 +363,7 @@ fn rewrite(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'stat
         let settings = node.config.settings.clone();
         let is_redis = node.config.startup.is_redis;
         let written = tokio::task::spawn_blocking(move || {
-            crate::rewrite::rewrite(&path, &settings, limits, is_redis)
+            crate::config::rewrite(super::catalog(), &path, &settings, limits, is_redis)
         });
         match written.await {
             Ok(Ok(())) => {

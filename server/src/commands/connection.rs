@@ -236,12 +236,12 @@ fn database(index: &[u8], databases: u8, cluster: bool) -> Result<u8, Reply<'sta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::registry::{Entry, REGISTRY};
+    use crate::catalog::Entry;
 
     #[test]
     fn only_quit_and_reset_discard_the_session() {
-        let ends = |entry: &&Entry| entry.row.spec().flags.has(Flags::ENDS_SESSION);
-        let ending = REGISTRY.entries.iter().filter(ends);
+        let ends = |entry: &&Entry| entry.spec.flags.has(Flags::ENDS_SESSION);
+        let ending = crate::commands::catalog().entries.iter().filter(ends);
         assert_eq!(ending.map(|entry| &entry.name).collect::<Vec<_>>(), ["quit", "reset"]);
     }
 

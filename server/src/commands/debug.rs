@@ -55,15 +55,15 @@ const HELP: &[&str] = &[
     "    Block the thread that serves this client.",
 ];
 
-/// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis passes a change of that on.
+/// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis sends SET-ACTIVE-EXPIRE to all nodes.
 fn debug_everywhere(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     let (reply, router) = (debug(scope, args), scope.node.router.clone());
     let active_expire = args.get(2).map(|on| *on == b"1");
     let is_passed_on = reply == Reply::OK && args[1].eq_ignore_ascii_case(b"set-active-expire");
     async move {
         let request = ConfigureRequest { settings: Vec::new(), active_expire };
-        if is_passed_on && let Err(text) = configure_others(&router, request).await {
-            return Reply::Error(text.into());
+        if is_passed_on && let Err(error) = configure_others(&router, request).await {
+            return error;
         }
         reply
     }

@@ -1,6 +1,6 @@
 //! HOTKEYS: which keys take the most execution time and traffic on this node.
 //!
-//! Leaves out how it is counted (`measure::heat`). The lists are estimates, since samples can miss a key.
+//! Leaves out how it is counted (`metrics::heat`). The lists are estimates, since samples can miss a key.
 
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::slot::SLOTS;

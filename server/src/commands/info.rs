@@ -15,12 +15,12 @@ use resp::Reply;
 use shard::MoveProgress;
 
 use super::process::{Process, main_thread_seconds, os};
-use super::{info_commands, info_keys, replication, server};
+use super::{info_commands, info_keys, replication};
 use crate::acl::Reason;
+use crate::clients::Client;
 use crate::node::Node;
+use crate::process::systemd;
 use crate::pubsub::Kind;
-use crate::session::Client;
-use crate::systemd;
 
 /// A section: its title, when it is shown, and the function that writes its lines. The order is
 /// Redis'.
@@ -187,7 +187,7 @@ fn persistence(node: &Node, _: u64, lines: &mut String) {
     field(lines, "loading", 0);
     field(lines, "async_loading", 0);
     field(lines, "rdb_changes_since_last_save", changes.saturating_sub(saved.changes));
-    field(lines, "rdb_bgsave_in_progress", u8::from(server::save_in_progress()));
+    field(lines, "rdb_bgsave_in_progress", u8::from(node.is_saving.load(Ordering::Acquire)));
     field(lines, "rdb_last_save_time", saved.at_ms / 1000);
     field(lines, "rdb_last_bgsave_status", "ok");
     // The value for "none": checkpoints are not timed.

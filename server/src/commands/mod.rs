@@ -32,7 +32,6 @@ mod hotkeys;
 mod info;
 mod info_commands;
 mod info_keys;
-mod key_access;
 mod latency;
 mod lolwut;
 mod lookup_errors;
@@ -43,7 +42,6 @@ mod psync;
 mod pubsub;
 mod refused;
 mod registry;
-mod renamed;
 mod replication;
 mod sentinel;
 mod server;
@@ -52,15 +50,12 @@ mod slot_stats;
 pub(crate) mod testing;
 mod transactions;
 
-pub use client_list::client_line;
 pub use config::set_for_peer;
-pub use key_access::{Access, accesses};
 pub use lookup_errors::{
     TOO_NEW, unknown_command, unknown_inner_command, unknown_subcommand, wrong_arity,
 };
 pub use pubsub::{in_subscribe_mode, publish, subscribe_mode_error};
-pub use registry::{REGISTRY, full_name, lookup, totals};
-pub use renamed::{Meaning, Renamed};
+pub use registry::{catalog, lookup, totals};
 pub use replication::wait_in_script;
 
 /// Tips of commands that concern one node or connection: a client of a cluster sends them to all

@@ -1,4 +1,4 @@
-//! PSYNC, SYNC and REPLCONF, by which another server follows this one. `crate::psync` serves it.
+//! PSYNC, SYNC and REPLCONF, by which another server follows this one. `connection::psync` serves it.
 
 use keyspace::command::{Arg, ArgKind, Flags, Group};
 use keyspace::{Args, Spec};
@@ -6,7 +6,7 @@ use resp::Reply;
 use shard::PsyncPosition;
 
 use super::{Scope, ServerCommand, ServerRun};
-use crate::psync::SyncRequest;
+use crate::session::SyncRequest;
 
 pub(super) const COMMANDS: &[ServerCommand] = &[
     ServerCommand {

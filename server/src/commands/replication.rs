@@ -16,8 +16,8 @@ use settings::Fsync;
 use tokio::time::Instant;
 
 use super::{Scope, errors};
-use crate::http::ready::has_working_leader;
 use crate::node::Node;
+use crate::readiness::has_working_leader;
 
 /// Interval at which WAIT checks the followers' logs: a fraction of a round trip with fsync.
 const WAIT_POLL: Duration = Duration::from_millis(1);

@@ -3,7 +3,7 @@
 //! Leaves out commands with their own file (CONFIG, INFO, LATENCY...), and refused commands
 //! (`refused`).
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
@@ -188,9 +188,6 @@ pub(super) const BASE: Spec = Spec {
 
 const SAVING: Flags = Flags::ADMIN.and(Flags::NOSCRIPT);
 
-/// Set while a background checkpoint is running, so that clients cannot start more.
-static SAVE_IN_PROGRESS: AtomicBool = AtomicBool::new(false);
-
 /// The reply of TIME: the time by which keys expire, since programs compute times of expiry from it.
 fn time(node: &crate::node::Node) -> Reply<'static> {
     // A clock before 1970 is wrong; it is reported as 1970.
@@ -232,20 +229,15 @@ fn bgsave(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 
 /// Starts a checkpoint in the background and replies with `started`.
 fn start_save(scope: &Scope<'_>, started: &'static str) -> Reply<'static> {
-    if SAVE_IN_PROGRESS.swap(true, Ordering::AcqRel) {
+    if scope.node.is_saving.swap(true, Ordering::AcqRel) {
         return Reply::error("ERR Background save already in progress");
     }
     let node = scope.node.clone();
-    tokio::spawn(async move {
+    scope.node.tasks.spawn(async move {
         if let Err(error) = node.shard.group().checkpoint_now().await {
             tracing::error!("the background checkpoint failed: {error}");
         }
-        SAVE_IN_PROGRESS.store(false, Ordering::Release);
+        node.is_saving.store(false, Ordering::Release);
     });
     Reply::Status(started.into())
-}
-
-/// Whether a background checkpoint is running.
-pub(super) fn save_in_progress() -> bool {
-    SAVE_IN_PROGRESS.load(Ordering::Acquire)
 }

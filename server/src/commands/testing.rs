@@ -8,7 +8,8 @@ use resp::{Protocol, Reply};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::acl::User;
-use crate::session::{Clients, Entrance, Session};
+use crate::clients::{Clients, ListenerOptions};
+use crate::session::Session;
 
 /// The clock of [`write`].
 pub(crate) const NOW_MS: u64 = 1_800_000_000_000;
@@ -31,9 +32,10 @@ pub(crate) async fn session(clients: &Clients, authenticated: bool) -> Session {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (addr, laddr) = (stream.peer_addr().unwrap(), stream.local_addr().unwrap());
-    let user = User::default_user(if authenticated { "" } else { "secret" });
+    let user =
+        User::default_user(crate::commands::catalog(), if authenticated { "" } else { "secret" });
     Session::new(
-        clients.add(Arc::new(stream), addr, (laddr, Entrance::MAIN), 1_000_000),
+        clients.add(Arc::new(stream), addr, (laddr, ListenerOptions::MAIN), 1_000_000),
         Arc::new(user),
     )
 }

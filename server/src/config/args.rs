@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::line::of_arguments;
+use crate::redis_conf::of_arguments;
 
 /// `ringfort serve`.
 #[derive(Clone, Debug, Default, Args)]

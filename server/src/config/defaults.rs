@@ -15,11 +15,15 @@ pub(super) fn is_preset() -> bool {
 
 /// The variable's address.
 pub(super) fn listen() -> Result<Option<SocketAddr>, ConfigError> {
-    listen_of(&std::env::var(LISTEN_VARIABLE).unwrap_or_default()).map_err(ConfigError::Combination)
+    listen_of(&std::env::var(LISTEN_VARIABLE).unwrap_or_default())
 }
 
-fn listen_of(value: &str) -> Result<Option<SocketAddr>, String> {
-    let wrong = |_| format!("{LISTEN_VARIABLE} is an address like 0.0.0.0:6379, not '{value}'");
+fn listen_of(value: &str) -> Result<Option<SocketAddr>, ConfigError> {
+    let wrong = |_| {
+        ConfigError::Combination(format!(
+            "{LISTEN_VARIABLE} is an address like 0.0.0.0:6379, not '{value}'"
+        ))
+    };
     if value.is_empty() { Ok(None) } else { value.parse().map(Some).map_err(wrong) }
 }
 
@@ -29,9 +33,9 @@ mod tests {
 
     #[test]
     fn the_variable_is_an_address_or_refused() {
-        assert_eq!(listen_of(""), Ok(None));
+        assert_eq!(listen_of("").unwrap(), None);
         assert_eq!(listen_of("[::]:7000").unwrap().unwrap().port(), 7000);
-        let error = listen_of("6379").unwrap_err();
+        let error = listen_of("6379").unwrap_err().to_string();
         assert_eq!(error, "RINGFORT_LISTEN is an address like 0.0.0.0:6379, not '6379'");
     }
 }

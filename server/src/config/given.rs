@@ -10,17 +10,18 @@ use settings::startup::{self, REDIS_DEFAULTS};
 
 use super::cluster_section::{FileCluster, validate_cluster};
 use super::reader::{Reader, read_file};
-use super::{ClusterConfig, ConfigError, RedisArgs, ServeArgs, line};
-use crate::commands::Renamed;
+use super::{ClusterConfig, ConfigError, Mistake, RedisArgs, Renamed, ServeArgs};
+use crate::catalog::Catalog;
+use crate::redis_conf;
 
 /// What the configuration file, standard input and directives say.
 #[derive(Default)]
 pub(super) struct Given {
     /// The keys of a TOML file, and directives of the same names. Its folders are complete paths.
     pub(super) file: FileConfig,
-    /// Which directives about addresses, files and the process there were.
+    /// The names of the given directives about addresses, files and the process.
     pub(super) names: BTreeSet<&'static str>,
-    /// What was given without effect, beside single settings.
+    /// What was given but has no effect, other than single settings.
     pub(super) ignored: Vec<&'static str>,
     /// The commands that have other names.
     pub(super) renamed: Renamed,
@@ -30,21 +31,25 @@ pub(super) struct Given {
 }
 
 impl Given {
-    pub(super) fn read(args: &ServeArgs, settings: &Settings) -> Result<Given, ConfigError> {
+    pub(super) fn read(
+        args: &ServeArgs,
+        settings: &Settings,
+        catalog: &'static Catalog,
+    ) -> Result<Given, ConfigError> {
         let mut given = Given::default();
         let text = args.config.as_deref().map(read_file).transpose()?;
         let mut toml = None;
         if let Some((path, text)) = args.config.as_deref().zip(text.as_deref()) {
             // Both formats have empty files. CONFIG REWRITE needs to know which one to write.
             let ends_in_toml = path.extension().is_some_and(|end| end == "toml");
-            let is_toml = line::is_toml(text).unwrap_or(ends_in_toml || args.redis.is_none());
+            let is_toml = redis_conf::is_toml(text).unwrap_or(ends_in_toml || args.redis.is_none());
             toml = is_toml.then_some((path, text));
         }
         given.is_redis = toml.is_none() && (text.is_some() || args.redis.is_some());
         if given.is_redis {
             set_redis_defaults(settings);
         }
-        let mut reader = Reader::new(settings);
+        let mut reader = Reader::new(settings, catalog);
         match (toml, args.config.as_deref().zip(text.as_deref())) {
             (Some((path, text)), _) => {
                 (given.file, given.cluster) = read_toml(path, text, settings)?
@@ -63,9 +68,9 @@ impl Given {
         given.names = reader.given;
         if toml.is_some() {
             let names = startup::ROWS.iter().map(|(row, _)| row.name);
-            let is_idle =
+            let has_no_effect =
                 |name: &&str| settings.given(name).is_some() && !given.names.contains(name);
-            given.ignored.extend(names.filter(is_idle));
+            given.ignored.extend(names.filter(has_no_effect));
         }
         given.renamed = reader.renamed;
         Ok(given)
@@ -79,10 +84,14 @@ fn set_redis_defaults(settings: &Settings) {
 }
 
 /// The settings that a file of Redis' format gives, with what it includes.
-pub(crate) fn settings_of_redis_file(path: &Path, text: &[u8]) -> Result<Settings, ConfigError> {
+pub(super) fn settings_of_redis_file(
+    catalog: &'static Catalog,
+    path: &Path,
+    text: &[u8],
+) -> Result<Settings, ConfigError> {
     let settings = Settings::default();
     set_redis_defaults(&settings);
-    Reader::new(&settings).file(path, text)?;
+    Reader::new(&settings, catalog).file(path, text)?;
     Ok(settings)
 }
 
@@ -93,15 +102,15 @@ fn read_toml(
     settings: &Settings,
 ) -> Result<(FileConfig, Option<ClusterConfig>), ConfigError> {
     let wrong = |what| ConfigError::File { path: path.to_owned(), what };
-    let text = std::str::from_utf8(line::without_mark(text));
+    let text = std::str::from_utf8(redis_conf::without_mark(text));
     let text = text.map_err(|_| wrong("the file is not UTF-8 text".into()))?;
     let mut file: FileConfig =
-        toml::from_str(text).map_err(|error| wrong(describe_toml_error(text, &error)))?;
+        toml::from_str(text).map_err(|error| wrong(Mistake(describe_toml_error(text, &error))))?;
     for (name, value) in &file.settings {
         let value = setting_text(value).ok_or_else(|| {
-            wrong(format!("setting '{name}' must be a string, a number or a boolean"))
+            wrong(Mistake(format!("setting '{name}' must be a string, a number or a boolean")))
         })?;
-        settings.configure(name, &value).map_err(wrong)?;
+        settings.configure(name, &value).map_err(|why| wrong(Mistake(why.to_string())))?;
     }
     let folder = path.parent().unwrap_or(Path::new(""));
     for dir in [&mut file.data_dir, &mut file.tls_dir].into_iter().flatten() {
@@ -133,7 +142,7 @@ impl FileConfig {
         name: &str,
         values: &[&str],
         folder: &Path,
-    ) -> Option<Result<(), String>> {
+    ) -> Option<Result<(), Mistake>> {
         let address = match name {
             "listen" => &mut self.listen,
             "outside-listen" => &mut self.outside_listen,
@@ -157,7 +166,7 @@ impl FileConfig {
         )
     }
 
-    /// Takes over what `other` has.
+    /// Replaces the keys that `other` sets.
     fn override_with(&mut self, other: FileConfig) {
         self.listen = other.listen.or(self.listen);
         self.outside_listen = other.outside_listen.or(self.outside_listen);

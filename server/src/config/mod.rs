@@ -10,9 +10,10 @@ mod args;
 mod cluster_section;
 mod defaults;
 mod given;
-pub(crate) mod line;
 mod reader;
 pub(crate) mod redis_data;
+mod renamed;
+mod rewrite;
 pub mod startup;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -29,9 +30,11 @@ pub(crate) use self::cluster_section::{
     FileCluster, FileReplica, FileSeedNode, FileShard, validate_cluster,
 };
 use self::given::Given;
-pub(crate) use self::given::{describe_toml_error, settings_of_redis_file};
+pub(crate) use self::given::describe_toml_error;
+pub(crate) use self::renamed::{Meaning, Renamed};
+pub(crate) use self::rewrite::rewrite;
 use self::startup::{ClientAddress, Startup, certificates, client_addresses};
-use crate::listener::Bound;
+use crate::catalog::Catalog;
 
 /// Default address for clients.
 pub(crate) const DEFAULT_LISTEN: SocketAddr =
@@ -62,13 +65,24 @@ pub struct Config {
     pub tls: Option<Arc<Credentials>>,
     /// The settings.
     pub settings: Arc<Settings>,
-    /// The node's cluster and its place in it; `None`: a standalone node.
+    /// The node's cluster, shard and id; `None`: a standalone node.
     pub cluster: Option<ClusterConfig>,
-    /// The node's place in a cluster is not known yet: it is read from the data folder or waited
-    /// for (`place`).
-    pub awaits_place: bool,
+    /// The node's assignment to a cluster is not known yet: it is read from the data folder, or awaited
+    /// (`serve::assignment`).
+    pub awaits_assignment: bool,
     /// What a file of Redis' format says about addresses, files and the process.
     pub startup: Startup,
+}
+
+/// The addresses a node listens on, with the actual ports where port 0 was configured.
+#[derive(Clone, Copy, Debug)]
+pub struct Bound {
+    /// RESP.
+    pub client: SocketAddr,
+    /// gRPC between nodes and for `ringfort admin`.
+    pub peer: Option<SocketAddr>,
+    /// HTTP.
+    pub http: Option<SocketAddr>,
 }
 
 /// A node's configured view of its cluster.
@@ -147,7 +161,7 @@ pub(crate) enum ConfigError {
         /// The file.
         path: PathBuf,
         /// What is wrong, with the key's name.
-        what: String,
+        what: Mistake,
     },
     /// A line in Redis' format is invalid.
     #[error("{0}")]
@@ -160,6 +174,17 @@ pub(crate) enum ConfigError {
     Combination(String),
 }
 
+/// What the operator has to correct in one directive or section. The caller adds where it stands.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Mistake(String);
+
+impl From<&str> for Mistake {
+    fn from(what: &str) -> Mistake {
+        Mistake(what.to_owned())
+    }
+}
+
 const AWAIT_PLACE_IN_CLUSTER: &str =
     "--await-place cannot be used with a [cluster] section in the configuration file";
 
@@ -168,23 +193,23 @@ const INPUT_IN_BACKGROUND: &str = "daemonize yes needs a configuration file, sin
 
 impl Config {
     /// Loads the configuration: defaults, overridden by the file, overridden by flags.
-    pub(crate) fn load(args: &ServeArgs) -> Result<Config, ConfigError> {
+    pub(crate) fn load(args: &ServeArgs, catalog: &'static Catalog) -> Result<Config, ConfigError> {
         let settings = Settings::default();
         let Given { file, names, ignored, renamed, is_redis, cluster } =
-            Given::read(args, &settings)?;
+            Given::read(args, &settings, catalog)?;
         for assignment in &args.set {
             let (name, value) = assignment.split_once('=').ok_or_else(|| {
                 ConfigError::Flag("--set takes name=value, as in --set maxmemory=1gb".into())
             })?;
-            settings.configure(name, value).map_err(ConfigError::Flag)?;
+            settings.configure(name, value).map_err(|why| ConfigError::Flag(why.to_string()))?;
         }
-        check_timing(&settings).map_err(ConfigError::Combination)?;
+        check_timing(&settings)?;
         if args.await_place && cluster.is_some() {
             return Err(ConfigError::Flag(AWAIT_PLACE_IN_CLUSTER.into()));
         }
 
         let clustered = cluster.is_some() || args.await_place;
-        settings.complete(clustered).map_err(ConfigError::Combination)?;
+        settings.complete(clustered).map_err(|why| ConfigError::Combination(why.to_string()))?;
         let mut startup = Startup::of(&settings, &names, is_redis);
         (startup.ignored, startup.renamed) = (ignored, renamed);
         if startup.daemonize && args.redis.as_ref().is_some_and(|redis| redis.reads_input) {
@@ -197,7 +222,7 @@ impl Config {
             None if is_redis || has_directive => {
                 let default = preset.or((!is_redis).then_some(DEFAULT_LISTEN));
                 let addresses = client_addresses(&settings, file.listen.or(default));
-                first_address(addresses.map_err(ConfigError::Combination)?, &mut startup)?
+                first_address(addresses?, &mut startup)?
             }
             None => file.listen.or(preset).unwrap_or(DEFAULT_LISTEN),
         };
@@ -228,7 +253,7 @@ impl Config {
             tls,
             settings: Arc::new(settings),
             cluster,
-            awaits_place: args.await_place,
+            awaits_assignment: args.await_place,
             startup,
         })
     }
@@ -240,11 +265,9 @@ fn load_credentials(
 ) -> Result<Option<Arc<Credentials>>, ConfigError> {
     let loaded = match dir {
         Some(dir) => Some(Credentials::load(&dir)),
-        None => {
-            certificates(settings).map_err(ConfigError::Combination)?.map(Credentials::load_files)
-        }
+        None => certificates(settings)?.map(Credentials::load_files),
     };
-    loaded.transpose().map_err(|trouble| ConfigError::Combination(trouble.to_string()))
+    loaded.transpose().map_err(|error| ConfigError::Combination(error.to_string()))
 }
 
 /// The default addresses for peers and for HTTP.
@@ -258,7 +281,7 @@ fn derived_addresses(
     }
     let mut http = derived_address(listen, HTTP_PORT_OFFSET);
     if startup.is_redis {
-        // Who moves from Redis does not expect another port to be open for other machines.
+        // A former user of Redis does not expect a second port to be open to other machines.
         http = http.map(|http| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), http.port()));
     }
     (derived_peer(listen, open_to_others), http)
@@ -307,7 +330,7 @@ impl Config {
     }
 
     /// The node's shard and its id.
-    pub(crate) fn place(&self) -> (u32, u64) {
+    pub(crate) fn assignment(&self) -> (u32, u64) {
         match &self.cluster {
             Some(cluster) => (cluster.own_shard().id, cluster.node_id),
             None => (0, STANDALONE_NODE_ID),
@@ -355,12 +378,12 @@ impl From<&ShardConfig> for Shard {
 }
 
 /// An election timeout shorter than two heartbeats would depose healthy leaders.
-fn check_timing(settings: &Settings) -> Result<(), String> {
+fn check_timing(settings: &Settings) -> Result<(), ConfigError> {
     let (heartbeat, election) = (settings.raft_heartbeat_ms(), settings.raft_election_ms());
     if election < 2 * heartbeat + 2 {
-        return Err(format!(
+        return Err(ConfigError::Combination(format!(
             "raft-election-ms ({election}) must be more than twice raft-heartbeat-ms ({heartbeat})"
-        ));
+        )));
     }
     Ok(())
 }
@@ -388,7 +411,7 @@ mod tests {
     use super::*;
 
     fn load(args: ServeArgs) -> Result<Config, String> {
-        Config::load(&args).map_err(|error| error.to_string())
+        Config::load(&args, crate::commands::catalog()).map_err(|error| error.to_string())
     }
 
     fn load_text(text: &str) -> Result<Config, String> {

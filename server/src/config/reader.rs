@@ -12,11 +12,11 @@ use std::path::{Component, Path, PathBuf};
 use keyspace::glob;
 use settings::{Kind, Settings, Unfit, printable, startup, text_row};
 
-use super::ConfigError;
 use super::given::FileConfig;
-use super::line::{self, content, without_mark};
+use super::{ConfigError, Mistake, Renamed};
 use crate::acl;
-use crate::commands::Renamed;
+use crate::catalog::Catalog;
+use crate::redis_conf::{self, content, without_mark};
 
 /// Bytes of a file. Redis' example, mostly comments, has a hundredth of this.
 const FILE_BYTES_MAX: u64 = 10 << 20;
@@ -37,7 +37,7 @@ const SEVERAL_WORDS: [&str; 9] = [
     "shutdown-on-sigterm",
 ];
 
-/// How the settings of modules begin. Redis' example file with its modules has some.
+/// Prefixes of the settings of modules. Redis' example file with its modules has some.
 const MODULES: [&str; 5] = ["bf-", "cf-", "search-", "ts-", "json-"];
 
 const NO_CLUSTER: &str = "a Ringfort cluster is not formed by nodes with this line: `ringfort up` runs \
@@ -50,11 +50,12 @@ const WRONG_NUMBER: &str = "wrong number of arguments";
 /// See the module's documentation.
 pub(super) struct Reader<'a> {
     settings: &'a Settings,
+    catalog: &'static Catalog,
     /// Ringfort's own keys, which may stand among Redis' directives.
     pub own: FileConfig,
     /// The settings of [`startup`] that were given.
     pub given: BTreeSet<&'static str>,
-    /// Directives that are not read for a good reason, each with it.
+    /// Directives that are deliberately ignored, as text for a warning.
     pub ignored: BTreeSet<&'static str>,
     /// The commands that have other names.
     pub renamed: Renamed,
@@ -63,16 +64,17 @@ pub(super) struct Reader<'a> {
 }
 
 /// Where a line stands.
-enum Place<'a> {
+enum Location<'a> {
     File(&'a Path, usize),
     Input(usize),
     Arguments,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(settings: &'a Settings) -> Reader<'a> {
+    pub(super) fn new(settings: &'a Settings, catalog: &'static Catalog) -> Reader<'a> {
         Reader {
             settings,
+            catalog,
             own: FileConfig::default(),
             given: BTreeSet::new(),
             ignored: BTreeSet::new(),
@@ -83,51 +85,55 @@ impl<'a> Reader<'a> {
 
     /// Applies a file's text.
     pub(super) fn file(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
-        self.lines(text, |number| Place::File(path, number))
+        self.lines(text, |number| Location::File(path, number))
     }
 
-    /// Applies what standard input has.
+    /// Applies the directives on standard input.
     pub(super) fn input(&mut self) -> Result<(), ConfigError> {
         let text = read_at_most(io::stdin().lock());
         let text = text.map_err(|error| ConfigError::Flag(format!("standard input: {error}")))?;
-        self.lines(&text, Place::Input)
+        self.lines(&text, Location::Input)
     }
 
     /// Applies the directives of the command line.
     pub(super) fn arguments(&mut self, directives: &[Vec<Vec<u8>>]) -> Result<(), ConfigError> {
-        directives.iter().try_for_each(|words| self.directive(words, &Place::Arguments))
+        directives.iter().try_for_each(|words| self.directive(words, &Location::Arguments))
     }
 
     fn lines<'p>(
         &mut self,
         text: &[u8],
-        place: impl Fn(usize) -> Place<'p>,
+        location: impl Fn(usize) -> Location<'p>,
     ) -> Result<(), ConfigError> {
         for (index, line) in without_mark(text).split(|byte| *byte == b'\n').enumerate() {
             let Some(line) = content(line) else { continue };
-            let place = place(index + 1);
+            let location = location(index + 1);
             if let Some((name, why)) = pasted(line) {
-                return Err(wrong(&place, &[name.to_vec()], why));
+                return Err(wrong(&location, &[name.to_vec()], why));
             }
-            match line::words(line) {
-                Some(words) => self.directive(&words, &place)?,
+            match redis_conf::words(line) {
+                Some(words) => self.directive(&words, &location)?,
                 None => {
                     let name = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
                     let unread = [name.to_vec(), b"...".to_vec()];
-                    return Err(wrong(&place, &unread, "Unbalanced quotes in configuration line"));
+                    return Err(wrong(
+                        &location,
+                        &unread,
+                        "Unbalanced quotes in configuration line",
+                    ));
                 }
             }
         }
         Ok(())
     }
 
-    fn directive(&mut self, words: &[Vec<u8>], place: &Place<'_>) -> Result<(), ConfigError> {
+    fn directive(&mut self, words: &[Vec<u8>], location: &Location<'_>) -> Result<(), ConfigError> {
         let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
         if name == "include" {
-            let [_, pattern] = words else { return Err(wrong(place, words, WRONG_NUMBER)) };
-            return self.include(pattern, |why| wrong(place, words, &why));
+            let [_, pattern] = words else { return Err(wrong(location, words, WRONG_NUMBER)) };
+            return self.include(pattern, |why| wrong(location, words, &why));
         }
-        self.apply(&name, &words[1..]).map_err(|why| wrong(place, words, &why))
+        self.apply(&name, &words[1..]).map_err(|why| wrong(location, words, &why.0))
     }
 
     /// Reads the files that match a pattern, in alphabetical order. None may match if it has wildcards.
@@ -152,10 +158,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Applies one directive; the error is the reason alone.
-    fn apply(&mut self, name: &str, values: &[Vec<u8>]) -> Result<(), String> {
+    fn apply(&mut self, name: &str, values: &[Vec<u8>]) -> Result<(), Mistake> {
         match name {
             "user" if !values.is_empty() => {
-                acl::check_configured_user(values)?;
+                acl::check_configured_user(self.catalog, values)
+                    .map_err(|why| Mistake(why.to_string()))?;
                 self.settings.add_user(values.to_vec());
                 return Ok(());
             }
@@ -174,7 +181,7 @@ impl<'a> Reader<'a> {
         let values = values.map_err(|_| NOT_TEXT)?;
         if name == "rename-command" {
             let [old, new] = values[..] else { return Err(WRONG_NUMBER.into()) };
-            return self.renamed.add(old, new);
+            return self.renamed.add(self.catalog, old, new);
         }
         if let Some(applied) = self.own.set(name, &values, &self.settings.folder()) {
             return applied;
@@ -184,7 +191,7 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
         if Settings::names_of(name).next().is_none() {
-            return Err(NOT_A_DIRECTIVE.into());
+            return Err(Mistake(format!("{NOT_A_DIRECTIVE}{}", settings::did_you_mean(name))));
         }
         let takes_several = Settings::names_of(name).any(|known| SEVERAL_WORDS.contains(&known));
         let value = match &values[..] {
@@ -195,7 +202,7 @@ impl<'a> Reader<'a> {
         self.set(name, value)
     }
 
-    fn set(&mut self, name: &str, value: String) -> Result<(), String> {
+    fn set(&mut self, name: &str, value: String) -> Result<(), Mistake> {
         let value = match name {
             "cluster-enabled" if value.eq_ignore_ascii_case("no") => return Ok(()),
             "cluster-enabled" if value.eq_ignore_ascii_case("yes") => return Err(NO_CLUSTER.into()),
@@ -210,13 +217,13 @@ impl<'a> Reader<'a> {
             "dir" => {
                 let dir = self.settings.folder().join(&value);
                 // The error is one for a missing folder, a file and missing permissions.
-                std::fs::read_dir(&dir).map_err(|error| error.to_string())?;
+                std::fs::read_dir(&dir).map_err(|error| Mistake(error.to_string()))?;
                 dir.display().to_string()
             }
             _ => value,
         };
         self.settings.configure_any(name, &value).map_err(|unfit| match unfit {
-            Unfit::Value(_, reason) => reason,
+            Unfit::Value(_, reason) => Mistake(reason.to_string()),
             Unfit::Unknown | Unfit::ReadOnly(_) => NOT_A_DIRECTIVE.into(),
         })?;
         let at_start = startup::ROWS.iter().find(|(row, _)| row.name == name);
@@ -255,7 +262,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What copying from a page has left in a line's first word: the text before it, and the advice.
+/// Detects leftovers of copying from a web page in a line's first word. Returns the text before them, and advice.
 fn pasted(line: &[u8]) -> Option<(&[u8], &'static str)> {
     const NO_BREAK_SPACE: &[u8] = "\u{a0}".as_bytes();
     if line.starts_with(b"```") {
@@ -267,19 +274,19 @@ fn pasted(line: &[u8]) -> Option<(&[u8], &'static str)> {
 }
 
 /// The error for a line. It shows the whole line if that can have no secret, otherwise its first word.
-fn wrong(place: &Place<'_>, words: &[Vec<u8>], why: &str) -> ConfigError {
+fn wrong(location: &Location<'_>, words: &[Vec<u8>], why: &str) -> ConfigError {
     let text = |word: &Vec<u8>| printable(&String::from_utf8_lossy(word));
     let shown = match words {
         [name] => text(name),
         [name, ..] if may_have_a_secret(&text(name)) => text(name) + " ...",
         words => words.iter().map(text).collect::<Vec<_>>().join(" "),
     };
-    let place = match place {
-        Place::File(path, line) => format!("configuration file {}, line {line}", path.display()),
-        Place::Input(line) => format!("standard input, line {line}"),
-        Place::Arguments => "command line".to_owned(),
+    let location = match location {
+        Location::File(path, line) => format!("configuration file {}, line {line}", path.display()),
+        Location::Input(line) => format!("standard input, line {line}"),
+        Location::Arguments => "command line".to_owned(),
     };
-    ConfigError::Line(format!("{place}: '{shown}': {why}"))
+    ConfigError::Line(format!("{location}: '{shown}': {why}"))
 }
 
 /// Whether the values of a directive must not be shown. A misspelt name could be anything.
@@ -353,7 +360,7 @@ mod tests {
             std::fs::write(dir.path().join(name), text.replace("DIR", &shown)).unwrap();
         }
         let path = dir.path().join(files[0].0);
-        let mut reader = Reader::new(settings);
+        let mut reader = Reader::new(settings, crate::commands::catalog());
         let read = read_file(&path).and_then(|text| reader.file(&path, &text));
         read.map(|()| reader.own).map_err(|error| error.to_string().replace(&shown, "DIR"))
     }
@@ -381,7 +388,7 @@ mod tests {
     #[test]
     fn values_that_only_redis_8_8_has_become_the_nearest_ones() {
         let settings = Settings::default();
-        let mut reader = Reader::new(&settings);
+        let mut reader = Reader::new(&settings, crate::commands::catalog());
         let text = b"maxmemory-policy volatile-LRM\nnotify-keyspace-events KEaSTIVh\nlookahead 8";
         reader.file(Path::new("redis.conf"), text).unwrap();
         assert_eq!(reader.ignored.len(), 2);
@@ -419,7 +426,10 @@ mod tests {
             ("maxmemory 1xb", "'maxmemory 1xb': argument must be a memory value"),
             ("port", "'port': wrong number of arguments"),
             ("timeout 1 2", "'timeout 1 2': wrong number of arguments"),
-            ("requirepas hunter2", "'requirepas ...': Bad directive or wrong number of arguments"),
+            (
+                "requirepas hunter2",
+                "'requirepas ...': Bad directive or wrong number of arguments: did you mean 'requirepass'?",
+            ),
             ("requirepass hunter2 b", "'requirepass ...': wrong number of arguments"),
             ("requirepass \"hunter2", "'requirepass ...': Unbalanced quotes in configuration line"),
             ("user bob >hunter2 +nope", "'user ...': Error in applying operation '+nope': Unknown"),

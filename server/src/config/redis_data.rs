@@ -1,5 +1,5 @@
-//! The data files of a Redis in the folder `dir`. A node does not read them, and says so: otherwise whoever replaces
-//! redis-server by it finds no keys, and no reason.
+//! The data files of a Redis in the folder `dir`. A node does not read them, and says so: otherwise a user who
+//! replaces redis-server by it would find no keys, and no explanation.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use settings::Settings;
 use tls::CredentialFiles;
 
-use super::defaults;
-use crate::commands::Renamed;
+use super::{ConfigError, Renamed, defaults};
 
 /// The default file with the process id of a node in the background, as in Redis.
 const PIDFILE: &str = "/var/run/redis.pid";
@@ -17,7 +16,7 @@ const PIDFILE: &str = "/var/run/redis.pid";
 /// See the module's documentation. By default nothing of it applies, as for a node with a TOML file.
 #[derive(Clone, Debug, Default)]
 pub struct Startup {
-    /// Client addresses beside the first one.
+    /// Client addresses in addition to the first one.
     pub more_clients: Vec<ClientAddress>,
     /// Whether no client can connect by TCP: the first address is not used.
     pub is_without_tcp: bool,
@@ -39,7 +38,7 @@ pub struct Startup {
     pub loglevel: Option<String>,
     /// The commands that have other names.
     pub renamed: Renamed,
-    /// What was given without effect, beside single settings.
+    /// What was given but has no effect, other than single settings.
     pub ignored: Vec<&'static str>,
 }
 
@@ -70,7 +69,7 @@ pub struct UnixSocket {
 pub(super) fn client_addresses(
     settings: &Settings,
     listen: Option<SocketAddr>,
-) -> Result<Vec<ClientAddress>, String> {
+) -> Result<Vec<ClientAddress>, ConfigError> {
     let number = |name: &str| settings.given(name).and_then(|text| text.parse::<u16>().ok());
     let port = number("port").or(listen.map(|listen| listen.port())).unwrap_or(6379);
     let tls_port = number("tls-port").unwrap_or_default();
@@ -101,7 +100,7 @@ pub(super) fn client_addresses(
     Ok(addresses)
 }
 
-fn ip_address(host: &str) -> Result<IpAddr, String> {
+fn ip_address(host: &str) -> Result<IpAddr, ConfigError> {
     match host {
         "*" => Ok(Ipv4Addr::UNSPECIFIED.into()),
         "::*" => Ok(Ipv6Addr::UNSPECIFIED.into()),
@@ -110,35 +109,40 @@ fn ip_address(host: &str) -> Result<IpAddr, String> {
 }
 
 /// A name's IPv4 address, as Redis uses it.
-fn resolved(host: &str) -> Result<IpAddr, String> {
+fn resolved(host: &str) -> Result<IpAddr, ConfigError> {
     let found = (host, 0).to_socket_addrs();
-    let found =
-        found.map_err(|error| format!("bind: no address is known for '{host}': {error}"))?;
+    let found = found.map_err(|error| {
+        ConfigError::Combination(format!("bind: no address is known for '{host}': {error}"))
+    })?;
     let found = found.map(|address| address.ip()).find(IpAddr::is_ipv4);
-    found.ok_or_else(|| format!("bind: '{host}' has no IPv4 address"))
+    found.ok_or_else(|| ConfigError::Combination(format!("bind: '{host}' has no IPv4 address")))
 }
 
 /// The certificates for clients, if any are configured.
-pub(super) fn certificates(settings: &Settings) -> Result<Option<CredentialFiles>, String> {
+pub(super) fn certificates(settings: &Settings) -> Result<Option<CredentialFiles>, ConfigError> {
     let (certificate, key) = match ["tls-cert-file", "tls-key-file"].map(|name| settings.path(name))
     {
         [Some(certificate), Some(key)] => (certificate, key),
         [None, None] if settings.given("tls-port").is_none_or(|port| port == "0") => {
             return Ok(None);
         }
-        _ => return Err("TLS needs both tls-cert-file and tls-key-file".into()),
+        _ => {
+            return Err(ConfigError::Combination(
+                "TLS needs both tls-cert-file and tls-key-file".into(),
+            ));
+        }
     };
     if settings.given("tls-key-file-pass").is_some_and(|pass| !pass.is_empty()) {
-        return Err("tls-key-file-pass: a key with a passphrase cannot be read; `openssl pkey -in KEY -out NEW` \
-                    writes one without"
-            .into());
+        let why = "tls-key-file-pass: a key with a passphrase cannot be read; `openssl pkey -in KEY -out NEW` \
+                   writes one without";
+        return Err(ConfigError::Combination(why.into()));
     }
     let authorities = ["tls-ca-cert-file", "tls-ca-cert-dir"].into_iter();
     let authorities: Vec<PathBuf> = authorities.filter_map(|name| settings.path(name)).collect();
     if authorities.is_empty() && settings.tls_auth_clients() != tls::ClientAuth::No {
-        return Err("clients that use TLS need certificates, so tls-ca-cert-file or tls-ca-cert-dir must name who \
-                    signs them; with `tls-auth-clients no` they need none"
-            .into());
+        let why = "clients that use TLS need certificates, so tls-ca-cert-file or tls-ca-cert-dir must name who \
+                   signs them; with `tls-auth-clients no` they need none";
+        return Err(ConfigError::Combination(why.into()));
     }
     let protocols = settings.given("tls-protocols").unwrap_or_default();
     let allows_tls12 = protocols.is_empty()

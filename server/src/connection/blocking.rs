@@ -6,7 +6,7 @@ use shard::{Blocking, Ending, Hangups, Outcome, Segment, Ticket};
 use tokio::time::{Instant, timeout};
 
 use super::Connection;
-use crate::client_stream::End;
+use super::stream::End;
 use crate::dispatch::Dispatch;
 
 /// Retry interval for ending the wait of a client that disconnected, or has closed its sending side.
@@ -33,6 +33,12 @@ impl Connection {
         let mut segment = self.wait(segment, &ticket).await;
         client.set_ticket(None);
         let Dispatch { node, shard, .. } = &self.dispatch;
+        // The router resets the ticket's flag when it looks for a new leader. A command that was never blocked ends
+        // within the timeout.
+        let timeout = Duration::from_millis(node.config.settings.forward_timeout_ms());
+        if ticket.take_was_blocked() || sent_at.elapsed() > timeout {
+            self.latency.exclude(sent_at.elapsed());
+        }
         // A client that closes its sending side at once still reads the reply.
         let is_gone = ticket.ending() == Some(Ending::Gone)
             || (sent_at.elapsed() > Hangups::LONG_WAIT && client.has_left());
@@ -45,7 +51,7 @@ impl Connection {
         }
         let has_left = matches!(ticket.ending(), Some(Ending::Gone | Ending::Stopping));
         // If the leader was lost, it may have served this client. Its own clients learn that from their
-        // closed connections, at which workers reconnect; at an error, Celery's exit.
+        // closed connections, at which workers reconnect; at an error reply, Celery's workers exit.
         let is_outcome_unknown = matches!(segment.response.outcome, Outcome::Unknown(_));
         if (has_left && segment.response.out.is_empty()) || is_outcome_unknown {
             return Err(End::Closed);

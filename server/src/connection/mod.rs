@@ -9,6 +9,10 @@
 
 mod blocking;
 mod buffers;
+mod exchange;
+mod latency;
+mod psync;
+mod stream;
 mod transaction;
 
 use std::future::poll_fn;
@@ -34,15 +38,16 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use self::buffers::{READ_BYTES, release_buffer, take_buffer};
-use crate::client_stream::{ClientStream, End};
+use self::exchange::ConnectionReplySink;
+pub use self::exchange::Exchange;
+use self::latency::TurnLatency;
+use self::stream::{ClientStream, End};
+use crate::clients::Mailbox;
+use crate::clients::{Client, TlsNeed};
 use crate::dispatch::{Action, Dispatch, Exec};
-use crate::drain;
-use crate::exchange::{ConnectionReplySink, Exchange};
-use crate::node::Node;
-use crate::psync;
-use crate::pubsub::Mailbox;
+use crate::node::{Node, uses_data};
 use crate::redirect::is_last;
-use crate::session::{Client, Session, TlsNeed};
+use crate::session::Session;
 
 /// Replies beyond this are written before the next command runs, so that a pipeline of large reads
 /// needs no more memory than its largest reply.
@@ -61,7 +66,7 @@ const TURN_MAX: Duration = Duration::from_millis(10);
 /// The same on a thread that also sends and answers heartbeats, which wait for every client that is ready.
 const SHARED_TURN_MAX: Duration = Duration::from_micros(200);
 
-/// After so many fast commands the time is looked at.
+/// The clock is read after this many fast commands.
 const FAST_COMMANDS: u64 = 128;
 
 /// A longer argument is probably a script rather than a key, and not worth hashing in advance.
@@ -93,9 +98,10 @@ pub struct Connection {
     parser: Parser,
     sink: ConnectionReplySink,
     dispatch: Dispatch,
-    /// When the time of this turn was first looked at, and how long it may take from then on.
+    /// When `yield_if_slow` first read the clock in this turn, and how long it may take from then on.
     turn_since: Option<Instant>,
     turn_max: Duration,
+    latency: TurnLatency,
 }
 
 /// Serves a client until it disconnects.
@@ -108,7 +114,7 @@ pub async fn serve(
     let index = exchange.register(client.clone());
     let user = node.acl.users().default.clone();
     let settings = &node.config.settings;
-    let required = match client.entrance.tls {
+    let required = match client.listener.tls {
         TlsNeed::AsSet => settings.tls_required(),
         need => need == TlsNeed::Always,
     };
@@ -119,6 +125,7 @@ pub async fn serve(
         input: BytesMut::new(),
         parser: Parser::new(),
         turn_since: None,
+        latency: TurnLatency::start(),
         turn_max: if long_work::is_raft_thread() { SHARED_TURN_MAX } else { TURN_MAX },
         sink: ConnectionReplySink(exchange.clone(), index),
         dispatch: Dispatch::new(node, Session::new(client, user)),
@@ -151,6 +158,7 @@ impl Connection {
     async fn run(&mut self) -> Result<(), End> {
         while !self.dispatch.session.closing {
             self.read().await?;
+            self.latency = TurnLatency::start();
             self.dispatch.session.client.set_in_turn(true);
             self.turn().await?;
             self.end_turn();
@@ -164,7 +172,8 @@ impl Connection {
 
     fn end_turn(&self) {
         let Dispatch { node, session, last, .. } = &self.dispatch;
-        if node.drain.has_begun() && last.is_some_and(drain::uses_data) {
+        self.latency.finish(&node.metrics);
+        if node.drain.has_begun() && last.is_some_and(uses_data) {
             session.client.note_data_use(unix_ms());
         }
         session.client.set_in_turn(false);
@@ -268,6 +277,7 @@ impl Connection {
         let session = &self.dispatch.session;
         session.client.note_turn(now_ms, self.dispatch.last);
         count(&self.dispatch.node.metrics.stats.commands, self.dispatch.commands);
+        self.latency.count(self.dispatch.commands);
         result
     }
 
@@ -341,11 +351,7 @@ impl Connection {
                     continue;
                 }
                 Action::Reply(answer) => self.answer(answer).await,
-                Action::ReplyLater(answer) => {
-                    // Earlier replies must not wait for it.
-                    self.write().await?;
-                    self.answer(answer).await;
-                }
+                Action::ReplyLater(answer) => self.answer_later(answer).await?,
                 Action::Watch(shard, keys) => {
                     self.dispatch.pause_meter();
                     let reply = self.watch(shard, keys).await?;
@@ -384,8 +390,9 @@ impl Connection {
     async fn yield_if_slow(&mut self) {
         let Dispatch { segment, last, commands, .. } = &self.dispatch;
         let is_slow = last.is_some_and(|spec| !spec.flags.has(Flags::FAST));
-        let looks = segment.request.is_empty() && (is_slow || commands % FAST_COMMANDS == 0);
-        if looks && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max {
+        let reads_clock = segment.request.is_empty() && (is_slow || commands % FAST_COMMANDS == 0);
+        if reads_clock && self.turn_since.get_or_insert_with(Instant::now).elapsed() > self.turn_max
+        {
             self.dispatch.pause_meter();
             yield_now().await;
             self.dispatch.refresh(unix_ms());
@@ -400,17 +407,34 @@ impl Connection {
         self.dispatch.check_lease();
     }
 
+    /// The same for an answer that may take long.
+    async fn answer_later(
+        &mut self,
+        answer: BoxFuture<'static, Reply<'static>>,
+    ) -> Result<(), End> {
+        // Earlier replies must not wait for it.
+        self.write().await?;
+        let asked_at = Instant::now();
+        self.answer(answer).await;
+        if self.dispatch.last.is_some_and(|spec| spec.flags.has(Flags::BLOCKING)) {
+            self.latency.exclude(asked_at.elapsed());
+        }
+        Ok(())
+    }
+
     /// Waits until CLIENT PAUSE ends or changes.
     async fn pause(&mut self) -> Result<(), End> {
         // Earlier replies must not wait for it.
         self.write().await?;
         let client = self.client().clone();
+        let paused_at = Instant::now();
         client.paused.store(true, Ordering::Relaxed);
         let waited = tokio::select! {
             () = self.dispatch.node.pause.changed() => Ok(()),
             () = self.stream.closed() => Err(End::Closed),
         };
         client.paused.store(false, Ordering::Relaxed);
+        self.latency.exclude(paused_at.elapsed());
         self.dispatch.check_lease();
         waited
     }

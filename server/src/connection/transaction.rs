@@ -4,10 +4,10 @@ use resp::Reply;
 use shard::{Response, Watch};
 
 use super::Connection;
-use crate::client_stream::End;
-use crate::commands::Scope;
+use super::stream::End;
+use crate::commands::{self, Row, Scope};
 use crate::dispatch::{Dispatch, Exec};
-use crate::transaction::QueuedRun;
+use crate::session::QueuedRun;
 
 impl Connection {
     /// Finishes a transaction. If it is watched or has to be merged, it is the whole segment.
@@ -49,8 +49,11 @@ impl Connection {
                     out.extend_from_slice(reply.expect("as many replies as data commands"));
                 }
                 QueuedRun::Denied(why) => Reply::error(why).encode(session.protocol, out),
-                QueuedRun::Server(command) => {
+                QueuedRun::Server(_) => {
                     let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
+                    let Some(Row::Server(command)) = commands::lookup(&args) else {
+                        unreachable!("the same lookup found it when it was queued")
+                    };
                     let mut scope = Scope { session: &mut *session, node: &*node, now_ms: *now_ms };
                     let reply = command.answer(&mut scope, &args);
                     reply.encode(session.protocol, out);

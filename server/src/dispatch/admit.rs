@@ -5,7 +5,7 @@ use resp::Reply;
 
 use super::target::Target;
 use super::{Action, Dispatch};
-use crate::acl::{self, Refusal};
+use crate::authorize::{self, Refusal};
 use crate::commands::{self, Row, TOO_NEW};
 
 impl Dispatch {
@@ -35,7 +35,7 @@ impl Dispatch {
             return Err(self.refuse(commands::unknown_subcommand(args)));
         }
         if self.session.unlimited_since != self.node.acl.generation()
-            && let Err(refusal) = acl::admit(&self.node, &mut self.session, row, args)
+            && let Err(refusal) = authorize::admit(&self.node, &mut self.session, row.spec(), args)
         {
             return Err(self.refuse_access(row, refusal));
         }
@@ -61,8 +61,8 @@ impl Dispatch {
         Ok((row, target))
     }
 
-    /// The gates of a command in another one's arguments (ONCE): that it exists, and its user's permissions. The other gates
-    /// concern both together.
+    /// The gates of a command in another one's arguments (ONCE): that it exists, and its user's permissions. The other
+    /// gates concern both together.
     fn admit_inner(&mut self, args: Args<'_>) -> Result<(), Action> {
         let is_hidden = |args: &Args<'_>| self.node.config.startup.renamed.hides(args[0]);
         let Some(row) = Some(args).filter(|args| !is_hidden(args)).and_then(commands::lookup)
@@ -72,7 +72,7 @@ impl Dispatch {
         if !row.spec().accepts(args.len()) {
             return Err(self.refuse_row(row, commands::wrong_arity(row)));
         }
-        if let Err(refusal) = acl::admit(&self.node, &mut self.session, row, args) {
+        if let Err(refusal) = authorize::admit(&self.node, &mut self.session, row.spec(), args) {
             return Err(self.refuse_access(row, refusal));
         }
         Ok(())

@@ -5,13 +5,13 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::pause::Paused;
 use keyspace::command::Flags;
 use keyspace::{Args, Command, Run, Spec};
 
 use super::{Action, Dispatch, runs_inside_multi};
+use crate::clients::Paused;
 use crate::commands::Row;
-use crate::transaction::{Queued, QueuedRun};
+use crate::session::{Queued, QueuedRun};
 
 /// Replaces passwords.
 const REDACTED: &[u8] = b"(redacted)";
@@ -87,7 +87,7 @@ impl Dispatch {
                     let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
                     match queued.run {
                         QueuedRun::Data(command) => data(command, &args),
-                        QueuedRun::Server(command) => command.spec.flags.has(Flags::MAY_REPLICATE),
+                        QueuedRun::Server(spec) => spec.flags.has(Flags::MAY_REPLICATE),
                         QueuedRun::Denied(_) => false,
                     }
                 })
@@ -115,7 +115,7 @@ impl Dispatch {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 match run {
                     QueuedRun::Data(command) => send(*db, &command.spec, &args),
-                    QueuedRun::Server(command) => send(*db, &command.spec, &args),
+                    QueuedRun::Server(spec) => send(*db, spec, &args),
                     QueuedRun::Denied(_) => {}
                 }
             }

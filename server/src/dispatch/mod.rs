@@ -31,11 +31,12 @@ use resp::Reply;
 use shard::{Admission, Segment, Watch};
 
 use self::target::Target;
-use crate::commands::{self, Meaning, Row, ServerRun};
+use crate::commands::{self, Row, ServerRun};
+use crate::config::Meaning;
 use crate::node::Node;
+use crate::session::Queued;
 use crate::session::{ReplyMode, Session};
 use crate::tracking::PendingInvalidations;
-use crate::transaction::Queued;
 
 /// Where reads can be answered during this turn of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

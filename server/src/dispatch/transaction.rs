@@ -7,9 +7,9 @@ use shard::{RunAs, Watch};
 
 use super::target::CROSSSLOT;
 use super::{Action, Dispatch, Exec};
-use crate::acl;
+use crate::authorize;
 use crate::commands::{Row, Transaction};
-use crate::transaction::{Multi, Queued, QueuedRun};
+use crate::session::{Multi, Queued, QueuedRun};
 
 const QUEUED: Reply<'static> = Reply::Status(std::borrow::Cow::Borrowed("QUEUED"));
 
@@ -20,7 +20,7 @@ impl Dispatch {
             Row::Data(command) if !command.spec.flags.has(Flags::NO_MULTI) => {
                 QueuedRun::Data(command)
             }
-            Row::Server(command) if command.may_queue() => QueuedRun::Server(command),
+            Row::Server(command) if command.may_queue() => QueuedRun::Server(&command.spec),
             Row::Data(_) | Row::Server(_) => {
                 return self.refuse(Reply::error("ERR Command not allowed inside a transaction"));
             }
@@ -81,7 +81,7 @@ impl Dispatch {
     }
 
     fn exec(&mut self) -> Action {
-        acl::recheck(&self.node, &mut self.session);
+        authorize::recheck(&self.node, &mut self.session);
         let Some(multi) = &self.session.multi else {
             return self.reply(&Reply::error("ERR EXEC without MULTI"));
         };

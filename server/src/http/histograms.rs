@@ -1,7 +1,8 @@
-//! Latency histograms on `/metrics`: of each command, of log syncs, and of commits.
+//! Latency histograms on `/metrics`: of clients, of each command, of log syncs, and of commits.
 
 use std::fmt::Write as _;
 
+use metrics::client_latency::ClientLatency;
 use metrics::table::Total;
 use raft::Times;
 
@@ -31,6 +32,10 @@ pub(super) fn page(node: &Node) -> String {
         "Execution time of commands, without replication and network.",
         commands,
     ) + &histogram(
+        "ringfort_client_latency_seconds",
+        "Time from reading a command to writing its reply, with disk and quorum, without blocked and paused time.",
+        vec![of_clients(&labels, &node.metrics.client_latency)],
+    ) + &histogram(
         "ringfort_log_sync_duration_seconds",
         "Time to sync the log to disk.",
         vec![of_log(&labels, &Times::of_syncs())],
@@ -48,6 +53,12 @@ fn of_log(labels: &str, times: &Times) -> Series {
         count: times.count(),
         seconds: times.total.as_secs_f64(),
     }
+}
+
+fn of_clients(labels: &str, latency: &ClientLatency) -> Series {
+    let times = latency.times();
+    let below = BOUNDS_US.map(|us| times.below(us * 1000));
+    Series { labels: labels.to_owned(), below, count: times.count(), seconds: latency.seconds() }
 }
 
 fn of_command(labels: &str, total: &Total) -> Series {

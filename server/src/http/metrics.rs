@@ -10,8 +10,8 @@ use settings::files;
 use shard::ClockCheck;
 use shard::MoveProgress;
 
-use super::ready;
 use crate::node::Node;
+use crate::readiness;
 
 /// A metric's Prometheus type.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub(super) struct Metric {
 #[derive(Debug)]
 pub(super) struct Sample {
     /// The node's shard and id; `None`: it does not have them yet.
-    place: Option<(u32, u64)>,
+    assignment: Option<(u32, u64)>,
     metrics: Vec<Metric>,
     /// The archives' addresses, and until when each has all writes of the shard, in Unix milliseconds.
     archives: Vec<(String, u64)>,
@@ -53,19 +53,19 @@ pub(super) fn sample(node: &Node) -> Sample {
         metrics.extend(moves(node));
         metrics.extend(comparisons(node));
     }
-    let place = Some((node.shard.id(), node.router.node_id()));
-    Sample { place, metrics, archives: node.archives() }
+    let assignment = Some((node.shard.id(), node.router.node_id()));
+    Sample { assignment, metrics, archives: node.archives() }
 }
 
 /// The metrics of a node that does not serve clients yet.
-pub(super) fn sample_starting(place: Option<(u32, u64)>) -> Sample {
+pub(super) fn sample_starting(assignment: Option<(u32, u64)>) -> Sample {
     let mut metrics = vec![loading(true)];
-    if place.is_some() {
+    if assignment.is_some() {
         // Alerts add up the leaders of a shard, of which all replicas may be loading.
         metrics.push(has_leader(false));
     }
     metrics.extend(process());
-    Sample { place, metrics, archives: Vec::new() }
+    Sample { assignment, metrics, archives: Vec::new() }
 }
 
 fn loading(is_loading: bool) -> Metric {
@@ -182,7 +182,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         ),
         gauge("ringfort_raft_term", "The current term.", group.term),
         gauge("ringfort_raft_is_leader", "Whether this replica leads.", leads),
-        has_leader(ready::has_working_leader(node.shard.group())),
+        has_leader(readiness::has_working_leader(node.shard.group())),
         gauge("ringfort_raft_last_log_index", "The last entry in the log.", group.last_log),
         gauge(
             "ringfort_raft_committed_index",
@@ -382,8 +382,8 @@ fn comparisons(node: &Node) -> [Metric; 3] {
 
 /// Renders the page.
 pub(super) fn page(sample: &Sample) -> String {
-    let Sample { place, metrics, archives } = sample;
-    let labels = place.map(|(shard, node)| format!("shard=\"{shard}\",node=\"{node}\""));
+    let Sample { assignment, metrics, archives } = sample;
+    let labels = assignment.map(|(shard, node)| format!("shard=\"{shard}\",node=\"{node}\""));
     let labels = labels.unwrap_or_default();
     let mut page = String::new();
     let mut line = |text: std::fmt::Arguments<'_>| {
@@ -426,7 +426,7 @@ mod tests {
             vec![metric("a_total", Kind::Counter, 9_000_000_000.0), metric("b", Kind::Gauge, 0.0)];
         // Rust would escape the combining accent.
         let archives = vec![("s3://b/\"e\u{301}\"".to_owned(), 9_999)];
-        let page = page(&Sample { place: Some((2, 7)), metrics, archives });
+        let page = page(&Sample { assignment: Some((2, 7)), metrics, archives });
         let expected = "# HELP a_total Things.\n# TYPE a_total counter\n\
                         a_total{shard=\"2\",node=\"7\"} 9000000000\n\
                         # HELP b Things.\n# TYPE b gauge\nb{shard=\"2\",node=\"7\"} 0\n\

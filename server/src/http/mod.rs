@@ -1,26 +1,33 @@
 //! `/metrics`, `/healthz`, `/readyz` and the dashboard over HTTP/1.1.
 //!
-//! A few pages to read need no framework: one request per connection, `Connection: close`. Everything is bounded:
-//! concurrent connections, the size of a request's head, and the time for an exchange.
+//! hyper parses and writes the messages. A connection serves one request, and everything is bounded: concurrent
+//! connections, the size of a request's head, and the time for an exchange.
 
 mod dashboard;
 mod histograms;
 mod metrics;
-pub(crate) mod ready;
 mod slot_ranges;
 pub(crate) mod starting;
 
+use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use hyper::body::Incoming;
+use hyper::http::request::Parts;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Response, header};
+use hyper_util::rt::TokioIo;
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::dashboard::Dashboard;
 use self::starting::Starting;
 use crate::node::Node;
+use crate::readiness;
 
 /// Scrapers and probes need a handful. The rest is room for clients that connect and send nothing;
 /// further connections wait in the kernel's queue.
@@ -74,10 +81,8 @@ async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Re
         };
         let site = site.clone();
         tokio::spawn(async move {
-            // A client that is too slow or disconnects gets no response; there is nothing else to
-            // do about it.
-            let answered = answer_request(stream, &site);
-            let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, answered).await;
+            // A client that is too slow or disconnects gets no response.
+            let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, serve_connection(stream, &site)).await;
             drop(permit);
         });
     }
@@ -94,96 +99,59 @@ enum Site {
     },
 }
 
-async fn answer_request(mut stream: TcpStream, site: &Site) -> io::Result<()> {
-    let mut viewer = None;
-    let answer = match read_head(&mut stream).await? {
-        None => Answer::plain(431, "the request's head is too long\n"),
-        Some(head) => match parse(&head) {
-            Ok(request) => {
-                let answer = match (probe(site, request.path).await, site) {
-                    (Some(answer), _) => answer,
-                    (None, Site::Starting(starting)) => {
-                        Answer::plain(503, format!("{}\n", starting.state()))
-                    }
-                    (None, Site::Node { dashboard, viewers, .. }) => {
-                        viewer = viewers.try_acquire().ok();
-                        match viewer {
-                            Some(_) => dashboard.answer(&request).await,
-                            None => Answer::plain(503, "too many viewers: try again later\n"),
-                        }
-                    }
-                };
-                Answer { without_body: request.head_only, ..answer }
-            }
-            Err(answer) => answer,
-        },
-    };
-    stream.write_all(&answer.bytes()).await?;
-    drop(viewer);
-    stream.shutdown().await
+async fn serve_connection(mut stream: TcpStream, site: &Site) -> io::Result<()> {
+    let served = exchange(&mut stream, site).await;
+    // Closing with unread input resets the connection, and the client could lose an error response.
+    let _ = stream.try_read(&mut [0; HEAD_BYTES_MAX]);
+    served
 }
 
-/// Reads up to the empty line that ends the head; `None` if the head exceeds the limit.
-async fn read_head(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
-    let mut head = Vec::with_capacity(1024);
-    loop {
-        if stream.read_buf(&mut head).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        if head.windows(4).any(|four| four == b"\r\n\r\n") {
-            return Ok(Some(head));
-        }
-        if head.len() > HEAD_BYTES_MAX {
-            return Ok(None);
+async fn exchange(stream: &mut TcpStream, site: &Site) -> io::Result<()> {
+    // hyper would wait for more after an empty line, and would not answer the preface of HTTP/2.
+    let mut start = [0; 4];
+    stream.peek(&mut start).await?;
+    if matches!(&start, [b'\r', ..] | b"PRI ") {
+        stream
+            .write_all(
+                b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+            )
+            .await?;
+        return stream.shutdown().await;
+    }
+    // A viewer's permit is held until the last byte is sent.
+    let viewer = &OnceLock::new();
+    let service = service_fn(move |request: hyper::Request<Incoming>| async move {
+        let (head, _body) = request.into_parts();
+        Ok::<_, Infallible>(answer(site, &head, viewer).await.into_response())
+    });
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).half_close(true).max_header_size(HEAD_BYTES_MAX);
+    http.ignore_invalid_headers(true).title_case_headers(true).auto_date_header(false);
+    http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+}
+
+async fn answer<'s>(
+    site: &'s Site,
+    head: &Parts,
+    viewer: &OnceLock<SemaphorePermit<'s>>,
+) -> Answer {
+    if head.uri.authority().is_some() || !head.uri.path().starts_with('/') {
+        return Answer::plain(400, "malformed request\n");
+    }
+    if head.method != Method::GET && head.method != Method::HEAD {
+        return Answer::plain(405, "only GET and HEAD\n");
+    }
+    match (probe(site, head.uri.path()).await, site) {
+        (Some(answer), _) => answer,
+        (None, Site::Starting(starting)) => Answer::plain(503, format!("{}\n", starting.state())),
+        (None, Site::Node { dashboard, viewers, .. }) => {
+            let Ok(permit) = viewers.try_acquire() else {
+                return Answer::plain(503, "too many viewers: try again later\n");
+            };
+            viewer.get_or_init(|| permit);
+            dashboard.answer(head).await
         }
     }
-}
-
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Request<'a> {
-    path: &'a str,
-    /// After the question mark.
-    query: &'a str,
-    head_only: bool,
-    /// These headers, if the request has them.
-    host: &'a str,
-    authorization: Option<&'a str>,
-}
-
-/// Parses the request line; the error is the response to a request that is malformed or not
-/// supported.
-fn parse(head: &[u8]) -> Result<Request<'_>, Answer> {
-    let end = head.windows(2).position(|two| two == b"\r\n").unwrap_or(head.len());
-    let malformed = || Answer::plain(400, "malformed request\n");
-    let line = std::str::from_utf8(&head[..end]).map_err(|_| malformed())?;
-    let mut words = line.split(' ');
-    let (method, target, version) = (words.next(), words.next(), words.next());
-    let (Some(method), Some(target), Some(version), None) = (method, target, version, words.next())
-    else {
-        return Err(malformed());
-    };
-    if !version.starts_with("HTTP/1.") || !target.starts_with('/') {
-        return Err(malformed());
-    }
-    if method != "GET" && method != "HEAD" {
-        return Err(Answer::plain(405, "only GET and HEAD\n"));
-    }
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    Ok(Request {
-        path,
-        query,
-        head_only: method == "HEAD",
-        host: header(&head[end..], "host").unwrap_or_default(),
-        authorization: header(&head[end..], "authorization"),
-    })
-}
-
-/// The value of a header. Headers that are no UTF-8 are ignored.
-fn header<'a>(lines: &'a [u8], name: &str) -> Option<&'a str> {
-    let lines =
-        lines.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
-    let mut pairs = lines.filter_map(|line| line.split_once(':'));
-    pairs.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
 }
 
 /// Answers probes and scrapers; `None`: the path is for people.
@@ -195,7 +163,7 @@ async fn probe(site: &Site, path: &str) -> Option<Answer> {
         ("/readyz", Site::Starting(starting)) => {
             Answer::plain(503, format!("{}\n", starting.state()))
         }
-        ("/readyz", Site::Node { node, .. }) => match ready::check(node).await {
+        ("/readyz", Site::Node { node, .. }) => match readiness::check(node).await {
             Ok(()) => Answer::plain(200, "ready\n"),
             Err(why) => Answer::plain(503, format!("{why}\n")),
         },
@@ -209,12 +177,11 @@ fn metrics(node: &Node) -> String {
     metrics::page(&metrics::sample(node)) + &histograms::page(node) + &slot_ranges::page(node)
 }
 
-#[derive(Debug, PartialEq, Eq)]
+/// A response before its standard headers are added.
 struct Answer {
     status: u16,
     content_type: &'static str,
     body: String,
-    without_body: bool,
 }
 
 impl Answer {
@@ -226,109 +193,99 @@ impl Answer {
 
     fn plain(status: u16, body: impl Into<String>) -> Answer {
         let content_type = "text/plain; charset=utf-8";
-        Answer { status, content_type, body: body.into(), without_body: false }
+        Answer { status, content_type, body: body.into() }
     }
 
-    fn bytes(&self) -> Vec<u8> {
-        let reason = match self.status {
-            200 => "OK",
-            400 => "Bad Request",
-            401 => "Unauthorized",
-            404 => "Not Found",
-            405 => "Method Not Allowed",
-            431 => "Request Header Fields Too Large",
-            _ => "Service Unavailable",
+    fn into_response(self) -> Response<String> {
+        let response = Response::builder()
+            .status(self.status)
+            .header(header::CONTENT_TYPE, self.content_type)
+            .header(header::CONTENT_LENGTH, self.body.len())
+            .header(header::CACHE_CONTROL, "no-store")
+            .header(header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY)
+            .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
+            .header(header::CONNECTION, "close");
+        let response = match self.status {
+            405 => response.header(header::ALLOW, "GET, HEAD"),
+            // The page has its own form. For a scheme that they know, browsers would open a dialog.
+            401 => response.header(header::WWW_AUTHENTICATE, "xBasic realm=\"ringfort\""),
+            _ => response,
         };
-        let Answer { status, content_type, body, .. } = self;
-        let more = match status {
-            405 => "Allow: GET, HEAD\r\n",
-            // The page has its own form. At a scheme that they know, browsers would open a window.
-            401 => "WWW-Authenticate: xBasic realm=\"ringfort\"\r\n",
-            _ => "",
-        };
-        let mut text = format!(
-            "HTTP/1.1 {status} {reason}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\
-             {more}Cache-Control: no-store\r\nContent-Security-Policy: {CONTENT_SECURITY_POLICY}\r\n\
-             X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n",
-            body.len()
-        );
-        if !self.without_body {
-            text.push_str(body);
-        }
-        text.into_bytes()
+        response.body(self.body).expect("the status and the headers are valid")
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
-    #[test]
-    fn request_lines_are_parsed() {
-        let parsed = |line: &str| {
-            let head = format!("{line}\r\nHost: h\r\n\r\n");
-            match parse(head.as_bytes()) {
-                Ok(request) => (200, request.path.to_owned()),
-                Err(answer) => (answer.status, String::new()),
+    /// The response of a starting node to a request that is sent in pieces.
+    async fn response(pieces: &[&[u8]]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, site) = (listener.accept().await.unwrap().0, Site::Starting(Arc::default()));
+        let asking = async {
+            for piece in pieces {
+                client.write_all(piece).await.unwrap();
+                tokio::task::yield_now().await;
             }
+            let mut text = String::new();
+            client.read_to_string(&mut text).await.unwrap();
+            text
         };
-        assert_eq!(parsed("GET /metrics HTTP/1.1"), (200, "/metrics".into()));
-        assert_eq!(parsed("HEAD /readyz?x=1 HTTP/1.0"), (200, "/readyz".into()));
-        assert_eq!(parsed("POST /metrics HTTP/1.1").0, 405);
-        for line in ["", "GET", "GET /", "GET / HTTP/2", "GET x HTTP/1.1", "GET / HTTP/1.1 x"] {
-            assert_eq!(parsed(line).0, 400, "{line:?}");
-        }
-        assert_eq!(parse(b"GET /\xff HTTP/1.1\r\n\r\n").unwrap_err().status, 400);
+        tokio::join!(serve_connection(stream, &site), asking).1
     }
 
-    #[test]
-    fn responses_have_a_length_and_close_the_connection() {
-        let text = String::from_utf8(Answer::plain(503, "no\n").bytes()).unwrap();
-        assert!(text.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{text}");
+    async fn status(line: &[u8]) -> u16 {
+        let text = response(&[&[line, b"\r\nHost: h\r\n\r\n"].concat()]).await;
+        text.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
+    }
+
+    #[tokio::test]
+    async fn malformed_requests_and_other_methods_are_refused() {
+        assert_eq!(status(b"HEAD /healthz?x=1 HTTP/1.0").await, 200);
+        assert_eq!(status(b"POST /metrics HTTP/1.1").await, 405);
+        for line in [
+            "",
+            "GET",
+            "GET /",
+            "GET / HTTP/2",
+            "GET x HTTP/1.1",
+            "GET / HTTP/1.1 x",
+            "PRI * HTTP/2.0",
+        ] {
+            assert_eq!(status(line.as_bytes()).await, 400, "{line:?}");
+        }
+        assert_eq!(status(b"GET /\xff HTTP/1.1").await, 400);
+    }
+
+    #[tokio::test]
+    async fn responses_have_a_length_and_close_the_connection() {
+        let text = response(&[b"GET /healthz HTTP/1.1\r\n\r\n"]).await;
+        assert!(text.starts_with("HTTP/1.1 200 OK\r\n"), "{text}");
         assert!(text.contains("\r\nContent-Length: 3\r\n"), "{text}");
         assert!(text.contains("\r\nConnection: close\r\n"), "{text}");
-        assert!(text.ends_with("\r\n\r\nno\n"), "{text}");
-        let head = Answer { without_body: true, ..Answer::plain(200, "body") };
-        assert!(String::from_utf8(head.bytes()).unwrap().ends_with("\r\n\r\n"));
-        let refused = String::from_utf8(Answer::plain(405, "").bytes()).unwrap();
+        assert!(text.ends_with("\r\n\r\nok\n"), "{text}");
+        let head = response(&[b"HEAD /healthz HTTP/1.1\r\n\r\n"]).await;
+        assert_eq!(Some(&*head), text.strip_suffix("ok\n"));
+        let refused = response(&[b"DELETE / HTTP/1.1\r\n\r\n"]).await;
         assert!(refused.contains("\r\nAllow: GET, HEAD\r\n"), "{refused}");
     }
 
     #[tokio::test]
     async fn a_node_loading_its_data_is_healthy_but_not_ready() {
-        let site = Site::Starting(Arc::default());
-        let status = async |path| probe(&site, path).await.map(|answer| answer.status);
-        assert_eq!(status("/healthz").await, Some(200));
-        assert_eq!(status("/readyz").await, Some(503));
-        assert_eq!(status("/metrics").await, Some(200));
-        assert_eq!(status("/").await, None);
-    }
-
-    async fn pair() -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let ours = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (ours, listener.accept().await.unwrap().0)
+        for (path, expected) in [("/healthz", 200), ("/readyz", 503), ("/metrics", 200), ("/", 503)]
+        {
+            assert_eq!(status(format!("GET {path} HTTP/1.1").as_bytes()).await, expected, "{path}");
+        }
     }
 
     #[tokio::test]
     async fn a_request_head_may_arrive_in_pieces_but_is_bounded() {
-        let (mut client, mut server) = pair().await;
-        client.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
-        client.write_all(b"\r\n").await.unwrap();
-        let head = read_head(&mut server).await.unwrap().unwrap();
-        assert_eq!(head, b"GET / HTTP/1.1\r\n\r\n");
-
-        let (mut client, mut server) = pair().await;
-        let writes = async move {
-            let long = vec![b'x'; HEAD_BYTES_MAX + 1];
-            client.write_all(&long).await.unwrap();
-            client
-        };
-        let (head, _client) = tokio::join!(read_head(&mut server), writes);
-        assert_eq!(head.unwrap(), None);
-
-        let (client, mut server) = pair().await;
-        drop(client);
-        assert!(read_head(&mut server).await.is_err());
+        assert!(response(&[b"GET /healthz HTTP/1.1\r\n", b"\r\n"]).await.ends_with("ok\n"));
+        let long = format!("GET /{} HTTP/1.1", "x".repeat(HEAD_BYTES_MAX));
+        assert_eq!(status(long.as_bytes()).await, 431);
     }
 }

@@ -1,4 +1,4 @@
-//! What a node says about itself before it serves: while it waits for its place in a cluster, and while it loads
+//! What a node says about itself before it serves: while it waits for its assignment to a cluster, and while it loads
 //! its data.
 
 use std::sync::atomic::Ordering;
@@ -12,20 +12,20 @@ use super::metrics;
 #[derive(Default)]
 pub(crate) struct Starting {
     /// Its shard and id, once it loads its data.
-    place: OnceLock<(u32, u64)>,
+    assignment: OnceLock<(u32, u64)>,
     /// Counts what is loaded.
     pub(crate) metrics: Arc<Metrics>,
 }
 
 impl Starting {
     /// The node has this shard and id, and loads its data. They never change.
-    pub(crate) fn loads(&self, place: (u32, u64)) {
-        self.place.get_or_init(|| place);
+    pub(crate) fn loads(&self, assignment: (u32, u64)) {
+        self.assignment.get_or_init(|| assignment);
     }
 
     /// Whether the node loads its data.
     pub(crate) fn is_loading(&self) -> bool {
-        self.place.get().is_some()
+        self.assignment.get().is_some()
     }
 
     /// Why the node is not ready.
@@ -47,7 +47,7 @@ impl Starting {
 
     /// The page `/metrics`.
     pub(super) fn metrics(&self) -> String {
-        metrics::page(&metrics::sample_starting(self.place.get().copied()))
+        metrics::page(&metrics::sample_starting(self.assignment.get().copied()))
     }
 }
 

@@ -12,13 +12,14 @@ use parking_lot::Mutex;
 use proto::forward::PublishRequest;
 use proto::forward::forward_client::ForwardClient;
 use raft::{Identity, NodeId, Peers};
+use routing::PeerError;
 use shard::MESSAGE_BYTES_MAX;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Kind;
+use crate::process::Tasks;
 
 /// Bytes that may wait for one node. A single larger message is accepted if nothing else waits.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -30,14 +31,13 @@ const OVERHEAD_BYTES: usize = 128;
 const MESSAGES_MAX: usize = BYTES_MAX / OVERHEAD_BYTES;
 
 /// Pause after a stream failed. Messages wait meanwhile.
-const BACKOFF: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The streams to other nodes.
 pub struct ClusterBroadcast {
     identity: Identity,
     peers: Peers,
-    /// The runtime for the streams; callers are on I/O threads.
-    runtime: Handle,
+    tasks: Tasks,
     by_node: Mutex<HashMap<NodeId, Queue>>,
 }
 
@@ -49,9 +49,9 @@ struct Queue {
 }
 
 impl ClusterBroadcast {
-    /// Streams from the node `identity` to `peers`, run on `runtime`.
-    pub fn new(identity: Identity, peers: Peers, runtime: Handle) -> ClusterBroadcast {
-        ClusterBroadcast { identity, peers, runtime, by_node: Mutex::default() }
+    /// Streams from the node `identity` to `peers`.
+    pub fn new(identity: Identity, peers: Peers, tasks: Tasks) -> ClusterBroadcast {
+        ClusterBroadcast { identity, peers, tasks, by_node: Mutex::default() }
     }
 
     /// Queues a message for other nodes.
@@ -83,7 +83,7 @@ impl ClusterBroadcast {
                 node,
                 bytes: Arc::clone(&queue.bytes),
             };
-            self.runtime.spawn(queue_sender.run(messages));
+            self.tasks.spawn(queue_sender.run(messages));
             queue
         };
         by_node.entry(node).or_insert_with(start).clone()
@@ -119,7 +119,7 @@ impl QueueSender {
         while let Some(first) = messages.recv().await {
             if let Err(why) = self.send_all(first, &mut messages).await {
                 tracing::debug!(node = self.node, "the stream for published messages broke: {why}");
-                tokio::time::sleep(BACKOFF).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -129,9 +129,9 @@ impl QueueSender {
         &self,
         first: PublishRequest,
         messages: &mut mpsc::Receiver<PublishRequest>,
-    ) -> Result<(), String> {
+    ) -> Result<(), PeerError> {
         self.bytes.fetch_sub(size(&first), Ordering::Relaxed);
-        let channel = self.peers.channel(self.node).ok_or("no address is known")?;
+        let channel = self.peers.channel(self.node).ok_or(PeerError::NoAddress)?;
         let mut client = ForwardClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -141,13 +141,13 @@ impl QueueSender {
         loop {
             tokio::select! {
                 ended = &mut call => {
-                    return ended.map(|_| ()).map_err(|status| status.to_string());
+                    return ended.map(|_| ()).map_err(PeerError::Call);
                 }
                 room = sender.reserve() => {
-                    let room = room.map_err(|_| "the stream ended")?;
+                    let room = room.map_err(|_| tonic::Status::unavailable("the stream ended"))?;
                     tokio::select! {
                         ended = &mut call => {
-                            return ended.map(|_| ()).map_err(|status| status.to_string());
+                            return ended.map(|_| ()).map_err(PeerError::Call);
                         }
                         message = messages.recv() => match message {
                             Some(message) => {

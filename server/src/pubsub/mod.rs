@@ -8,7 +8,7 @@
 //! channel. Only the connection writes to its socket: messages wait in the client's [`Mailbox`].
 
 mod broadcast;
-mod mailbox;
+mod notifications;
 mod subscriptions;
 
 use std::collections::BTreeMap;
@@ -19,10 +19,10 @@ use keyspace::glob;
 use parking_lot::RwLock;
 
 pub use broadcast::ClusterBroadcast;
-pub use mailbox::{Mailbox, Message};
+pub use notifications::KeyspaceNotifications;
 pub use subscriptions::Subscriptions;
 
-use crate::session::Client;
+use crate::clients::{Client, Mailbox, Message};
 
 /// The kinds of subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +79,7 @@ impl PubSub {
     /// Sends a message to this node's subscribers that connect from that side.
     pub fn publish_to_side(&self, side: Side, channel: &[u8], message: &[u8]) {
         let is_there =
-            |one: &Mailbox| one.client().is_some_and(|client| client.entrance.side == side);
+            |one: &Mailbox| one.client().is_some_and(|client| client.listener.side == side);
         self.publish_where(Kind::Channel, channel, message, is_there);
     }
 
@@ -97,7 +97,8 @@ impl PubSub {
         let lists = self.lists.read();
         let mut receivers = 0;
         if let Some(listeners) = lists[kind as usize].get(channel) {
-            receivers += send(listeners, Message::to_channel(kind, channel, message));
+            receivers +=
+                send(listeners, Message::to_channel(kind == Kind::Shard, channel, message));
         }
         if kind == Kind::Channel {
             for (pattern, listeners) in &lists[Kind::Pattern as usize] {

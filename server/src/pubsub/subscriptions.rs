@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use settings::Settings;
 
-use super::{Kind, Mailbox, PubSub};
-use crate::session::Client;
+use super::{Kind, PubSub};
+use crate::clients::{Client, Mailbox};
 
 /// Channels and patterns of one client. Dropping this removes all subscriptions.
 pub struct Subscriptions {

@@ -4,7 +4,7 @@
 //! `+switch-master`; some also look again at their master or its replicas after `+slave`,
 //! `+sentinel`, `+sdown` and `-sdown`.
 
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Address;
@@ -16,11 +16,11 @@ use crate::node::Node;
 /// Interval at which the node looks for changes: short compared with an election.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Publishes events for as long as the node exists.
-pub async fn announce(node: Weak<Node>) {
+/// Publishes events.
+pub async fn announce(node: Arc<Node>) {
     const SIDES: [Side; 2] = [Side::Inside, Side::Outside];
     let mut before = [None, None];
-    while let Some(node) = node.upgrade() {
+    loop {
         for (side, before) in SIDES.into_iter().zip(&mut before) {
             let now = View::of_side(&node, side);
             for (channel, message) in before.iter().flat_map(|before| events(before, &now)) {
@@ -28,7 +28,6 @@ pub async fn announce(node: Weak<Node>) {
             }
             *before = Some(now);
         }
-        drop(node);
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

@@ -4,10 +4,10 @@
 //! With `redirect forward` every node serves all keys, so any of them could be the master. It is a
 //! shard's leader: all nodes agree on it, ROLE confirms it, and it stays until it dies or stops. The
 //! first of the configured names stands for the first shard's leader, the second for the next one's.
-//! While a shard has lost its leader, the next shard's takes its place, which can still serve the
+//! While a shard has lost its leader, the next shard's is named instead, which can still serve the
 //! other keys.
 //!
-//! Every node is a Sentinel: `commands::sentinel` answers its commands, and `events` tells its
+//! Every node is a Sentinel: `commands::sentinel` answers its commands, and `events` notifies its
 //! subscribers.
 //!
 //! Leaves out: everything that a Sentinel does about failures. The Raft groups elect their leaders.
@@ -23,8 +23,8 @@ use raft::NodeId;
 use routing::Presence;
 
 pub use self::events::announce;
+use crate::clients::Client;
 use crate::node::Node;
-use crate::session::Client;
 
 /// What a node's Sentinel knows.
 pub struct View {
@@ -57,7 +57,7 @@ pub struct Instance {
     pub is_down: bool,
 }
 
-/// What this node knows about the others.
+/// What this node knows about the other nodes.
 struct Knowledge<'k> {
     me: NodeId,
     /// The last known leader of a shard.
@@ -69,7 +69,7 @@ impl View {
     /// What this client may see.
     pub fn of_client(node: &Node, client: &Client) -> View {
         if node.router.is_clustered() {
-            return View::of_side(node, client.entrance.side);
+            return View::of_side(node, client.listener.side);
         }
         let mut view = View::of_side(node, Side::Inside);
         for master in &mut view.masters {
@@ -143,7 +143,7 @@ fn address(socket: SocketAddr) -> Address {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
+    use crate::sentinel::*;
 
     /// Two shards: nodes 1 and 2, and nodes 3 and 4.
     pub(crate) fn topology() -> Arc<Topology> {

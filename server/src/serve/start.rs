@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use base::random::random_u64;
-use base::{Supervisor, unix_ms};
+use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::topology::Topology;
 use metrics::Metrics;
@@ -16,23 +16,17 @@ use routing::{
     META_GROUP, META_SHARD, Meta, MetaHost, MetaMachine, Router, RouterOptions, TopologyCache,
 };
 use shard::{Shard, ShardOptions};
-use tokio::runtime::Handle;
 
-use crate::archive_times::ArchiveTimes;
-use crate::client_notifier::NodeNotifier;
-use crate::config::{Config, ReplicaConfig, STANDALONE_NODE_ID};
-use crate::drain::Drain;
-use crate::history::History;
-use crate::keyspace_notifications::KeyspaceNotifications;
-use crate::listener::Bound;
-use crate::node::{LastCheckpoint, Node, Throughput};
-use crate::pause::Pause;
-use crate::pubsub::{ClusterBroadcast, PubSub};
-use crate::script_server::NodeScriptServer;
-use crate::session::Clients;
-use crate::shared_settings::{self, SharedSettingsState};
-use crate::tracking::Tracking;
-use crate::{acl, tracking};
+use super::ServeError;
+use crate::acl::Acl;
+use crate::callbacks::{NodeNotifier, NodeScriptServer};
+use crate::config::{Bound, Config, ReplicaConfig, STANDALONE_NODE_ID};
+use crate::node::shared_settings::SharedSettingsState;
+use crate::node::{LastCheckpoint, Node};
+use crate::process::Tasks;
+use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
+use crate::tracking::{self, Tracking};
+use crate::{commands, shared_config};
 
 /// The data folder, its fsync policy, and the cluster and node that own it.
 pub fn storage_options(config: &Config) -> StorageOptions {
@@ -54,36 +48,29 @@ pub async fn start(
     bound: Bound,
     storage: Storage,
     metrics: Arc<Metrics>,
-) -> Result<(Arc<Node>, Groups), String> {
-    let describe = |trouble: raft::StorageError| trouble.to_string();
+) -> Result<(Arc<Node>, Groups), ServeError> {
     let assignment = NodeAssignment::of(&config, bound);
-    let identity = Identity::new(&assignment.cluster, assignment.id).map_err(describe)?;
-    let peers = Peers::new(identity.clone(), config.wire());
-    for (id, address) in &assignment.all_nodes {
-        peers.set(*id, address).map_err(describe)?;
-    }
-    let tracking = Arc::new(Tracking::new(config.settings.clone()));
-    let pubsub = Arc::<PubSub>::default();
-    let notices = Arc::new(KeyspaceNotifications::new(pubsub.clone()));
-    let notifier = NodeNotifier { tracking: tracking.clone(), notices: notices.clone() };
-    let (tasks, settings) = (Supervisor::default(), config.settings.clone());
+    let (tasks, peers) = (Tasks::on_current_runtime(), peers(&config, &assignment)?);
+    let Messaging { pubsub, cluster_broadcast, notifications, tracking } =
+        Messaging::new(&config, &peers, &tasks);
     let options = ShardOptions {
         group: group_options(&config, &assignment),
         data_dir: config.data_dir.clone(),
-        settings: settings.clone(),
+        settings: config.settings.clone(),
         metrics: metrics.clone(),
         tracking: tracking.progress().clone(),
-        notifier: Arc::new(notifier),
+        notifier: Arc::new(NodeNotifier {
+            tracking: tracking.clone(),
+            notifications: notifications.clone(),
+        }),
     };
-    let shard =
-        Shard::start(options, &storage, &peers, &tasks).await.map_err(|error| error.to_string())?;
-    let listeners = notices.clone();
-    shard.keyspace().on_key_miss(move |event| listeners.publish_miss(event));
-    let meta = start_meta(&config, &assignment, &storage, &peers).await.map_err(describe)?;
-    let acl = acl::start(&config, &meta.topology)?;
-    let run_id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), std::process::id());
+    let shard = Shard::start(options, &storage, &peers, tasks.supervisor()).await?;
+    let meta = start_meta(&config, &assignment, &storage, &peers).await?;
+    let clustered = config.cluster.is_some();
+    let replicated = clustered.then(|| meta.topology.now().users().clone());
+    let acl = Acl::open(commands::catalog(), &config.settings, replicated, &config.data_dir)?;
     let node = Arc::new_cyclic(|node: &Weak<Node>| {
-        let (clustered, clients) = (config.cluster.is_some(), node.clone());
+        let (settings, clients) = (config.settings.clone(), node.clone());
         let options = RouterOptions {
             shard: shard.clone(),
             meta,
@@ -92,47 +79,89 @@ pub async fn start(
             metrics: metrics.clone(),
             clients,
         };
-        let router = Router::start(options, &tasks);
         Node {
-            shard,
-            router,
-            tasks,
-            pause: Pause::default(),
+            router: Router::start(options, tasks.supervisor()),
+            shared_settings: SharedSettingsState::new(&config.settings, &acl.configured.list),
             started_at_ms: unix_ms(),
-            shared_settings: SharedSettingsState::new(&config.settings, acl.configured()),
-            acl,
-            bound,
-            pubsub,
-            notices,
-            tracking,
-            monitors: Arc::default(),
-            cluster_broadcast: ClusterBroadcast::new(identity, peers, Handle::current()),
-            is_open: AtomicBool::new(false),
-            drain: Drain::default(),
-            clients: Clients::default(),
-            metrics,
             last_save: Mutex::new(LastCheckpoint { at_ms: unix_ms(), ..LastCheckpoint::default() }),
-            throughput: Throughput::default(),
-            backup: Mutex::default(),
-            archives: ArchiveTimes::default(),
-            history: History::default(),
-            run_id,
+            run_id: format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), std::process::id()),
+            shard,
+            tasks,
             config,
+            bound,
+            acl,
+            pubsub,
+            notifications,
+            tracking,
+            cluster_broadcast,
+            metrics,
+            is_open: AtomicBool::new(false),
+            is_saving: AtomicBool::new(false),
+            pause: Default::default(),
+            monitors: Default::default(),
+            drain: Default::default(),
+            clients: Default::default(),
+            throughput: Default::default(),
+            backup: Default::default(),
+            archives: Default::default(),
+            history: Default::default(),
         }
     });
+    let groups = connect(&node)?;
+    Ok((node, groups))
+}
+
+/// Applies the settings, and gives the components what needs the finished node. Returns its Raft groups.
+fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
     node.settings_changed();
     if node.router.is_clustered() {
-        shared_settings::apply(&node, &node.router.topology());
+        shared_config::settings::apply(node, &node.router.topology());
     }
-    node.notices.attach(&node);
-    node.tasks.spawn(tracking::watch(Arc::downgrade(&node)));
-    let server = Arc::new(NodeScriptServer::new(&node));
-    node.shard
-        .start_scripts(server, node.router.cluster_rules())
-        .map_err(|error| error.to_string())?;
+    let notifications = node.notifications.clone();
+    notifications.attach(&node.router, node.shard.id());
+    node.shard.keyspace().on_key_miss(move |event| notifications.publish_miss(event));
+    node.tasks.spawn(tracking::watch(
+        node.tracking.clone(),
+        node.shard.clone(),
+        node.router.clone(),
+    ));
+    node.shard.start_scripts(Arc::new(NodeScriptServer::new(node)), node.router.cluster_rules())?;
     let groups = Groups::new(node.router.identity().clone());
     node.router.groups().for_each(|group| groups.insert(group));
-    Ok((node, groups))
+    Ok(groups)
+}
+
+/// The connections to the nodes that the configuration names.
+fn peers(config: &Config, assignment: &NodeAssignment) -> raft::StorageResult<Peers> {
+    let peers = Peers::new(Identity::new(&assignment.cluster, assignment.id)?, config.wire());
+    for (id, address) in &assignment.all_nodes {
+        peers.set(*id, address)?;
+    }
+    Ok(peers)
+}
+
+/// What sends messages to clients. The shard reports to it, so it is made first.
+struct Messaging {
+    pubsub: Arc<PubSub>,
+    cluster_broadcast: Arc<ClusterBroadcast>,
+    notifications: Arc<KeyspaceNotifications>,
+    tracking: Arc<Tracking>,
+}
+
+impl Messaging {
+    fn new(config: &Config, peers: &Peers, tasks: &Tasks) -> Messaging {
+        let (pubsub, settings) = (Arc::<PubSub>::default(), &config.settings);
+        let broadcast =
+            Arc::new(ClusterBroadcast::new(peers.identity().clone(), peers.clone(), tasks.clone()));
+        let notifications =
+            KeyspaceNotifications::new(pubsub.clone(), broadcast.clone(), settings.clone());
+        Messaging {
+            pubsub,
+            cluster_broadcast: broadcast,
+            notifications: Arc::new(notifications),
+            tracking: Arc::new(Tracking::new(settings.clone())),
+        }
+    }
 }
 
 /// Opens the topology and, on shard 0, starts this node's replica of the meta group.

@@ -1,4 +1,4 @@
-//! Answers probes, and turns peers away, while the node does not serve yet: while it waits for its place in a
+//! Answers probes, and disconnects peers, while the node does not serve yet: while it waits for its assignment to a
 //! cluster, and while it loads its data.
 //!
 //! This has a thread and a runtime of its own. Loading may keep the node's other threads busy for minutes, and
@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::Sockets;
 use crate::http;
 use crate::http::starting::Starting;
+use crate::listener::Sockets;
 
 /// Most nodes have loaded their data by then, and answer the peers that wait.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REFUSE_PEERS_AFTER: Duration = Duration::from_secs(5);
 /// Interval at which waiting peers are disconnected after that. Hundreds fit into the kernel's queue. If it is full,
 /// connecting fails, also for a probe.
-const TURN_AWAY_INTERVAL: Duration = Duration::from_secs(1);
+const REFUSE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the last answers to leave.
 const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -40,7 +40,7 @@ pub(super) fn answer(
             ended = http::serve_starting(starting.clone(), http) => {
                 tracing::warn!("probes are not answered until the node serves: {ended:?}");
             }
-            () = turn_away(&starting, peers, PATIENCE) => {}
+            () = refuse_peers(&starting, peers, REFUSE_PEERS_AFTER) => {}
         }
         tokio::time::sleep(LAST_ANSWERS_TIMEOUT).await;
     };
@@ -51,17 +51,17 @@ pub(super) fn answer(
 }
 
 /// Disconnects the peers that wait for a node that has loaded its data for a while.
-async fn turn_away(starting: &Starting, peers: Option<TcpListener>, patience: Duration) {
+async fn refuse_peers(starting: &Starting, peers: Option<TcpListener>, delay: Duration) {
     let Some(peers) = peers else { return std::future::pending().await };
-    // Without a place, the node answers them (`place`).
+    // Until the node is assigned, it answers them itself (`assignment`).
     while !starting.is_loading() {
-        tokio::time::sleep(TURN_AWAY_INTERVAL).await;
+        tokio::time::sleep(REFUSE_INTERVAL).await;
     }
-    tokio::time::sleep(patience).await;
+    tokio::time::sleep(delay).await;
     loop {
         // The socket does not block: it fails when nobody waits.
         while peers.accept().is_ok() {}
-        tokio::time::sleep(TURN_AWAY_INTERVAL).await;
+        tokio::time::sleep(REFUSE_INTERVAL).await;
     }
 }
 
@@ -90,7 +90,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = turn_away(&starting, Some(socket), Duration::ZERO) => {}
+            () = refuse_peers(&starting, Some(socket), Duration::ZERO) => {}
             () = calling => {}
         }
     }

@@ -4,7 +4,7 @@
 //! Every replica applies all writes of its shard, so each node notifies its own clients, no matter
 //! which client wrote or which node leads. A read of this replica's data is recorded *before* it
 //! runs. A later change finds the record, and its invalidation waits in the client's
-//! [`Mailbox`](crate::pubsub::Mailbox) until the replies of the turn are written. So the client
+//! [`Mailbox`](crate::clients::Mailbox) until the replies of the turn are written. So the client
 //! never keeps an outdated value.
 //!
 //! A value from another node may be older than what this replica has applied, or belong to a shard
@@ -30,7 +30,7 @@ pub use self::pending_invalidations::PendingInvalidations;
 pub use self::staleness::watch;
 use self::table::Table;
 pub use self::table::{Counts, Mode};
-use crate::session::Client;
+use crate::clients::Client;
 
 /// See the module's documentation.
 pub struct Tracking {

@@ -5,14 +5,14 @@
 //! off may still know the former leader, since nobody can tell it about a new one.
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use shard::TaskReplySink;
-use shard::{Seen, Segment};
+use routing::Router;
+use shard::{Seen, Segment, Shard, TaskReplySink};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use super::Tracking;
 
 /// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -22,40 +22,39 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the checks for as long as the node lives.
-pub async fn watch(node: Weak<Node>) {
+pub async fn watch(tracking: Arc<Tracking>, shard: Arc<Shard>, router: Arc<Router>) {
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut lag = Lag::default();
     let mut was_unsure = false;
     loop {
         ticks.tick().await;
-        let Some(node) = node.upgrade() else { return };
-        if !node.tracking.is_on() {
+        if !tracking.is_on() {
             // A client that starts now caches nothing yet, and is notified after the next check.
             continue;
         }
-        node.tracking.shrink();
-        let leads = node.shard.group().leads();
+        tracking.shrink();
+        let leads = shard.group().leads();
         let is_current = match leads {
-            true => node.shard.group().lease_valid(),
-            false => follows(&node, &mut lag).await,
+            true => shard.group().lease_valid(),
+            false => follows(&shard, &router, &mut lag).await,
         };
         // A lease that has expired once may be due to a late heartbeat.
-        node.tracking.set_stale(!is_current && (was_unsure || !leads));
+        tracking.set_stale(!is_current && (was_unsure || !leads));
         was_unsure = !is_current;
     }
 }
 
 /// Whether the leader answers this follower, and the follower has recently applied what the leader
 /// had.
-async fn follows(node: &Arc<Node>, lag: &mut Lag) -> bool {
+async fn follows(shard: &Shard, router: &Arc<Router>, lag: &mut Lag) -> bool {
     let mut question = Box::<Segment>::default();
     question.request.read(0, &[b"dbsize"], false);
-    let answer = node.router.execute(&TaskReplySink, node.shard.id(), question);
+    let answer = router.execute(&TaskReplySink, shard.id(), question);
     match tokio::time::timeout(LAG_MAX, answer).await.map(|answer| answer.response.seen) {
-        Ok(Seen::Through(Reverse(index))) => lag.is_short(index, node.shard.group().applied()),
+        Ok(Seen::Through(Reverse(index))) => lag.is_short(index, shard.group().applied()),
         // The request was refused, or this node has become the leader.
-        Ok(Seen::Here | Seen::Elsewhere) => node.shard.group().leads(),
+        Ok(Seen::Here | Seen::Elsewhere) => shard.group().leads(),
         Err(_) => false,
     }
 }

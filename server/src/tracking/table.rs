@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering;
 use settings::Settings;
 use shard::Change;
 
-use crate::pubsub::Message;
-use crate::session::{Client, TrackingFlag};
+use crate::clients::{Client, Message, TrackingFlag};
 
 /// A client's tracking mode.
 #[derive(Clone, Default)]

@@ -3,8 +3,9 @@ use std::cmp::Reverse;
 use shard::Seen;
 
 use super::*;
+use crate::clients::Clients;
 use crate::commands::testing::session;
-use crate::session::{Clients, Session};
+use crate::session::Session;
 
 struct Fixture {
     clients: Clients,

@@ -31,6 +31,7 @@ fn a_running_node_is_healthy_ready_and_measured() {
         "ringfort_raft_is_leader{shard=\"0\",node=\"1\"} 1",
         "# TYPE ringfort_commands_total counter",
         "ringfort_command_duration_seconds_count{shard=\"0\",node=\"1\",command=\"mset\"} 1",
+        "# TYPE ringfort_client_latency_seconds histogram",
         "# TYPE ringfort_log_sync_duration_seconds histogram",
         "# TYPE ringfort_raft_commit_duration_seconds histogram",
     ] {
@@ -43,4 +44,47 @@ fn a_running_node_is_healthy_ready_and_measured() {
     assert_eq!(get(port, "HEAD /healthz HTTP/1.1\r\n\r\n").unwrap(), (200, String::new()));
     let long = format!("GET /{} HTTP/1.1\r\n", "x".repeat(8 * 1024));
     assert_eq!(get(port, &long).unwrap().0, 431);
+}
+
+/// The value of a metric of a standalone node.
+fn metric(port: u16, name: &str) -> f64 {
+    let (_, metrics) = page(port, "/metrics").unwrap();
+    let start = format!("{name}{{shard=\"0\",node=\"1\"}} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok()).expect(name)
+}
+
+/// The sum of the latencies of these commands in seconds. They are sent one by one.
+fn latency(port: u16, commands: &[&str]) -> f64 {
+    let count = || metric(port, "ringfort_client_latency_seconds_count");
+    let sum = || metric(port, "ringfort_client_latency_seconds_sum");
+    let (all, before) = (count() + commands.len() as f64, sum());
+    for command in commands {
+        exchange(port, format!("{command}\r\n").as_bytes(), Some(b"\r\n")).unwrap();
+    }
+    // A latency is recorded after the reply was written.
+    until("latencies", || (count() >= all).then_some(()));
+    sum() - before
+}
+
+#[test]
+fn a_writes_latency_includes_the_commit_but_not_blocked_or_paused_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = test_ports::reserve();
+    let listen = format!("127.0.0.1:{port}");
+    let _node =
+        Running::start(&["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()]);
+    until("readiness", || page(port, "/readyz").filter(|(status, _)| *status == 200));
+
+    let committing = || metric(port, "ringfort_raft_commit_duration_seconds_sum");
+    let before = committing();
+    let waited = latency(port, &["SET a 1"; 200]);
+    let committed = committing() - before;
+    // The margin is for the node's own entries. Executing alone takes a small fraction of a commit.
+    assert!(
+        committed > 0.0 && waited >= committed / 2.0,
+        "waited {waited} s, committed in {committed} s"
+    );
+
+    let waited = latency(port, &["BLPOP nothing 2", "WAIT 1 2000", "CLIENT PAUSE 2000", "GET a"]);
+    assert!(waited < 1.5, "{waited} s");
 }

@@ -1,5 +1,5 @@
-//! Accidents that last longer than the faults of a run, or that a cluster has to get over in a certain time. One follows
-//! the faults of some seeds. The clients' keys are read again after it.
+//! Accidents that last longer than the faults of a run, or that a cluster has to get over in a certain time. One
+//! follows the faults of some seeds. The clients' keys are read again after it.
 
 use raft::Hang;
 

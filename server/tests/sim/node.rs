@@ -109,7 +109,7 @@ impl Plan {
                 shards,
                 join,
             }),
-            awaits_place: false,
+            awaits_assignment: false,
             file: None,
             startup: Startup::default(),
         }
@@ -215,12 +215,12 @@ impl SimNode {
         os::net(|net| net.power_on(host));
         self.starts_ns = None;
         self.lives.set(self.lives.get() + 1);
-        let lie = match plan.planted {
+        let skipped = match plan.planted {
             Some(Planted::DataNotSynced) => SkippedSyncs::Data,
             Some(Planted::NamesNotSynced) => SkippedSyncs::Names,
             _ => SkippedSyncs::None,
         };
-        self.log.behave(self.random.next(), plan.sync_time_max, lie);
+        self.log.behave(self.random.next(), plan.sync_time_max, skipped);
         (self.handle, self.stop_request) = (Rc::default(), Rc::default());
         let (handle, stop_request) = (self.handle.clone(), self.stop_request.clone());
         let (log, checkpoints, config) =
@@ -234,7 +234,7 @@ impl SimNode {
                     .expect("the disks are new");
             }
             let ended = run(config, &log, checkpoints, &handle, &stop_request).await;
-            handle.borrow_mut().ended = Some(ended);
+            handle.borrow_mut().ended = Some(ended.map_err(|error| error.to_string()));
         });
     }
 
@@ -322,10 +322,10 @@ async fn run(
     checkpoints: Arc<MemoryStore>,
     handle: &RefCell<ServerHandle>,
     stop_request: &Notify,
-) -> Result<(), String> {
-    let sockets = serve::bind_sockets(&config)?;
+) -> Result<(), serve::ServeError> {
+    let sockets = listener::bind_sockets(&config)?;
     let storage = Storage::simulated(log, checkpoints, &serve::storage_options(&config));
-    let storage = storage.map_err(|trouble| trouble.to_string())?;
+    let storage = storage?;
     handle.borrow_mut().storage = Some(storage.clone());
     let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;
     // All files have been read by now, so later reads must not fail.

@@ -1,10 +1,12 @@
 //! A user: passwords and permissions.
 
 use cluster::topology::UserRecord;
+use keyspace::{Args, Spec};
 use shard::DEFAULT_USER;
 
 use super::selector::{AccessRequest, Denied, Selector};
 use super::sha256::sha256_hex;
+use crate::catalog::{Catalog, accesses};
 
 /// Why a rule cannot be applied, in Redis' words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +49,15 @@ pub enum RuleError {
     Databases,
 }
 
+/// Why the rules of ACL SETUSER cannot be applied, in Redis' words.
+#[derive(Debug, thiserror::Error)]
+pub enum RulesError {
+    #[error("Error in ACL SETUSER modifier '{0}': {1}")]
+    Rule(String, RuleError),
+    #[error("Unmatched parenthesis in acl selector starting at '{0}'.")]
+    Unmatched(String),
+}
+
 /// See the module's documentation.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
@@ -69,7 +80,7 @@ pub struct User {
 
 impl User {
     /// A disabled user without permissions, except for all channels if `all_channels` is set.
-    pub fn new(name: &[u8], id: u64, all_channels: bool) -> User {
+    pub fn new(catalog: &'static Catalog, name: &[u8], id: u64, all_channels: bool) -> User {
         User {
             name: name.to_vec(),
             id,
@@ -77,19 +88,38 @@ impl User {
             any_password: false,
             sanitizes: true,
             passwords: Vec::new(),
-            selectors: vec![Selector::new(all_channels)],
+            selectors: vec![Selector::new(catalog, all_channels)],
         }
     }
 
     /// The default user before any change: it may do everything, and needs the password if there is
     /// one.
-    pub fn default_user(password: &str) -> User {
-        let mut user = User::new(DEFAULT_USER, 0, false);
+    pub fn default_user(catalog: &'static Catalog, password: &str) -> User {
+        let mut user = User::new(catalog, DEFAULT_USER, 0, false);
         for rule in [&b"+@all"[..], b"~*", b"&*", b"on", b"nopass"] {
             user.apply(rule, false).expect("these are rules");
         }
         user.set_only_password(password);
         user
+    }
+
+    /// What clients may do before they log in if `sentinel-auth-required` is off: ask for a master, and
+    /// subscribe to the events that clients wait for. Applications' own channels are not among them.
+    pub fn sentinel_guest(catalog: &'static Catalog) -> User {
+        const RULES: &str = "+sentinel -sentinel|failover -sentinel|monitor -sentinel|remove -sentinel|reset \
+             -sentinel|set +ping +client|id +client|setinfo +client|setname +subscribe +unsubscribe \
+             +psubscribe +punsubscribe &+switch-master &+slave &+sentinel &+sdown &-sdown &+odown &-odown \
+             &[-+]sdown &[-+]odown &switch-master &+slave-reconf-done &+replica-reconf-done &+reset-master \
+             &+elected-leader &+convert-to-slave &+role-change &fix-slave-config &failover-end \
+             &failover-end-for-timeout";
+        let mut user = User::new(catalog, b"", 0, false);
+        let rules = RULES.split_ascii_whitespace().map(str::as_bytes);
+        rules.for_each(|rule| user.apply(rule, false).expect("these are rules; tested"));
+        user
+    }
+
+    fn catalog(&self) -> &'static Catalog {
+        self.selectors[0].catalog
     }
 
     /// Sets the only password, as `requirepass` does; empty: no password is needed.
@@ -129,11 +159,16 @@ impl User {
         &self.selectors
     }
 
-    /// Whether the user may run a command; the error is the reason.
-    pub fn check(&self, request: &AccessRequest<'_>) -> Result<(), Denied> {
+    /// Whether the user may run a command; the error is the reason. A script's call may lack arguments.
+    pub fn check(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), Denied> {
+        let number = self.catalog().position(spec).expect("a command that clients can call");
+        let checks_keys =
+            spec.accepts(args.len()) && !self.selectors.iter().all(Selector::allows_all_keys);
+        let keys = if checks_keys { accesses(spec, args) } else { Vec::new() };
+        let request = AccessRequest { number, spec, args, keys };
         let mut reason = Denied::Command;
         for selector in &self.selectors {
-            match selector.check(request) {
+            match selector.check(&request) {
                 Ok(()) => return Ok(()),
                 Err(denied) => reason = reason.max(denied),
             }
@@ -142,12 +177,10 @@ impl User {
     }
 
     /// Applies the rules of ACL SETUSER; the error names the rule.
-    pub fn apply_all(&mut self, rules: &[&[u8]], all_channels: bool) -> Result<(), String> {
+    pub fn apply_all(&mut self, rules: &[&[u8]], all_channels: bool) -> Result<(), RulesError> {
         for rule in join_selectors(rules)? {
-            self.apply(&rule, all_channels).map_err(|why| {
-                let rule = String::from_utf8_lossy(&rule);
-                format!("Error in ACL SETUSER modifier '{rule}': {why}")
-            })?;
+            self.apply(&rule, all_channels)
+                .map_err(|why| RulesError::Rule(String::from_utf8_lossy(&rule).into(), why))?;
         }
         Ok(())
     }
@@ -168,7 +201,7 @@ impl User {
             [b'<', password @ ..] => self.remove_password(&sha256_hex(password))?,
             [b'!', digest @ ..] => self.remove_password(&checked_digest(digest)?)?,
             [b'(', rules @ .., b')'] => {
-                let mut selector = Selector::new(all_channels);
+                let mut selector = Selector::new(self.catalog(), all_channels);
                 for rule in words(rules) {
                     // It would end the selector when the description is parsed again.
                     if rule.ends_with(b")") {
@@ -179,7 +212,9 @@ impl User {
                 self.selectors.push(selector);
             }
             _ if is("clearselectors") => self.selectors.truncate(1),
-            _ if is("reset") => *self = User::new(&self.name, self.id, all_channels),
+            _ if is("reset") => {
+                *self = User::new(self.catalog(), &self.name, self.id, all_channels)
+            }
             rule => self.selectors[0].apply(rule)?,
         }
         Ok(())
@@ -238,8 +273,8 @@ impl User {
     /// Parses a stored user, which another version may have written. Rules about unknown commands
     /// are skipped, since this version cannot run them. A user with any other unknown rule gets no
     /// permissions.
-    pub fn of_record(record: &UserRecord) -> User {
-        let mut user = User::new(&record.name, record.id, false);
+    pub fn of_record(catalog: &'static Catalog, record: &UserRecord) -> User {
+        let mut user = User::new(catalog, &record.name, record.id, false);
         let rules: Vec<&[u8]> = words(&record.rules).collect();
         let applied = join_selectors(&rules).map_err(|_| RuleError::Syntax).and_then(|rules| {
             for rule in rules {
@@ -256,7 +291,7 @@ impl User {
                 "user '{name}' has no permissions on this node, since it does not know a rule of \
                  that user: {why}"
             );
-            return User::new(&record.name, record.id, false);
+            return User::new(catalog, &record.name, record.id, false);
         }
         user
     }
@@ -273,7 +308,7 @@ pub fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Joins the arguments that form one selector, such as `(+get` and `~x)`, into one rule.
-pub fn join_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+pub fn join_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, RulesError> {
     let mut all: Vec<Vec<u8>> = Vec::with_capacity(rules.len());
     let mut open = None;
     for rule in rules {
@@ -292,10 +327,7 @@ pub fn join_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     }
     match open {
         None => Ok(all),
-        Some(start) => {
-            let start = String::from_utf8_lossy(start);
-            Err(format!("Unmatched parenthesis in acl selector starting at '{start}'."))
-        }
+        Some(start) => Err(RulesError::Unmatched(String::from_utf8_lossy(start).into())),
     }
 }
 

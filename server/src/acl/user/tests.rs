@@ -2,21 +2,20 @@ use keyspace::Args;
 use proptest::prelude::*;
 
 use super::*;
-use crate::acl::check;
-use crate::commands::{self, REGISTRY};
+use crate::commands::{self, catalog};
 
 /// A user with these rules.
 fn user(rules: &str) -> User {
-    let mut user = User::new(b"u", 1, false);
+    let mut user = User::new(catalog(), b"u", 1, false);
     let rules: Vec<&[u8]> = rules.split(' ').map(str::as_bytes).collect();
     user.apply_all(&rules, false).unwrap();
     user
 }
 
 fn refused(rules: &str) -> String {
-    let mut user = User::new(b"u", 1, false);
+    let mut user = User::new(catalog(), b"u", 1, false);
     let rules: Vec<&[u8]> = rules.split(' ').map(str::as_bytes).collect();
-    user.apply_all(&rules, false).unwrap_err()
+    user.apply_all(&rules, false).unwrap_err().to_string()
 }
 
 fn described(rules: &str) -> String {
@@ -26,7 +25,7 @@ fn described(rules: &str) -> String {
 fn allowed(user: &User, line: &str) -> Result<(), Denied> {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let args: Args<'_> = &args;
-    check(user, commands::lookup(args).unwrap().spec(), args)
+    user.check(commands::lookup(args).unwrap().spec(), args)
 }
 
 #[test]
@@ -77,7 +76,8 @@ fn invalid_rules_fail_with_redis_errors() {
         ("<abc", "'<abc': The password you are trying to remove from the user does not exist"),
         (
             "(+get &* &a)",
-            "'(+get &* &a)': Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels",
+            "'(+get &* &a)': Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does \
+             not have any effect. Try 'resetchannels' to start with an empty list of channels",
         ),
     ];
     for (rules, expected) in cases {
@@ -153,27 +153,29 @@ fn one_selector_must_allow_all_of_a_command() {
 #[test]
 fn a_user_with_an_unknown_rule_has_no_permissions() {
     let record = |rules: &[u8]| UserRecord { name: b"u".into(), id: 3, rules: rules.into() };
-    let known = User::of_record(&record(b"on nopass ~* &* +@all -laterversion"));
+    let known = User::of_record(catalog(), &record(b"on nopass ~* &* +@all -laterversion"));
     assert!(known.accepts_password(b"") && allowed(&known, "get k").is_ok());
-    let unknown = User::of_record(&record(b"on nopass ~* &* +@all later-flag"));
+    let unknown = User::of_record(catalog(), &record(b"on nopass ~* &* +@all later-flag"));
     assert!(!unknown.accepts_password(b"") && allowed(&unknown, "get k").is_err());
 }
 
 proptest! {
     /// A description always parses back to the same permissions.
     #[test]
-    fn descriptions_parse_back_to_the_same_user(rules in proptest::collection::vec((any::<bool>(), any::<bool>(), any::<u16>()), 0..12)) {
-        let mut user = User::new(b"u", 1, false);
+    fn descriptions_parse_back_to_the_same_user(
+        rules in proptest::collection::vec((any::<bool>(), any::<bool>(), any::<u16>()), 0..12),
+    ) {
+        let mut user = User::new(catalog(), b"u", 1, false);
         for (adds, category, which) in rules {
             let sign = if adds { '+' } else { '-' };
             let which = usize::from(which);
             let rule = match category {
-                true => format!("{sign}@{}", REGISTRY.categories[which % REGISTRY.categories.len()]),
-                false => format!("{sign}{}", REGISTRY.entries[which % REGISTRY.entries.len()].name),
+                true => format!("{sign}@{}", catalog().categories[which % catalog().categories.len()]),
+                false => format!("{sign}{}", catalog().entries[which % catalog().entries.len()].name),
             };
             user.apply(rule.as_bytes(), false).unwrap();
         }
-        let again = User::of_record(&user.to_record());
+        let again = User::of_record(catalog(), &user.to_record());
         prop_assert!(again == user, "{}", String::from_utf8_lossy(&user.describe()));
     }
 }
@@ -181,7 +183,7 @@ proptest! {
 #[test]
 fn rules_that_would_parse_back_differently_are_refused() {
     for rules in [&[&b"+get|x +@all"[..]], &[b"(+get +set ~a))"], &[b"(~f(x) +get)"]] {
-        let mut user = User::new(b"u", 1, false);
+        let mut user = User::new(catalog(), b"u", 1, false);
         assert!(user.apply_all(rules, false).is_err(), "{:?}", rules[0].escape_ascii().to_string());
     }
 }
@@ -200,12 +202,15 @@ fn rules_about_absent_commands_are_kept_and_change_nothing() {
     let kept =
         "resetchannels +@all -@array -vadd +ft.search -client|capa (resetchannels -@all +ts.add)";
     assert!(described(rules).ends_with(kept), "{}", described(rules));
-    assert_eq!(User::of_record(&user(rules).to_record()).describe(), user(rules).describe());
+    assert_eq!(
+        User::of_record(catalog(), &user(rules).to_record()).describe(),
+        user(rules).describe()
+    );
     assert_eq!(allowed(&user("+vadd +@search ~*"), "get k"), Err(Denied::Command));
     for misspelt in ["-vad", "-json.sett", "-@arrays", "-ft.a)"] {
         assert!(refused(misspelt).contains("Unknown command"), "{misspelt}");
     }
-    let mut names = REGISTRY.entries.iter().map(|listed| listed.name.as_bytes());
+    let mut names = catalog().entries.iter().map(|listed| listed.name.as_bytes());
     assert_eq!(names.find(|name| crate::acl::absent::is_named(name)), None);
 }
 
@@ -222,5 +227,39 @@ fn a_limit_to_some_databases_is_refused() {
     assert_eq!(described("alldbs (ALLDBS +get)"), described("(+get)"));
     for rule in ["db=0", "DB=0,1", "resetdbs", "(db=1)"] {
         assert!(refused(rule).contains(&format!("'{rule}': Ringfort cannot limit")), "{rule}");
+    }
+}
+
+#[test]
+fn guests_may_ask_sentinel_but_see_no_data() {
+    let may = |line: &str| {
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        User::sentinel_guest(catalog())
+            .check(commands::lookup(&args).unwrap().spec(), &args)
+            .is_ok()
+    };
+    for allowed in [
+        "sentinel get-master-addr-by-name m",
+        "sentinel get-primary-addr-by-name m",
+        "sentinel masters",
+        "sentinel primaries",
+        "subscribe +switch-master +replica-reconf-done",
+        "psubscribe [-+]sdown +slave",
+        "ping",
+    ] {
+        assert!(may(allowed), "{allowed}");
+    }
+    for refused in [
+        "get k",
+        "publish +switch-master x",
+        "subscribe +switch-master news",
+        "psubscribe *",
+        "psubscribe [-+]*",
+        "sentinel set m quorum 1",
+        "client list",
+        "cluster nodes",
+        "info",
+    ] {
+        assert!(!may(refused), "{refused}");
     }
 }

@@ -34,6 +34,8 @@ export interface Shard {
   leader: number | null;
   keys: number;
   memory_bytes: number;
+  /** The setting maxmemory; null without a limit. */
+  memory_max_bytes: number | null;
   commands_per_second: number;
   replicas: Replica[];
 }

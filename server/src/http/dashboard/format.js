@@ -34,6 +34,15 @@ export function bytes(value) {
 }
 
 /**
+ * Bytes beside their limit, if there is one: "1.5 GiB of 4 GiB".
+ * @param {number | null | undefined} value
+ * @param {number | null | undefined} limit
+ */
+export function bytesOf(value, limit) {
+  return limit ? `${bytes(value)} of ${bytes(limit)}` : bytes(value);
+}
+
+/**
  * A latency, given in microseconds. 0 means that there were no commands.
  * @param {number | null | undefined} us
  */

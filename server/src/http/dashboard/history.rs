@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use cluster::admin::proto::{HistoryRequest, HistoryStep};
+use cluster::overview::{ClusterView, Connections};
 use futures::StreamExt;
 use serde::Serialize;
 
 use crate::admin_service;
 use crate::node::Node;
-use cluster::overview::{ClusterView, Connections};
 
 /// Steps of a history: enough for the width of a page.
 const STEPS: u32 = 288;

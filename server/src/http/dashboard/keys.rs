@@ -1,9 +1,8 @@
 //! `/keys.json`: what only users of the store may see.
 
-use serde::Serialize;
-
 use cluster::overview::ClusterView;
 use cluster::overview::keys::{BigKey, HotKey, SlowCommand, biggest, hottest, slowest};
+use serde::Serialize;
 
 #[derive(Serialize)]
 struct Keys {

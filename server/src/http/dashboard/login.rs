@@ -2,49 +2,51 @@
 
 use std::sync::atomic::Ordering;
 
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, HOST};
 use keyspace::Args;
 
-use super::super::Request;
-use crate::acl::{self, Selector, User};
-use crate::commands;
+use crate::acl::{Selector, User};
 use crate::node::Node;
+use crate::{authorize, commands};
 
 const NO_LOGIN: &str = "log in as a user of the store\n";
 const WRONG: &str = "wrong user or password, or the user is disabled\n";
 const NO_PERMISSION: &str = "the user needs +slowlog and ~*\n";
-const STRANGE_HOST: &str =
+const UNTRUSTED_HOST: &str =
     "without a password, names are shown only at an IP address or localhost: set a password\n";
 
 /// What the page shows is what this command and reading any key would show.
 const SHOWN: Args<'static> = &[b"slowlog", b"get"];
 
 /// Whether the request may see names. An error is the reason for the user.
-pub(super) fn check(node: &Node, request: &Request<'_>) -> Result<(), &'static str> {
+pub(super) fn check(node: &Node, headers: &HeaderMap) -> Result<(), &'static str> {
     if !node.is_open.load(Ordering::Relaxed) {
         // It may not have the cluster's users yet.
         return Err("the node is starting\n");
     }
     let users = node.acl.users();
-    let user = match credentials(request) {
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let user = match header(AUTHORIZATION).and_then(credentials) {
         None if users.default.is_open() => users.default.clone(),
         None => return Err(NO_LOGIN),
         Some((name, password)) => {
             let user = users.get(&name).filter(|user| user.accepts_password(&password));
             let Some(user) = user else {
-                acl::log_failed_dashboard_login(node, &name);
+                authorize::log_failed_dashboard_login(node, &name);
                 return Err(WRONG);
             };
             user.clone()
         }
     };
-    if user.is_open() && !is_own_host(request.host) {
-        return Err(STRANGE_HOST);
+    if user.is_open() && !is_own_host(header(HOST).unwrap_or_default()) {
+        return Err(UNTRUSTED_HOST);
     }
     if may_see_names(&user) { Ok(()) } else { Err(NO_PERMISSION) }
 }
 
-/// Whether the request's host cannot be another one's name. A page on the internet can let its own name point
-/// here, and would then read what this user sees.
+/// Guards against DNS rebinding: a page on the internet can point its own name at this node, and would then read what
+/// this user sees.
 fn is_own_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -56,14 +58,13 @@ fn is_own_host(host: &str) -> bool {
 
 fn may_see_names(user: &User) -> bool {
     let row = commands::lookup(SHOWN).expect("it is a command");
-    acl::check(user, row.spec(), SHOWN).is_ok()
-        && user.selectors().iter().any(Selector::reads_all_keys)
+    user.check(row.spec(), SHOWN).is_ok() && user.selectors().iter().any(Selector::reads_all_keys)
 }
 
 /// The name and password of HTTP's Basic authentication.
-fn credentials(request: &Request<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
+fn credentials(authorization: &str) -> Option<(Vec<u8>, Vec<u8>)> {
     use base64::Engine as _;
-    let (scheme, encoded) = request.authorization?.split_once(' ')?;
+    let (scheme, encoded) = authorization.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
@@ -88,13 +89,9 @@ mod tests {
 
     #[test]
     fn basic_credentials_are_decoded() {
-        let given = |authorization| {
-            let request = Request { authorization: Some(authorization), ..Request::default() };
-            credentials(&request)
-        };
-        assert_eq!(given("Basic YW5uOmE6Yg=="), Some((b"ann".to_vec(), b"a:b".to_vec())));
+        assert_eq!(credentials("Basic YW5uOmE6Yg=="), Some((b"ann".to_vec(), b"a:b".to_vec())));
         for wrong in ["Basic", "Basic ?", "Bearer YW5uOmE6Yg==", "Basic YW5u"] {
-            assert_eq!(given(wrong), None, "{wrong}");
+            assert_eq!(credentials(wrong), None, "{wrong}");
         }
     }
 }

@@ -11,12 +11,14 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::shared_answers::SharedAnswers;
-use super::{Answer, Request};
-use crate::admin_service;
-use crate::node::Node;
 use base::unix_ms;
 use cluster::overview::{ClusterView, Connections};
+use hyper::http::request::Parts;
+
+use self::shared_answers::SharedAnswers;
+use super::Answer;
+use crate::admin_service;
+use crate::node::Node;
 
 /// How long viewers get the same answers of the nodes.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(1);
@@ -25,21 +27,21 @@ const HISTORY_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The files of the page: path, type and content.
 const FILES: [(&str, &str, &str); 15] = [
-    ("/", "text/html; charset=utf-8", include_str!("../dashboard/index.html")),
-    ("/dashboard.css", "text/css; charset=utf-8", include_str!("../dashboard/dashboard.css")),
-    ("/dashboard/bars.js", JAVASCRIPT, include_str!("../dashboard/bars.js")),
-    ("/dashboard/chart.js", JAVASCRIPT, include_str!("../dashboard/chart.js")),
-    ("/dashboard/elements.js", JAVASCRIPT, include_str!("../dashboard/elements.js")),
-    ("/dashboard/format.js", JAVASCRIPT, include_str!("../dashboard/format.js")),
-    ("/dashboard/keys.js", JAVASCRIPT, include_str!("../dashboard/keys.js")),
-    ("/dashboard/main.js", JAVASCRIPT, include_str!("../dashboard/main.js")),
-    ("/dashboard/overview.js", JAVASCRIPT, include_str!("../dashboard/overview.js")),
-    ("/dashboard/poll.js", JAVASCRIPT, include_str!("../dashboard/poll.js")),
-    ("/dashboard/ring.js", JAVASCRIPT, include_str!("../dashboard/ring.js")),
-    ("/dashboard/scale.js", JAVASCRIPT, include_str!("../dashboard/scale.js")),
-    ("/dashboard/shards.js", JAVASCRIPT, include_str!("../dashboard/shards.js")),
-    ("/dashboard/summary.js", JAVASCRIPT, include_str!("../dashboard/summary.js")),
-    ("/dashboard/traffic.js", JAVASCRIPT, include_str!("../dashboard/traffic.js")),
+    ("/", "text/html; charset=utf-8", include_str!("index.html")),
+    ("/dashboard.css", "text/css; charset=utf-8", include_str!("dashboard.css")),
+    ("/dashboard/bars.js", JAVASCRIPT, include_str!("bars.js")),
+    ("/dashboard/chart.js", JAVASCRIPT, include_str!("chart.js")),
+    ("/dashboard/elements.js", JAVASCRIPT, include_str!("elements.js")),
+    ("/dashboard/format.js", JAVASCRIPT, include_str!("format.js")),
+    ("/dashboard/keys.js", JAVASCRIPT, include_str!("keys.js")),
+    ("/dashboard/main.js", JAVASCRIPT, include_str!("main.js")),
+    ("/dashboard/overview.js", JAVASCRIPT, include_str!("overview.js")),
+    ("/dashboard/poll.js", JAVASCRIPT, include_str!("poll.js")),
+    ("/dashboard/ring.js", JAVASCRIPT, include_str!("ring.js")),
+    ("/dashboard/scale.js", JAVASCRIPT, include_str!("scale.js")),
+    ("/dashboard/shards.js", JAVASCRIPT, include_str!("shards.js")),
+    ("/dashboard/summary.js", JAVASCRIPT, include_str!("summary.js")),
+    ("/dashboard/traffic.js", JAVASCRIPT, include_str!("traffic.js")),
 ];
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -57,18 +59,19 @@ impl Dashboard {
         Dashboard { node, nodes, views, histories }
     }
 
-    pub(super) async fn answer(self: &Arc<Self>, request: &Request<'_>) -> Answer {
-        if let Some((_, content_type, text)) = FILES.iter().find(|(path, ..)| *path == request.path)
+    pub(super) async fn answer(self: &Arc<Self>, request: &Parts) -> Answer {
+        if let Some((_, content_type, text)) =
+            FILES.iter().find(|(path, ..)| *path == request.uri.path())
         {
             return Answer { content_type, ..Answer::plain(200, *text) };
         }
-        match request.path {
+        match request.uri.path() {
             "/status.json" => json(status::json(&self.node, &*self.view().await)),
-            "/history.json" => match history::hours(request.query) {
+            "/history.json" => match history::hours(request.uri.query().unwrap_or_default()) {
                 Ok(hours) => json(self.history(hours).await.to_string()),
                 Err(why) => Answer::plain(400, why),
             },
-            "/keys.json" => match login::check(&self.node, request) {
+            "/keys.json" => match login::check(&self.node, &request.headers) {
                 Ok(()) => json(keys::json(&*self.view().await)),
                 Err(why) => Answer::plain(401, why),
             },

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import * as format from "./format.js";
 import { pauseAfter } from "./poll.js";
 import { ceiling, fillGaps, indexAfter, labels, owners, runs, samples, timeTicks } from "./scale.js";
-import { assess, totals } from "./summary.js";
+import { assess, memoryLimit, totals } from "./summary.js";
 
 /** @returns {import("./contract").Replica} */
 function replica(node, role = "follower", health = "ok") {
@@ -72,6 +72,12 @@ test("the last start is told while it is recent", () => {
   const details = (uptime_s) => assess(status([shard(0, [replica(1, "leader"), started(uptime_s)])])).details;
   assert.deepEqual(details(120), ["Node 7 started 2 min ago.", "Version 0.2.0."]);
   assert.deepEqual(details(9000), ["Version 0.2.0."]);
+});
+
+test("memory stands beside its limit if every shard has one", () => {
+  const limited = (id) => ({ ...shard(id), memory_max_bytes: 4096 });
+  assert.equal(format.bytesOf(2048, memoryLimit(status([limited(0), limited(1)]))), "2 KiB of 8 KiB");
+  assert.equal(format.bytesOf(2048, memoryLimit(status([limited(0), shard(1)]))), "2 KiB");
 });
 
 test("totals add up shards and take the slowest node's latency", () => {

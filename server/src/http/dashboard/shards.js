@@ -3,7 +3,7 @@
 /** @import { Replica, Shard } from "./contract" */
 
 import { byId, html, repeat, setColour, setText } from "./elements.js";
-import { bytes, count, duration, latency, list } from "./format.js";
+import { bytesOf, count, duration, latency, list } from "./format.js";
 import { level, slowest, sum } from "./summary.js";
 
 /** Clusters up to this size start with all replicas shown, if the window has room for them. */
@@ -13,7 +13,7 @@ const OPEN_WIDTH_MIN = 860;
 /**
  * The columns with numbers. Those without `ofReplica` belong to the shard's data as a whole.
  * @type {{
- *   title: string, format: (value: number | null | undefined) => string,
+ *   title: string, format: (value: number | null | undefined, shard?: Shard) => string,
  *   ofShard: (shard: Shard) => number | null, ofReplica?: (replica: Replica) => number | undefined,
  * }[]}
  */
@@ -43,7 +43,11 @@ const COLUMNS = [
     ofReplica: (replica) => replica.clients,
   },
   { title: "Keys", format: count, ofShard: (shard) => shard.keys },
-  { title: "Memory", format: bytes, ofShard: (shard) => shard.memory_bytes },
+  {
+    title: "Memory",
+    format: (value, shard) => bytesOf(value, shard?.memory_max_bytes),
+    ofShard: (shard) => shard.memory_bytes,
+  },
 ];
 const TITLES = ["State", ...COLUMNS.map(({ title }) => title), "Version"];
 
@@ -170,7 +174,7 @@ function showShard(rows, shard) {
   const name = () => html("th", "", html("span"), html("bdi", "address"));
   repeat(rows, [null, ...shard.replicas], () => html("tr", "replica", name(), ...cells()), (row, replica) => {
     if (replica) showReplica(row, replica);
-    else showCells(row, [state(shard), ...COLUMNS.map(({ format, ofShard }) => format(ofShard(shard))), ""]);
+    else showCells(row, [state(shard), ...COLUMNS.map(({ format, ofShard }) => format(ofShard(shard), shard)), ""]);
   });
 }
 

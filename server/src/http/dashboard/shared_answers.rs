@@ -1,4 +1,4 @@
-//! Computes an answer once for all who ask for it within some time.
+//! Computes an answer once for all requests within some time.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -35,7 +35,7 @@ impl<Q: Eq + Hash, A: Clone + Send + Sync + 'static> SharedAnswers<Q, A> {
             let mut pending = self.0.lock();
             pending.retain(|_, pending| pending.asked_at.elapsed() < age_max);
             let pending = pending.entry(question).or_insert_with(|| {
-                // A task of its own: it ends even if all who wait for it hang up.
+                // A task of its own: it finishes even if all waiting viewers disconnect.
                 let task = tokio::spawn(compute);
                 let answer = async { task.await.expect("a panic ends the process") };
                 Pending { asked_at: Instant::now(), answer: answer.boxed().shared() }

@@ -1,13 +1,14 @@
 //! `/status.json`: the state of the cluster in numbers, without names of keys.
 
 use cluster::admin::proto;
-use serde::Serialize;
-
-use crate::admin_service::CELL_SLOTS;
-use crate::node::Node;
 use cluster::overview::keys::{biggest, hottest};
 use cluster::overview::progress::Progress;
 use cluster::overview::{ClusterView, SeenNode};
+use serde::Serialize;
+use settings::Id;
+
+use crate::admin_service::CELL_SLOTS;
+use crate::node::Node;
 
 #[derive(Serialize)]
 struct Status<'a> {
@@ -40,6 +41,7 @@ struct Shard<'a> {
     leader: Option<u64>,
     keys: u64,
     memory_bytes: u64,
+    memory_max_bytes: Option<u64>,
     commands_per_second: f64,
     replicas: Vec<Replica<'a>>,
 }
@@ -136,9 +138,17 @@ fn of_shard<'a>(shard: &'a proto::Shard, view: &'a ClusterView) -> Shard<'a> {
         leader: leader.map(|leader| leader.node_id),
         keys: size.map_or(0, |size| size.keys),
         memory_bytes: size.map_or(0, |size| size.memory_bytes),
+        memory_max_bytes: size.and_then(maxmemory),
         commands_per_second: replicas.iter().map(rate).sum(),
         replicas: replicas.iter().map(|node| replica(node, leader, committed)).collect(),
     }
+}
+
+/// A node's setting `maxmemory`; `None`: there is no limit, or its version does not report settings.
+fn maxmemory(status: &proto::StatusResponse) -> Option<u64> {
+    let setting =
+        status.settings.iter().find(|setting| setting.name == Id::Maxmemory.row().name)?;
+    setting.value.parse().ok().filter(|bytes| *bytes > 0)
 }
 
 fn replica<'a>(node: &'a SeenNode, leader: Option<&SeenNode>, committed: u64) -> Replica<'a> {

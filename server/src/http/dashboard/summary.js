@@ -41,6 +41,14 @@ export function totals({ shards }) {
 }
 
 /**
+ * The sum of the shards' memory limits; null unless each has one.
+ * @param {Status} status
+ */
+export function memoryLimit({ shards }) {
+  return shards.every((shard) => shard.memory_max_bytes) ? sum(shards, (shard) => shard.memory_max_bytes ?? 0) : null;
+}
+
+/**
  * The highest 99th percentile of these replicas; null if none is known.
  * @param {Replica[]} replicas
  */

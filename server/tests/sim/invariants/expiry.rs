@@ -6,8 +6,8 @@ use crate::world::World;
 
 const LIFE_MS: u64 = 1_000;
 
-/// The log's time may stand still for two seconds when it is a little ahead of the clocks, and that of the next leader may
-/// differ by what faults have left.
+/// The log's time may stand still for two seconds when it is a little ahead of the clocks, and that of the next leader
+/// may differ by what faults have left.
 const LATE_MS_MAX: u64 = 3_000;
 
 /// Time for a command to find the leader.

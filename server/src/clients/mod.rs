@@ -1,0 +1,402 @@
+//! The connected clients as every thread sees them (CLIENT LIST, CLIENT KILL), and what is sent to them unasked.
+//!
+//! Leaves out the state that only a connection's own task uses (`session`).
+
+mod describe;
+mod mailbox;
+mod monitor;
+mod pause;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::Waker;
+
+use cluster::topology::Side;
+use futures::FutureExt;
+use keyspace::Spec;
+use parking_lot::Mutex;
+use settings::Settings;
+use shard::{Ticket, UserName};
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+pub use self::mailbox::{Mailbox, Message};
+pub use self::monitor::Monitors;
+pub use self::pause::{Pause, Paused};
+
+/// The tracking flags that CLIENT LIST shows, as bits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TrackingFlag {
+    /// Tracking is on.
+    On = 1,
+    /// The client that received its invalidations is gone.
+    BrokenRedirect = 2,
+    /// It is notified of all keys with its prefixes.
+    Bcast = 4,
+}
+
+/// What a client says about itself. Changes rarely, hence one lock.
+#[derive(Clone, Debug, Default)]
+pub struct ClientNames {
+    /// CLIENT SETNAME.
+    pub name: Vec<u8>,
+    /// CLIENT SETINFO lib-name.
+    pub lib_name: Vec<u8>,
+    /// CLIENT SETINFO lib-ver.
+    pub lib_ver: Vec<u8>,
+}
+
+/// The options of the listener that accepted a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListenerOptions {
+    /// Whether clients connect from inside or outside the cluster's network.
+    pub side: Side,
+    /// Whether the client must use TLS.
+    pub tls: TlsNeed,
+}
+
+impl ListenerOptions {
+    /// The ordinary port.
+    pub const MAIN: ListenerOptions = ListenerOptions { side: Side::Inside, tls: TlsNeed::AsSet };
+}
+
+/// Whether a client must use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsNeed {
+    /// As the setting `tls-required` says.
+    AsSet,
+    /// Always: it uses `tls-port`.
+    Always,
+    /// Never: it uses the Unix socket.
+    Never,
+}
+
+/// The part of a session that other threads see. The counters are only statistics, hence relaxed
+/// atomics.
+pub struct Client {
+    /// Never reused in this process.
+    pub id: u64,
+    /// The client's address.
+    pub addr: SocketAddr,
+    /// The local address.
+    pub laddr: SocketAddr,
+    /// Of the listener that accepted it.
+    pub listener: ListenerOptions,
+    /// Unix time in milliseconds of the connection's start.
+    pub connected_at_ms: u64,
+    /// Unix time in milliseconds of the last request.
+    pub last_active_ms: AtomicU64,
+    /// The selected database.
+    pub db: AtomicU8,
+    /// RESP version.
+    pub resp: AtomicU8,
+    /// Commands queued by MULTI; -1 outside.
+    pub multi_len: AtomicI32,
+    /// Watched keys.
+    pub watch_len: AtomicU32,
+    /// Number of subscriptions, by `pubsub::Kind`.
+    pub subscriptions: [AtomicU32; 3],
+    /// [`TrackingFlag`]s.
+    tracking: AtomicU8,
+    /// The client that receives its invalidations; 0: itself.
+    pub redirect: AtomicU64,
+    /// Whether it waits for the end of CLIENT PAUSE.
+    pub paused: AtomicBool,
+    /// Whether it sent MONITOR.
+    pub monitors: AtomicBool,
+    /// Its queue of messages, once it may receive any.
+    mailbox: OnceLock<Arc<Mailbox>>,
+    /// Wakes its connection's task.
+    waker: OnceLock<Waker>,
+    /// Whether it sent READONLY.
+    pub readonly: AtomicBool,
+    /// CLIENT NO-EVICT.
+    pub no_evict: AtomicBool,
+    /// CLIENT NO-TOUCH.
+    pub no_touch: AtomicBool,
+    /// Bytes in the query buffer when last measured.
+    pub query_bytes: AtomicU64,
+    /// Bytes in the output buffer when last measured.
+    pub output_bytes: AtomicU64,
+    names: Mutex<ClientNames>,
+    user: Mutex<UserName>,
+    last_command: Mutex<Option<&'static Spec>>,
+    /// Unix time in milliseconds of its last data command, recorded while the node drains.
+    data_used_at_ms: AtomicU64,
+    /// Whether it has sent requests that are not all answered yet.
+    in_turn: AtomicBool,
+    /// Set while a command that may block is in flight.
+    ticket: Mutex<Option<Arc<Ticket>>>,
+    stream: Arc<TcpStream>,
+}
+
+impl Client {
+    /// The names that it set.
+    pub fn names(&self) -> ClientNames {
+        self.names.lock().clone()
+    }
+
+    /// Its user.
+    pub fn user(&self) -> UserName {
+        self.user.lock().clone()
+    }
+
+    /// Records the user that it has logged in as.
+    pub fn set_user(&self, user: UserName) {
+        *self.user.lock() = user;
+    }
+
+    /// CLIENT SETNAME.
+    pub fn set_name(&self, name: Vec<u8>) {
+        self.names.lock().name = name;
+    }
+
+    /// CLIENT SETINFO.
+    pub fn set_library(&self, change: impl FnOnce(&mut ClientNames)) {
+        change(&mut self.names.lock());
+    }
+
+    /// The command it ran last.
+    pub fn last_command(&self) -> Option<&'static Spec> {
+        *self.last_command.lock()
+    }
+
+    /// Notes whether its requests are being processed.
+    pub fn set_in_turn(&self, in_turn: bool) {
+        self.in_turn.store(in_turn, Ordering::Release);
+    }
+
+    /// Whether its requests are being processed.
+    pub fn is_in_turn(&self) -> bool {
+        self.in_turn.load(Ordering::Acquire)
+    }
+
+    /// Notes the time of a data command, as Unix time in milliseconds.
+    pub fn note_data_use(&self, now_ms: u64) {
+        self.data_used_at_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// Whether it can be closed without loss: since then (Unix time in milliseconds) it has sent no
+    /// data command, nothing is in flight, no transaction is open, and no key is watched.
+    pub fn is_idle_since(&self, since_ms: u64) -> bool {
+        self.data_used_at_ms.load(Ordering::Relaxed) < since_ms
+            && !self.is_in_turn()
+            && self.multi_len.load(Ordering::Relaxed) < 0
+            && self.watch_len.load(Ordering::Relaxed) == 0
+            && !self.has_unread_input()
+    }
+
+    /// Whether the socket has unread input.
+    fn has_unread_input(&self) -> bool {
+        let mut byte = [std::mem::MaybeUninit::uninit()];
+        // The socket does not block: an error means that there is no input, or no connection.
+        socket2::SockRef::from(&*self.stream).peek(&mut byte).is_ok_and(|bytes| bytes > 0)
+    }
+
+    /// Notes the time of a turn, and its last command.
+    pub fn note_turn(&self, now_ms: u64, last: Option<&'static Spec>) {
+        self.last_active_ms.store(now_ms, Ordering::Relaxed);
+        if last.is_some() {
+            *self.last_command.lock() = last;
+        }
+    }
+
+    /// Notes how many commands MULTI has queued; -1 outside.
+    pub fn note_queued(&self, count: i32) {
+        self.multi_len.store(count, Ordering::Relaxed);
+    }
+
+    /// Notes how many keys are watched.
+    pub fn note_watched(&self, count: usize) {
+        self.watch_len.store(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+    }
+
+    /// Sets the ticket while a command that may block is in flight.
+    pub fn set_ticket(&self, ticket: Option<Arc<Ticket>>) {
+        *self.ticket.lock() = ticket;
+    }
+
+    /// The ticket of the command that it is blocked on, if any.
+    pub fn blocked_on(&self) -> Option<Arc<Ticket>> {
+        self.ticket.lock().clone().filter(|ticket| ticket.is_blocked())
+    }
+
+    /// Its queue of messages. Created on first use, by any thread.
+    pub fn mailbox(self: &Arc<Client>, settings: &Arc<Settings>) -> &Arc<Mailbox> {
+        let mut made = false;
+        let mailbox = self.mailbox.get_or_init(|| {
+            made = true;
+            Mailbox::new(self, settings.clone())
+        });
+        if let Some(waker) = self.waker.get()
+            && made
+        {
+            waker.wake_by_ref();
+        }
+        mailbox
+    }
+
+    /// Whether it has a mailbox.
+    pub fn has_mailbox(&self) -> bool {
+        self.mailbox.get().is_some()
+    }
+
+    /// Its mailbox, if it has one.
+    pub fn existing_mailbox(&self) -> Option<&Arc<Mailbox>> {
+        self.mailbox.get()
+    }
+
+    /// Sets the waker of its connection's task, which has to notice when a mailbox is created.
+    pub fn set_waker(&self, waker: &Waker) {
+        self.waker.get_or_init(|| waker.clone());
+    }
+
+    /// Sends it a message, if it has a mailbox.
+    pub fn send(&self, message: &Message) {
+        if let Some(mailbox) = self.mailbox.get() {
+            mailbox.put(message);
+        }
+    }
+
+    /// Sets or clears a tracking flag.
+    pub fn set_tracking(&self, flag: TrackingFlag, set: bool) {
+        match set {
+            true => self.tracking.fetch_or(flag as u8, Ordering::Relaxed),
+            false => self.tracking.fetch_and(!(flag as u8), Ordering::Relaxed),
+        };
+    }
+
+    /// Whether a tracking flag is set.
+    pub fn tracking(&self, flag: TrackingFlag) -> bool {
+        self.tracking.load(Ordering::Relaxed) & flag as u8 != 0
+    }
+
+    /// Whether it has subscriptions. CLIENT LIST then shows its type as pubsub.
+    pub fn listens(&self) -> bool {
+        self.subscriptions.iter().any(|count| count.load(Ordering::Relaxed) > 0)
+    }
+
+    /// Whether it is blocked, by a command or by CLIENT PAUSE.
+    pub fn is_blocked(&self) -> bool {
+        self.paused.load(Ordering::Relaxed)
+            || self.ticket.lock().as_ref().is_some_and(|ticket| ticket.is_blocked())
+    }
+
+    /// The socket's file descriptor number, as CLIENT LIST shows it.
+    pub fn fd(&self) -> i64 {
+        #[cfg(unix)]
+        {
+            use std::os::fd::AsRawFd;
+            i64::from(self.stream.as_raw_fd())
+        }
+        #[cfg(not(unix))]
+        {
+            -1
+        }
+    }
+
+    /// Whether the client has closed the connection, or at least its sending side.
+    pub fn has_left(&self) -> bool {
+        let ready = self.stream.ready(Interest::READABLE).now_or_never();
+        ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
+    }
+
+    /// Whether nothing can be sent to the client any more: it reset the connection, or this node
+    /// killed it. A client that closed only its sending side, or has just exited without unread
+    /// replies, cannot be told apart: both may still be sent to, until a write fails.
+    pub fn is_unreachable(&self) -> bool {
+        let ready = self.stream.ready(Interest::WRITABLE).now_or_never();
+        ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_write_closed()))
+    }
+
+    /// Stops reading from the client. The connection closes after the pending replies are written.
+    pub fn close_after_replies(&self) {
+        // An error means that the socket is gone already.
+        let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Read);
+    }
+
+    /// Closes the connection from any thread: its task sees the end of the stream.
+    pub fn kill(&self) {
+        // An error means that the socket is gone already.
+        let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Both);
+    }
+}
+
+/// All connected clients, by id.
+#[derive(Default)]
+pub struct Clients {
+    next_id: AtomicU64,
+    count: AtomicU64,
+    by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+impl Clients {
+    /// Registers a connection, with its remote and its local address.
+    pub fn add(
+        &self,
+        stream: Arc<TcpStream>,
+        addr: SocketAddr,
+        (laddr, listener): (SocketAddr, ListenerOptions),
+        now_ms: u64,
+    ) -> Arc<Client> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let client = Arc::new(Client {
+            id,
+            addr,
+            laddr,
+            listener,
+            connected_at_ms: now_ms,
+            last_active_ms: AtomicU64::new(now_ms),
+            db: AtomicU8::new(0),
+            resp: AtomicU8::new(2),
+            multi_len: AtomicI32::new(-1),
+            watch_len: AtomicU32::new(0),
+            subscriptions: Default::default(),
+            tracking: AtomicU8::new(0),
+            redirect: AtomicU64::new(0),
+            paused: AtomicBool::new(false),
+            monitors: AtomicBool::new(false),
+            mailbox: OnceLock::new(),
+            waker: OnceLock::new(),
+            readonly: AtomicBool::new(false),
+            no_evict: AtomicBool::new(false),
+            no_touch: AtomicBool::new(false),
+            query_bytes: AtomicU64::new(0),
+            output_bytes: AtomicU64::new(0),
+            names: Mutex::default(),
+            user: Mutex::default(),
+            last_command: Mutex::new(None),
+            data_used_at_ms: AtomicU64::new(0),
+            in_turn: AtomicBool::new(false),
+            ticket: Mutex::new(None),
+            stream,
+        });
+        self.by_id.lock().insert(id, client.clone());
+        self.count.fetch_add(1, Ordering::Relaxed);
+        client
+    }
+
+    /// Removes a connection.
+    pub fn remove(&self, id: u64) {
+        if self.by_id.lock().remove(&id).is_some() {
+            self.count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Number of connected clients.
+    pub fn len(&self) -> usize {
+        usize::try_from(self.count.load(Ordering::Relaxed)).unwrap_or(usize::MAX)
+    }
+
+    /// The client with this id.
+    pub fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.by_id.lock().get(&id).cloned()
+    }
+
+    /// All clients, oldest first.
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.by_id.lock().values().cloned().collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! MONITOR: sends a line for every command of this node's clients.
+//!
+//! Without monitors, a command costs one check of a counter. Administrative commands are left out,
+//! and passwords with them.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use keyspace::Args;
+use parking_lot::Mutex;
+
+use super::{Client, Message};
+
+/// The clients that monitor.
+#[derive(Default)]
+pub struct Monitors {
+    count: AtomicUsize,
+    clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+}
+
+impl Monitors {
+    /// Whether there is any.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.count.load(Ordering::Relaxed) > 0
+    }
+
+    /// MONITOR; the client has a mailbox.
+    pub fn add(&self, client: &Arc<Client>) {
+        client.monitors.store(true, Ordering::Relaxed);
+        let mut clients = self.clients.lock();
+        clients.insert(client.id, client.clone());
+        self.count.store(clients.len(), Ordering::Relaxed);
+    }
+
+    /// Removes a client that sent RESET or disconnected.
+    pub fn remove(&self, client: &Client) {
+        if client.monitors.swap(false, Ordering::Relaxed) {
+            let mut clients = self.clients.lock();
+            clients.remove(&client.id);
+            self.count.store(clients.len(), Ordering::Relaxed);
+        }
+    }
+
+    /// Sends a command to the monitors; `from`: the client's address, or `lua`.
+    pub fn send(&self, db: u8, from: &dyn std::fmt::Display, args: Args<'_>) {
+        // A clock before 1970 reads as 1970.
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut line = format!("{}.{:06} [{db} {from}]", now.as_secs(), now.subsec_micros());
+        for arg in args {
+            line.push(' ');
+            quote(arg, &mut line);
+        }
+        let message = Message::line(line);
+        self.clients.lock().values().for_each(|client| client.send(&message));
+    }
+}
+
+/// Appends bytes in double quotes, escaped as in Redis.
+fn quote(bytes: &[u8], line: &mut String) {
+    line.push('"');
+    for byte in bytes {
+        match byte {
+            b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
+            b'\n' => line.push_str("\\n"),
+            b'\r' => line.push_str("\\r"),
+            b'\t' => line.push_str("\\t"),
+            7 => line.push_str("\\a"),
+            8 => line.push_str("\\b"),
+            b' '..=b'~' => line.push(char::from(*byte)),
+            // Writing to a String cannot fail.
+            _ => drop(write!(line, "\\x{byte:02x}")),
+        }
+    }
+    line.push('"');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unprintable_bytes_are_escaped() {
+        let mut line = String::new();
+        quote(b"a \"b\"\\\r\n\t\x07\x08\x00\xff", &mut line);
+        assert_eq!(line, r#""a \"b\"\\\r\n\t\a\b\x00\xff""#);
+    }
+}

@@ -1,0 +1,213 @@
+//! A client's socket, with the input that arrived while the connection was waiting for something
+//! else.
+//!
+//! Most clients send a whole pipeline before they read its first reply. If the server did not keep
+//! reading while it cannot write, both sides would wait for each other. So that input is buffered,
+//! up to `client-query-buffer-limit`.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use metrics::stats::count;
+use settings::OutputClass;
+use tls::Socket;
+use tokio::task::{coop, yield_now};
+use tokio::time::{sleep, timeout};
+
+use super::OUTPUT_HIGH_BYTES;
+use crate::clients::Mailbox;
+use crate::node::Node;
+use crate::session::Session;
+
+/// Limit of the input that is buffered while a command of the client waits.
+const BUFFERED_WHILE_BLOCKED_BYTES: usize = 64 * 1024;
+
+/// Buffer space for one read of such input.
+const READ_BYTES: usize = 16 * 1024;
+
+/// Interval of the check whether a client with unread input has disconnected.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a connection ends.
+pub enum End {
+    /// The client closed it or asked for it, or got an error for breaking the protocol.
+    Closed,
+    /// The socket failed.
+    Socket,
+}
+
+impl From<io::Error> for End {
+    fn from(_: io::Error) -> End {
+        End::Socket
+    }
+}
+
+/// See the module's documentation.
+pub struct ClientStream {
+    socket: Socket,
+    /// Buffered input, which comes before what the socket has.
+    buffered: BytesMut,
+}
+
+impl ClientStream {
+    /// For a socket of which nothing was read.
+    pub fn new(socket: Socket) -> ClientStream {
+        ClientStream { socket, buffered: BytesMut::new() }
+    }
+
+    /// Called before a read: a client with much buffered input yields to the others of its thread.
+    pub async fn yield_if_buffered(&self) {
+        if !self.buffered.is_empty() {
+            yield_now().await;
+        }
+    }
+
+    /// Waits until a read may return something.
+    pub async fn readable(&self) -> io::Result<()> {
+        match self.buffered.is_empty() {
+            true => self.socket.readable().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Appends input, as far as there is room. 0 bytes: the end of the stream. `WouldBlock`: there
+    /// is no input.
+    pub fn try_read_buf(&mut self, input: &mut BytesMut) -> io::Result<usize> {
+        if self.buffered.is_empty() {
+            return self.socket.try_read_buf(input);
+        }
+        let bytes = self.buffered.len().min(input.capacity() - input.len());
+        input.extend_from_slice(&self.buffered[..bytes]);
+        self.buffered.advance(bytes);
+        if self.buffered.is_empty() {
+            self.buffered = BytesMut::new();
+        }
+        Ok(bytes)
+    }
+
+    /// Writes all of `out`. Waits for a client that does not read, which is the back-pressure on
+    /// it, until the time of its output limit has passed.
+    pub async fn write(
+        &mut self,
+        out: &mut BytesMut,
+        node: &Node,
+        session: &Session,
+    ) -> Result<(), End> {
+        let written = out.len() as u64;
+        while !out.is_empty() || self.socket.has_unsent_bytes() {
+            match self.socket.try_write(out) {
+                Ok(bytes) => out.advance(bytes),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.writable(node, session).await?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        out.clear();
+        count(&node.metrics.stats.output_bytes, written);
+        count(&node.metrics.stats.replies, u64::from(written > 0));
+        Ok(())
+    }
+
+    /// Waits until the client can receive more. Buffers its input meanwhile.
+    async fn writable(&mut self, node: &Node, session: &Session) -> Result<(), End> {
+        let settings = &node.config.settings;
+        let limit = settings.output_limit(OutputClass::Normal);
+        let write_timeout = match limit.soft_bytes == 0 || limit.soft_seconds == 0 {
+            true => Duration::MAX,
+            false => Duration::from_secs(limit.soft_seconds),
+        };
+        // Buffers nothing for a client that has not logged in.
+        let is_logged_in = session.authenticated || node.acl.users().default.is_open();
+        let buffered_max = if is_logged_in { settings.query_buffer_bytes_max() } else { 0 };
+        let ClientStream { socket, buffered } = self;
+        let mut writable = std::pin::pin!(timeout(write_timeout, socket.writable()));
+        let mut has_ended = false;
+        loop {
+            let reads = !has_ended && (buffered.len() as u64) < buffered_max;
+            tokio::select! {
+                biased;
+                writable = &mut writable => {
+                    let written_in_time = writable.map_err(|_| {
+                        count(&node.metrics.stats.closed_at_output_limit, 1);
+                        End::Closed
+                    });
+                    return Ok(written_in_time??);
+                }
+                readable = socket.readable(), if reads => readable?,
+            }
+            has_ended = buffer_input(socket, buffered)?;
+        }
+    }
+
+    /// Writes `out` to a server that follows by PSYNC, which may read nothing while it loads its copy of the data.
+    /// Returns after a second at the latest, and whether everything was written.
+    pub async fn write_some(&mut self, out: &mut BytesMut, node: &Node) -> io::Result<bool> {
+        let mut is_over = std::pin::pin!(sleep(CHECK_INTERVAL));
+        while !out.is_empty() || self.socket.has_unsent_bytes() {
+            match self.socket.try_write(out) {
+                Ok(bytes) => {
+                    out.advance(bytes);
+                    count(&node.metrics.stats.output_bytes, bytes as u64);
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => tokio::select! {
+                    writable = self.socket.writable() => writable?,
+                    () = &mut is_over => return Ok(false),
+                },
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes some of the messages that wait for a subscriber. If there are more, its mailbox wakes
+    /// the connection again.
+    pub async fn deliver(
+        &mut self,
+        mailbox: &Mailbox,
+        out: &mut BytesMut,
+        node: &Node,
+        session: &Session,
+    ) -> Result<(), End> {
+        mailbox.take(out, OUTPUT_HIGH_BYTES);
+        self.write(out, node, session).await?;
+        // Messages may arrive as fast as they are written, and other connections need a turn too.
+        coop::consume_budget().await;
+        Ok(())
+    }
+
+    /// Resolves when the client has disconnected. Leaves its input in the socket.
+    pub async fn closed(&self) {
+        while !self.socket.is_left().await {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Resolves when the client has disconnected. The end of the stream comes after its input, so
+    /// the input is buffered, up to a limit.
+    pub async fn disconnected(&mut self) {
+        let ClientStream { socket, buffered } = self;
+        while buffered.len() < BUFFERED_WHILE_BLOCKED_BYTES {
+            if socket.readable().await.is_err() || buffer_input(socket, buffered).unwrap_or(true) {
+                return;
+            }
+        }
+        self.closed().await;
+    }
+
+    /// Closes the stream cleanly, as far as that works without waiting.
+    pub fn close(&mut self) {
+        self.socket.close();
+    }
+}
+
+/// Buffers the input that has arrived. Returns whether the stream has ended.
+fn buffer_input(socket: &Socket, buffered: &mut BytesMut) -> io::Result<bool> {
+    buffered.reserve(READ_BYTES);
+    match socket.try_read_buf(buffered) {
+        Ok(bytes) => Ok(bytes == 0),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+        Err(error) => Err(error),
+    }
+}

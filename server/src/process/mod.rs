@@ -1,0 +1,14 @@
+//! The process around a node: its allocator, log, signals, background tasks, and how it starts and restarts.
+//!
+//! Knows nothing of clients or data.
+
+pub mod allocator;
+pub mod daemon;
+pub mod log;
+pub mod restart;
+mod signals;
+pub mod systemd;
+mod tasks;
+
+pub use self::signals::Signals;
+pub use self::tasks::Tasks;

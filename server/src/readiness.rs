@@ -1,0 +1,106 @@
+//! Readiness: whether this node serves up-to-date data now.
+//!
+//! A running process is not enough: a replica that is restarting has old data, and a partitioned
+//! one cannot know whether its data is current. Kubernetes uses the answer to route clients, and to
+//! decide when a rolling update may stop the next replica.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raft::Group;
+
+use crate::node::Node;
+
+/// Committed entries that a ready follower may still have to apply: a few milliseconds' worth at
+/// full load.
+const LAG_MAX: u64 = 1_000;
+/// How long a quorum may take to confirm the leader; an election fits in.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a node is not ready, as the rest of a sentence about it.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum NotReady {
+    #[error("has a disk that hangs")]
+    DiskHangs,
+    #[error("is starting")]
+    Starting,
+    #[error("is stopping")]
+    Stopping,
+    #[error("is not in the cluster")]
+    Removed,
+    #[error("lacks data that it once acknowledged, and is copying it from its group's leader")]
+    Refilling,
+    #[error("is the leader, but cannot serve reads: {0}")]
+    CannotRead(String),
+    #[error("is the leader, but no quorum answers")]
+    NoQuorum,
+    #[error("receives no heartbeats from a leader")]
+    NoLeader,
+    #[error("is {0} entries behind")]
+    Behind(u64),
+}
+
+/// Whether the node is ready.
+pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
+    if node.shard.group().disk_hangs() {
+        return Err(NotReady::DiskHangs);
+    }
+    if !node.is_open.load(Ordering::Relaxed) {
+        return Err(NotReady::Starting);
+    }
+    if node.drain.has_begun() {
+        return Err(NotReady::Stopping);
+    }
+    if node.router.is_clustered() && !node.router.is_in_cluster() {
+        return Err(NotReady::Removed);
+    }
+    if !node.shard.group().is_filled() {
+        return Err(NotReady::Refilling);
+    }
+    let is_led = has_working_leader(node.shard.group());
+    if node.shard.group().leads() {
+        if is_led {
+            return Ok(());
+        }
+        return match tokio::time::timeout(BARRIER_TIMEOUT, node.shard.group().read_barrier()).await
+        {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(error)) => Err(NotReady::CannotRead(error.to_string())),
+            Err(_) => Err(NotReady::NoQuorum),
+        };
+    }
+    check_follower(is_led, node.shard.group().lag())
+}
+
+/// Whether the group has a working leader: this node with a valid lease, or another node whose
+/// heartbeats arrive. A leader's id alone proves nothing: it stays known after the quorum or the
+/// leader is lost.
+pub(crate) fn has_working_leader(group: &Group) -> bool {
+    match group.leads() {
+        true => group.lease_valid(),
+        false => group.leader().is_some() && group.hears_leader(),
+    }
+}
+
+fn check_follower(hears_leader: bool, lag: u64) -> Result<(), NotReady> {
+    if !hears_leader {
+        return Err(NotReady::NoLeader);
+    }
+    if lag > LAG_MAX {
+        return Err(NotReady::Behind(lag));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NotReady, check_follower};
+
+    #[test]
+    fn a_follower_is_ready_with_a_leader_and_little_lag() {
+        assert_eq!(check_follower(true, 0), Ok(()));
+        assert_eq!(check_follower(true, 500), Ok(()));
+        assert_eq!(check_follower(true, 4_900), Err(NotReady::Behind(4_900)));
+        assert_eq!(check_follower(false, 0), Err(NotReady::NoLeader));
+    }
+}

@@ -1,0 +1,206 @@
+//! Takes a node out of service on shutdown, without errors for its clients.
+//!
+//! The node hands leadership to a replica that has caught up. From then on, it redirects its
+//! clients to the new leader (`MOVED`), or forwards their commands if they cannot be redirected. It
+//! refuses new clients: as a follower at once, as a leader after the other nodes have had time to
+//! learn of its successor. It closes clients that have become idle and, at the end of
+//! `shutdown-timeout`, all others. The groups stop last, so that the node votes and acknowledges
+//! until then.
+//!
+//! Invariant: a client whose command was read gets its reply before it is closed, unless the
+//! timeout has passed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::unix_ms;
+use cluster::admin::proto::StatusRequest;
+use cluster::admin::proto::admin_client::AdminClient;
+use raft::{Group, NodeId};
+use settings::Redirect;
+use shard::Ending;
+use tokio::time::Instant;
+
+use crate::node::Node;
+
+/// Interval of the checks which clients remain.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A client that has sent no data command for this long, and could know of the new leader, counts
+/// as idle. This is long compared with a busy client's pause between two commands. Some clients
+/// learn of a new leader only from a redirection, and report a closed connection as an error.
+const IDLE_MS: u64 = 2_000;
+
+/// How long a node stays and accepts clients after it handed over leadership. The nodes that send
+/// commands and clients to it learn of the new leader within a round trip, but may be busy.
+const STAY_MIN: Duration = Duration::from_millis(500);
+
+/// Attempts to hand over leadership. Each successor is asked first, so a second attempt is seldom
+/// needed.
+const HANDOVERS_MAX: usize = 4;
+
+/// Longest wait for a replica's reply whether it can lead.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Longest wait for a successor to take over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for writing the last replies. A write may wait for a slow disk, but clients that keep
+/// sending commands must not delay the shutdown.
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a shard that was removed stays for a backup, which notices that within a second and needs its last entries.
+const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
+
+/// Drains the node. Afterwards, its groups have stopped and the process can exit.
+pub async fn run(node: &Arc<Node>) {
+    let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
+    if node.router.is_clustered()
+        && !node.router.is_in_cluster()
+        && node.shard.group().is_archived()
+    {
+        tokio::time::sleep(LAST_ENTRIES_WAIT.min(deadline - Instant::now())).await;
+    }
+    node.drain.begin();
+    node.router.groups().for_each(Group::abstain);
+    let stay_min = if node.router.is_clustered() && node.shard.group().leads() {
+        STAY_MIN
+    } else {
+        Duration::ZERO
+    };
+    hand_over_all(node, deadline).await;
+    let leave_at = (Instant::now() + stay_min).min(deadline);
+    let begun_ms = unix_ms();
+    loop {
+        // Leadership may have come back from a replica that is also shutting down.
+        hand_over_all(node, deadline).await;
+        redirect_blocked_clients(node);
+        close_idle_clients(node, begun_ms);
+        let now = Instant::now();
+        if now >= leave_at {
+            node.drain.refuse_clients();
+        }
+        let has_no_clients = node.clients.len() == 0 && now >= leave_at;
+        if has_no_clients || now >= deadline || has_no_successor(node) {
+            break;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    node.drain.refuse_clients();
+    close_all_clients(node).await;
+    shut_down(node).await;
+}
+
+/// Whether the node still leads a shard of the cluster. Then no other replica can take over, and
+/// staying would only keep clients waiting. A shard that was removed from the cluster does not
+/// count.
+fn has_no_successor(node: &Node) -> bool {
+    node.shard.group().leads() && node.router.is_in_cluster()
+}
+
+/// Stops the node's groups.
+pub async fn shut_down(node: &Node) {
+    for group in node.router.groups() {
+        group.shutdown().await;
+    }
+}
+
+async fn hand_over_all(node: &Node, deadline: Instant) {
+    for group in node.router.groups() {
+        hand_over(node, group, deadline).await;
+    }
+}
+
+/// Hands leadership to the replica with the longest log among those that are ready.
+async fn hand_over(node: &Node, group: &Group, deadline: Instant) {
+    for _ in 0..HANDOVERS_MAX {
+        if !group.leads() || Instant::now() >= deadline {
+            return;
+        }
+        let Some(successor) = successor(node, group).await else { return };
+        let group_id = group.id();
+        match tokio::time::timeout(HANDOVER_TIMEOUT, group.transfer_leader(successor)).await {
+            Ok(Ok(())) => {
+                tracing::info!(group_id, to = successor, "leadership was handed over");
+                return;
+            }
+            Ok(Err(why)) => tracing::warn!(group_id, "leadership was not handed over yet: {why}"),
+            Err(_) => {
+                tracing::warn!(group_id, to = successor, "the new leader did not take over in time")
+            }
+        }
+    }
+}
+
+/// The replica to hand over to: among those that report to be ready, the one with the longest log.
+async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
+    let status = group.status();
+    let voters = status.matched.into_iter().filter(|(id, _)| status.voters.contains(id));
+    let others = voters.filter(|(id, _)| *id != node.router.node_id());
+    let asked = others.map(|(id, matched)| async move { (is_ready(node, id).await, matched, id) });
+    let answers = futures::future::join_all(asked).await;
+    let ready = answers.into_iter().filter(|(ready, ..)| *ready);
+    ready.max_by_key(|(_, matched, _)| *matched).map(|(_, _, id)| id)
+}
+
+async fn is_ready(node: &Node, other: NodeId) -> bool {
+    let Some(channel) = node.router.peers().channel(other) else { return false };
+    let mut admin = AdminClient::new(channel);
+    let answer = tokio::time::timeout(ASK_TIMEOUT, admin.status(StatusRequest {})).await;
+    answer.is_ok_and(|answer| answer.is_ok_and(|answer| answer.get_ref().ready))
+}
+
+/// Ends the waits of blocked clients that can be redirected.
+fn redirect_blocked_clients(node: &Node) {
+    if !redirects_clients(node) {
+        return;
+    }
+    for client in node.clients.all() {
+        if let Some(ticket) = client.blocked_on() {
+            node.router.end_wait(&ticket, Ending::Stopping);
+        }
+    }
+}
+
+/// Whether clients are redirected to another node.
+fn redirects_clients(node: &Node) -> bool {
+    let other = node.shard.group().leader().is_some_and(|leader| leader != node.router.node_id());
+    node.drain.has_begun()
+        && node.router.is_clustered()
+        && other
+        && node.config.settings.redirect() == Redirect::Moved
+}
+
+/// Closes the clients that are idle. Blocked ones that cannot be redirected are idle too: they can wait
+/// at another node.
+fn close_idle_clients(node: &Node, begun_ms: u64) {
+    let since_ms = unix_ms().saturating_sub(IDLE_MS);
+    // Without another leader, they may be waiting for this node.
+    if since_ms < begun_ms || has_no_successor(node) {
+        return;
+    }
+    let forwards = node.config.settings.redirect() == Redirect::Forward;
+    for client in node.clients.all() {
+        match client.blocked_on().filter(|_| forwards) {
+            Some(ticket) => node.router.end_wait(&ticket, Ending::Stopping),
+            None if client.is_idle_since(since_ms) => client.close_after_replies(),
+            None => {}
+        }
+    }
+}
+
+/// Ends all waits and closes all clients.
+async fn close_all_clients(node: &Node) {
+    node.shard.stop_blocking();
+    let clients = node.clients.all();
+    for client in &clients {
+        if let Some(ticket) = client.blocked_on() {
+            node.router.end_wait(&ticket, Ending::Stopping);
+        }
+    }
+    let deadline = Instant::now() + LAST_REPLIES_TIMEOUT;
+    while clients.iter().any(|client| client.is_in_turn()) && Instant::now() < deadline {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    clients.iter().for_each(|client| client.kill());
+}

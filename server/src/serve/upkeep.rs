@@ -1,0 +1,140 @@
+//! The server's periodic tasks. Those of the shard and of the cluster are started by the router.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::unix_ms;
+use metrics::stats::Stats;
+use tls::Credentials;
+use tokio::task::spawn_blocking;
+use tokio::time::interval;
+
+use crate::node::history::{self, PendingWrite, Record};
+use crate::node::{Node, Throughput};
+use crate::{sentinel, shared_config};
+
+/// Starts the tasks that every node needs.
+pub(super) fn start(node: &Arc<Node>) {
+    let joins = node.config.cluster.iter().flat_map(|cluster| &cluster.join);
+    let contacts = joins.map(|contact| contact.node_id).collect();
+    node.router.start_upkeep(node.config.topology(node.bound), contacts, node.tasks.supervisor());
+    if node.router.is_clustered() {
+        node.tasks.spawn(shared_config::follow(node.clone()));
+        node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));
+        node.tasks.spawn(sentinel::announce(node.clone()));
+    }
+    node.tasks.spawn(close_idle(node.clone()));
+    if let Some(credentials) = &node.config.tls {
+        node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));
+    }
+    node.tasks.spawn(sample_throughput(node.clone()));
+}
+
+/// Starts the tasks that only feed the dashboard. The simulation runs without them.
+pub(super) fn start_for_dashboard(node: &Arc<Node>) {
+    node.tasks.spawn(count_small_store(node.clone()));
+    node.tasks.spawn(record_history(node.clone()));
+}
+
+/// Closes clients that have been idle for longer than the setting `timeout`.
+async fn close_idle(node: Arc<Node>) {
+    let mut ticks = interval(Duration::from_secs(1));
+    loop {
+        ticks.tick().await;
+        let seconds = node.config.settings.timeout_seconds();
+        if seconds == 0 {
+            continue;
+        }
+        let now_ms = unix_ms();
+        for client in node.clients.all() {
+            if client.is_in_turn() || client.monitors.load(Ordering::Relaxed) {
+                // A client whose request is being served is not idle: its idle time starts after
+                // the reply.
+                client.last_active_ms.store(now_ms, Ordering::Relaxed);
+                continue;
+            }
+            let idle_ms = now_ms.saturating_sub(client.last_active_ms.load(Ordering::Relaxed));
+            // Blocked clients and subscribers are expected to send nothing.
+            let expected = client.is_blocked() || client.listens();
+            if idle_ms > seconds.saturating_mul(1000) && !expected {
+                client.close_after_replies();
+            }
+        }
+    }
+}
+
+/// Measures the throughput every second.
+async fn sample_throughput(node: Arc<Node>) {
+    let mut ticks = interval(Duration::from_secs(1));
+    let mut before = [0; 3];
+    loop {
+        ticks.tick().await;
+        node.saved();
+        node.metrics.tick();
+        let Stats { commands, input_bytes, output_bytes, .. } = &node.metrics.stats;
+        let now = [commands, input_bytes, output_bytes].map(|n| n.load(Ordering::Relaxed));
+        let Throughput { commands, input_bytes, output_bytes } = &node.throughput;
+        for ((throughput, now), before) in
+            [commands, input_bytes, output_bytes].into_iter().zip(now).zip(&mut before)
+        {
+            // Less than before: the counters were reset.
+            throughput.store(now.checked_sub(*before).unwrap_or(now), Ordering::Relaxed);
+            *before = now;
+        }
+    }
+}
+
+/// Counts the keys of a small store by type every ten seconds. A larger one is counted by its checkpoints, of which a
+/// small one has few.
+async fn count_small_store(node: Arc<Node>) {
+    /// Takes some ten milliseconds.
+    const KEYS_MAX: usize = 100_000;
+    let mut ticks = interval(Duration::from_secs(10));
+    loop {
+        ticks.tick().await;
+        let keyspace = node.shard.keyspace().clone();
+        let keys: usize = (0..keyspace.databases()).map(|db| keyspace.len(db)).sum();
+        if keys <= KEYS_MAX {
+            spawn_blocking(move || keyspace.take_census()).await.expect("a panic ends the process");
+        }
+    }
+}
+
+/// Records the node's history. Without its files, it is kept in memory.
+async fn record_history(node: Arc<Node>) {
+    let opening = node.clone();
+    let opened = spawn_blocking(move || opening.history.open(&opening.config.data_dir));
+    if let Err(error) = opened.await.expect("a panic ends the process") {
+        tracing::warn!("cannot keep the history for the dashboard: {error}");
+    }
+    let mut ticks = interval(history::INTERVAL);
+    // The first tick is at once, when nothing was measured yet.
+    ticks.tick().await;
+    let mut is_writable = true;
+    loop {
+        ticks.tick().await;
+        let writes = node.history.add(measure(&node));
+        // Waits for a slow disk, so that writes never queue up.
+        let written = spawn_blocking(|| writes.into_iter().try_for_each(PendingWrite::write));
+        let written = written.await.expect("a panic ends the process");
+        if let Err(error) = &written
+            && is_writable
+        {
+            tracing::warn!("cannot write the history for the dashboard: {error}");
+        }
+        is_writable = written.is_ok();
+    }
+}
+
+fn measure(node: &Node) -> Record {
+    let recent = node.metrics.recent();
+    Record {
+        at_ms: unix_ms(),
+        memory_bytes: node.shard.keyspace().memory_bytes() as u64,
+        commands_per_second: recent.rate as f32,
+        p99_us: recent.times.percentile(99.0) as f32 / 1_000.0,
+        clients: u32::try_from(node.clients.len()).unwrap_or(u32::MAX),
+        leads: node.shard.group().leads(),
+    }
+}

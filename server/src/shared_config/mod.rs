@@ -1,0 +1,52 @@
+//! The users and the settings that belong to the whole cluster: changes them through the meta group, and applies what
+//! the meta group sends. A standalone node keeps its users in a file.
+
+mod acknowledge;
+pub mod settings;
+mod users;
+
+use std::sync::Arc;
+
+use resp::Reply;
+
+pub use self::users::{change_users, sync_before_serving};
+use crate::node::Node;
+
+/// Why users or settings were not changed. Its text is that of the error reply.
+#[derive(Debug, thiserror::Error)]
+pub enum UpdateError {
+    /// Nothing has changed.
+    #[error("ERR {0}")]
+    Refused(String),
+    /// The change may have been made: the client has to check, or to repeat it.
+    #[error("UNKNOWN {0}")]
+    Unknown(String),
+}
+
+impl UpdateError {
+    /// A refusal for this reason.
+    pub fn refused(why: impl ToString) -> UpdateError {
+        UpdateError::Refused(why.to_string())
+    }
+}
+
+impl From<UpdateError> for Reply<'static> {
+    fn from(error: UpdateError) -> Reply<'static> {
+        Reply::Error(error.to_string().into())
+    }
+}
+
+/// Applies the users and settings that the meta group sends.
+pub async fn follow(node: Arc<Node>) {
+    let mut changes = node.router.meta().topology.changes();
+    loop {
+        let topology = changes.borrow_and_update().clone();
+        if node.router.meta().topology.is_confirmed() {
+            settings::apply(&node, &topology);
+            node.acl.applied_epoch.send_replace(topology.epoch());
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
