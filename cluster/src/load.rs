@@ -9,8 +9,8 @@
 
 use crate::ring::{SlotMap, WEIGHT_MAX, Weighted};
 
-/// The busiest shard's load that the search aims for, as a multiple of the mean. The ring gives a shard up to 1.05 times
-/// its share of slots, so even load on all slots comes near this.
+/// The busiest shard's load that the search aims for, as a multiple of the mean. The ring gives a shard up to 1.05
+/// times its share of slots, so even load on all slots comes near this.
 pub const BUSIEST_WANTED: f64 = 1.06;
 
 /// The mean of the weights that are chosen: fine enough for steps of a few slots.

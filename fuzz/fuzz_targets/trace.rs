@@ -17,7 +17,7 @@ mod http2;
 mod target;
 #[path = "../../ebpf/src/tcp/mod.rs"]
 mod tcp;
-#[path = "../../ebpf/src/wire.rs"]
+#[path = "../../ebpf/src/wire/mod.rs"]
 mod wire;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| target::run(input));

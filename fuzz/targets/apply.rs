@@ -336,8 +336,8 @@ fn build_entry(mut input: &[u8]) -> Vec<u8> {
     writer.finish(Origin { boot: 1, batch: 1 }, CLOCK).to_vec()
 }
 
-/// The same for an input after [`MULTIPLYING`]. Two bytes select a command, and the third is the number of its arguments,
-/// each of which may stand for many.
+/// The same for an input after [`MULTIPLYING`]. Two bytes select a command, and the third is the number of its
+/// arguments, each of which may stand for many.
 fn build_multiplying_entry(mut input: &[u8]) -> Vec<u8> {
     let mut writer = EntryWriter::default();
     for _ in 0..MULTIPLYING_COMMANDS_MAX {

@@ -1,7 +1,7 @@
 //! What one command may cost beyond the size of its arguments and of the data that it names. Decision 0035.
 //!
-//! Redis executes a command and then replicates it, so one that exhausts the memory ends one process once. Here it is in
-//! the log first, and would end every replica at every start. So a handler whose output or work *multiplies*, by a
+//! Redis executes a command and then replicates it, so one that exhausts the memory ends one process once. Here it is
+//! in the log first, and would end every replica at every start. So a handler whose output or work *multiplies*, by a
 //! repeated argument, a pattern, a count or a depth, spends that from its [`Budget`] first, and fails if it cannot.
 //!
 //! Invariants:
@@ -9,7 +9,8 @@
 //! - What it spends follows from its arguments and the content of its keys, never from capacities, sizes of types or
 //!   clocks. Every replica and every later version has to refuse the same commands, so the constants here and the
 //!   charges of writes are a format, of feature level 3.
-//! - Writes that have run before are repeated without a budget: those of earlier levels, the effects of scripts, those of
+//! - Writes that have run before are repeated without a budget: those of earlier levels, the effects of scripts, those
+//!   of
 //!   a slot that moves, and imported ones.
 
 use std::cell::Cell;
@@ -155,8 +156,8 @@ impl Allowance {
     pub(crate) const EACH_ALONE: Allowance =
         Allowance { work_left: u64::MAX - 1, ..Allowance::UNLIMITED };
 
-    /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only far
-    /// beyond that.
+    /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only
+    /// far beyond that.
     pub(crate) fn of_draft(room_bytes: Option<i64>) -> Allowance {
         let growth_max = room_bytes.map(|room| room.saturating_add(BYTES_MAX as i64));
         Allowance { growth_max, ..Allowance::EACH_ALONE }
@@ -194,8 +195,9 @@ impl Allowance {
         self.has_grown
     }
 
-    /// Whether a command that expands may begin. Redis refuses no command in the middle of a transaction, and no consumer
-    /// of a stream. These have a reserve: they are refused only where the alternative may be the end of the process.
+    /// Whether a command that expands may begin. Redis refuses no command in the middle of a transaction, and no
+    /// consumer of a stream. These have a reserve: they are refused only where the alternative may be the end of the
+    /// process.
     pub(crate) fn admits_growth(&self, growth: i64, has_reserve: bool) -> bool {
         let reserve = if has_reserve { BYTES_MAX as i64 } else { 0 };
         self.growth_max.is_none_or(|max| growth <= max.saturating_add(reserve))

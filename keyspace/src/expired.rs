@@ -1,8 +1,8 @@
 //! The search for expired keys and fields of hashes, which the leader deletes by a log entry.
 //!
 //! Each slot has a lower bound on its next expiry, so slots in which nothing has expired are
-//! skipped without locking. A *pass* over a slot makes its bound exact. A slot with more keys than one call may check is
-//! passed in parts, and the other slots have their turn between them.
+//! skipped without locking. A *pass* over a slot makes its bound exact. A slot with more keys than one call may check
+//! is passed in parts, and the other slots have their turn between them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -68,8 +68,8 @@ struct Search<'f> {
 
 impl Keyspace {
     /// Finds up to `limit` expired keys and fields, for the leader's expiry cycle. Visits only slots that `may_delete`
-    /// accepts and in which something can have expired, and stops early when it has checked enough keys. Returns whether
-    /// it came round; if not, the next call continues.
+    /// accepts and in which something can have expired, and stops early when it has checked enough keys. Returns
+    /// whether it came round; if not, the next call continues.
     pub fn expired(
         &self,
         now_ms: u64,

@@ -54,8 +54,8 @@ impl Count {
         self.0 < 0
     }
 
-    /// Random elements of a collection of `len` elements, in its order unless they may repeat. `at_all` returns those at
-    /// some indexes. `bytes` returns the length of one, and how much of that the reply has.
+    /// Random elements of a collection of `len` elements, in its order unless they may repeat. `at_all` returns those
+    /// at some indexes. `bytes` returns the length of one, and how much of that the reply has.
     pub(crate) fn sample<T>(
         self,
         view: &View<'_>,

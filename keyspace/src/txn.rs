@@ -70,8 +70,8 @@ impl<'a> Txn<'a> {
         !self.view.budget().is_exceeded()
     }
 
-    /// Counts bytes that a command with [`Flags::EXPANDS`] adds to a collection in place, or frees if they are negative.
-    /// New values and longer strings are counted here.
+    /// Counts bytes that a command with [`Flags::EXPANDS`] adds to a collection in place, or frees if they are
+    /// negative. New values and longer strings are counted here.
     pub(crate) fn grow(&mut self, bytes: impl FnOnce() -> i64) {
         if self.counts_growth {
             self.writer.growth = self.writer.growth.saturating_add(bytes());

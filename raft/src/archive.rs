@@ -152,7 +152,7 @@ impl Replay {
         machine: Arc<dyn Machine>,
         at: Position,
         level: Level,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> StorageResult<Replay> {
         let what = || format!("the checkpoint at entry {}", at.index);
         if level > LEVEL_MAX {
@@ -227,7 +227,7 @@ mod tests {
 
         fn restore(
             &self,
-            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
         ) -> Result<(), Unreadable> {
             for unit in units {
                 self.0.lock().push(format!("unit {}", unit?.0));

@@ -53,7 +53,7 @@ pub trait Machine: Send + Sync + 'static {
     /// Replaces the whole state by these units.
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable>;
 
     /// Called after a successful [`Machine::restore`], with the index of the last entry in the new state.
@@ -95,7 +95,7 @@ pub(crate) mod tests {
 
         fn restore(
             &self,
-            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
         ) -> Result<(), Unreadable> {
             for unit in units {
                 unit?;

@@ -176,8 +176,10 @@ pub(crate) fn run_admin(args: &AdminArgs) -> Result<(), CliError> {
 
 /// The node of a configuration file, followed by the other nodes that the file lists.
 fn node_contacts(file: &Path) -> Result<Contacts, CliError> {
-    let config =
-        Config::load(&ServeArgs { config: Some(file.to_owned()), ..ServeArgs::default() }, crate::commands::catalog())?;
+    let config = Config::load(
+        &ServeArgs { config: Some(file.to_owned()), ..ServeArgs::default() },
+        crate::commands::catalog(),
+    )?;
     let listen = config.peer_listen.ok_or_else(|| CliError::NoPeerPort(file.to_owned()))?;
     let mut nodes = Vec::new();
     if let Some(cluster) = &config.cluster {

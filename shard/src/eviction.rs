@@ -91,7 +91,8 @@ pub(crate) fn is_full(settings: &Settings, keyspace: &Keyspace, extra_bytes: usi
         && !settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction))
 }
 
-/// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a limit.
+/// How many bytes may be added until the next chance to evict; negative if the data are too large, `None` without a
+/// limit.
 pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
     let limit = i64::try_from(settings.maxmemory_bytes()).ok().filter(|limit| *limit > 0)?;
     match settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction)) {

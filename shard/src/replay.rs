@@ -9,7 +9,7 @@ use cluster::migration::{SlotSet, Step};
 use keyspace::entry::EntryReader;
 use keyspace::slot::SLOTS;
 use keyspace::{Keyspace, RdbTarget, RdbWriter};
-use raft::{ArchivedEntry, Level, Position, StorageError, UnitId};
+use raft::{ArchivedEntry, Level, Position, StorageError, UnitId, Unreadable};
 
 use crate::apply::ShardMachine;
 use crate::slots::{SlotState, Slots};
@@ -35,7 +35,7 @@ impl Replay {
         is_clustered: bool,
         databases: u8,
         (at, level): (Position, Level),
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<Replay, StorageError> {
         let slots = if is_clustered { Slots::clustered() } else { Slots::standalone() };
         // No entry is this process' own, so nobody waits for its replies.

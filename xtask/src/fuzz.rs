@@ -19,8 +19,8 @@ const INPUTS_MIN: u64 = 20;
 const OPTIONS: [&str; 6] =
     ["--sanitizer", "none", "--no-trace-compares", "--codegen-units", "4", "--target-dir"];
 
-/// An input fails beyond these. The longest string has 512 MB and may have as much spare capacity, and `apply` holds it in
-/// three replicas and a checkpoint. It also applies an entry four times, each for up to four seconds, which
+/// An input fails beyond these. The longest string has 512 MB and may have as much spare capacity, and `apply` holds it
+/// in three replicas and a checkpoint. It also applies an entry four times, each for up to four seconds, which
 /// instrumentation makes about three times as long.
 const LIMITS: [&str; 3] = ["-malloc_limit_mb=1100", "-rss_limit_mb=3072", "-timeout=50"];
 

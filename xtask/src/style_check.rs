@@ -1,10 +1,13 @@
-//! Checks the rules of STYLE.md that a program can check: file lengths, leftover markers, and paths
+//! Checks the rules of STYLE.md that a program can check: file lengths, widths, leftover markers, and paths
 //! of the developer's machine.
 
 use crate::shell::{TaskResult, command, output, root};
 
 /// Maximum number of lines in a file (STYLE.md rule 6), not counting `mod tests`.
 const FILE_LINES_MAX: usize = 800;
+
+/// Maximum width of a comment (STYLE.md rule 6). rustfmt wraps only code.
+const COMMENT_COLUMNS_MAX: usize = 120;
 
 /// Markers of unfinished work. Split in two, so that this file does not match.
 const LEFTOVER_MARKERS: [(&str, &str); 6] = [
@@ -42,6 +45,13 @@ pub(crate) fn check() -> TaskResult {
             let at = format!("{file}:{}", number + 1);
             if line.contains(&here) {
                 wrong.push(format!("{at}: contains a path of this machine"));
+            }
+            if code
+                && file.ends_with(".rs")
+                && line.trim_start().starts_with("//")
+                && line.chars().count() > COMMENT_COLUMNS_MAX
+            {
+                wrong.push(format!("{at}: a comment is wider than {COMMENT_COLUMNS_MAX} columns"));
             }
             if code {
                 let found = LEFTOVER_MARKERS.map(|(a, b)| format!("{a}{b}"));

@@ -81,8 +81,8 @@ impl Flags {
     pub const RUNS_COMMAND: Flags = Flags(1 << 33);
     /// Not in Redis: also accesses the replies that ONCE keeps in the slots of its keys, and what is beside them.
     pub const KEPT_REPLIES: Flags = Flags(1 << 34);
-    /// Not in Redis: may store far more than its arguments (SETRANGE, COPY, SUNIONSTORE), so apply counts what it adds and
-    /// refuses it at `maxmemory`. Which commands have it is part of feature level 3.
+    /// Not in Redis: may store far more than its arguments (SETRANGE, COPY, SUNIONSTORE), so apply counts what it adds
+    /// and refuses it at `maxmemory`. Which commands have it is part of feature level 3.
     pub const EXPANDS: Flags = Flags(1 << 35);
 
     /// The union of both.

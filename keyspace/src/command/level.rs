@@ -45,8 +45,8 @@ pub(crate) const fn with_option(has_new_option: bool) -> Level {
     if has_new_option { REDIS_8 } else { 0 }
 }
 
-/// Whether replies that Redis has changed since 7.0 are those of 8.2. Older nodes answer as 7.0, and some replies follow
-/// from state that all replicas must have alike.
+/// Whether replies that Redis has changed since 7.0 are those of 8.2. Older nodes answer as 7.0, and some replies
+/// follow from state that all replicas must have alike.
 pub(crate) const fn answers_as_redis_8(level: Level) -> bool {
     level >= REDIS_8
 }

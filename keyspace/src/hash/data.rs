@@ -5,11 +5,11 @@
 //! the changes: it is the order of insertion, except that in a hash table the last field moves to
 //! the place of one that is removed.
 //!
-//! A hash with fields that expire has a form of its own ([`Timed`]), in each of the two encodings. Changes take the time,
-//! and see only fields that have not expired.
+//! A hash with fields that expire has a form of its own ([`Timed`]), in each of the two encodings. Changes take the
+//! time, and see only fields that have not expired.
 //!
-//! A short listpack is embedded in its key's allocation (`packed.rs`), and is a `Hash` only while it is changed. Readers
-//! see both through [`HashRef`].
+//! A short listpack is embedded in its key's allocation (`packed.rs`), and is a `Hash` only while it is changed.
+//! Readers see both through [`HashRef`].
 
 use super::timed::Timed;
 use super::view::{HashRef, pair};

@@ -77,8 +77,8 @@ fn count_unchanged(sketch: Sketch<'_>, elements: &[&[u8]]) -> Result<usize, Corr
 /// Up to this many elements, clearing a table of registers takes longer than the searches that it saves. Chosen by eye.
 const FEW_ELEMENTS_MAX: usize = 64;
 
-/// The updates of the elements, with their indexes. Of many elements it leaves out those that cannot raise their register
-/// after an earlier one, since each takes a search in a sparse HyperLogLog.
+/// The updates of the elements, with their indexes. Of many elements it leaves out those that cannot raise their
+/// register after an earlier one, since each takes a search in a sparse HyperLogLog.
 fn updates(elements: &[&[u8]]) -> impl Iterator<Item = (usize, RegisterUpdate)> {
     let mut ranks = vec![0; if elements.len() > FEW_ELEMENTS_MAX { REGISTERS } else { 0 }];
     let updates = elements.iter().map(|element| register_update(element)).enumerate();

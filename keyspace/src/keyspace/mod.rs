@@ -413,8 +413,8 @@ impl Keyspace {
     }
 
     /// The bytes that commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) have added under a limit. Unlike
-    /// the memory, this is the same on all replicas, so a leader gives its entries a limit for it. Only differences have
-    /// a meaning.
+    /// the memory, this is the same on all replicas, so a leader gives its entries a limit for it. Only differences
+    /// have a meaning.
     pub fn growth(&self) -> i64 {
         self.writer.lock().growth
     }

@@ -1,12 +1,12 @@
 //! Sets the log's time back after clocks were corrected. Decision 0034.
 //!
 //! The time of a keyspace is the latest of its entries, so that no expired key returns. One entry from a clock that was
-//! ahead would stop it until the real time has caught up. So from feature level 3 on, an entry that is far behind sets it
-//! back, after everything that has expired was deleted.
+//! ahead would stop it until the real time has caught up. So from feature level 3 on, an entry that is far behind sets
+//! it back, after everything that has expired was deleted.
 //!
-//! It may as well be this entry whose clock is wrong. So the keys keep their times of expiry, with one exception: if the
-//! log had *skipped* about as much time as it now goes back, the wrong clock was the earlier one. Then keys with a short
-//! life keep what was left of it.
+//! It may as well be this entry whose clock is wrong. So the keys keep their times of expiry, with one exception: if
+//! the log had *skipped* about as much time as it now goes back, the wrong clock was the earlier one. Then keys with a
+//! short life keep what was left of it.
 
 use crate::command::{BUDGETS, Level, lookup};
 use crate::expired::expired_len;
@@ -21,7 +21,8 @@ use crate::slot_data::is_live;
 /// time stands still for a moment instead.
 pub const BEHIND_MS_MAX: u64 = 2_000;
 
-/// A step back undoes a skip if it ends in the first such part of it. A shard that was only idle or stopped skips time too.
+/// A step back undoes a skip if it ends in the first such part of it. A shard that was only idle or stopped skips time
+/// too.
 const UNDONE_WITHIN_ONE_IN: u64 = 10;
 
 /// A life is short if it is below this part of the step back. Such a key may be older than the jump, but then it had
@@ -40,7 +41,8 @@ pub(crate) struct TimeJumps {
 }
 
 impl TimeJumps {
-    /// Notes an entry that does not set the time back. Remembers the gap that a corrected clock could end in for longest.
+    /// Notes an entry that does not set the time back. Remembers the gap that a corrected clock could end in for
+    /// longest.
     fn pass(&mut self, last_ms: u64, now_ms: u64) {
         let (from_ms, to_ms) = self.skipped_ms;
         if from_ms == 0 {

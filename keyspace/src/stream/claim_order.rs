@@ -1,5 +1,5 @@
-//! The order in which XREADGROUP ... CLAIM takes over a group's pending entries: those that were released, in that order,
-//! and then the others, those first whose last delivery was longest ago.
+//! The order in which XREADGROUP ... CLAIM takes over a group's pending entries: those that were released, in that
+//! order, and then the others, those first whose last delivery was longest ago.
 //!
 //! It takes as much memory as the pending entries themselves, so a group has it only after a client needed it.
 

@@ -4,8 +4,8 @@
 //! Ids are two varints. Pending entries refer to their consumer by its index among the consumers,
 //! which are sorted by name.
 //!
-//! State that commands since Redis 8.6 make has an extended form, which older versions cannot read. Streams without such
-//! state keep the old one.
+//! State that commands since Redis 8.6 make has an extended form, which older versions cannot read. Streams without
+//! such state keep the old one.
 
 use std::collections::BTreeMap;
 

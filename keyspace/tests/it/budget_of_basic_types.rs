@@ -1,5 +1,5 @@
-//! Commands on strings, hashes, sets, sorted sets and lists whose cost multiplies: each is refused without an effect, or
-//! is cheap.
+//! Commands on strings, hashes, sets, sorted sets and lists whose cost multiplies: each is refused without an effect,
+//! or is cheap.
 //!
 //! A case is commands between semicolons, of which the last is tested. In them, `W*N` is N times the word W, `(V W)*N`
 //! the same for several words, `#N` the words from 0 to N-1, `x:N` a word of N bytes, `V+W` one word of both, and `""`

@@ -246,7 +246,7 @@ pub struct MeasurementsRequest {
 /// Commands count on the node that executed them: the shard's leader, or a replica for READONLY clients.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MeasurementsResponse {
-    /// Commands a second, and their execution time, over the last seconds.
+    /// Commands a second, and how long this node's clients waited for replies, over the last seconds.
     #[prost(double, tag = "1")]
     pub commands_per_second: f64,
     #[prost(double, tag = "2")]

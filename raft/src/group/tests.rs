@@ -37,7 +37,7 @@ impl Machine for Numbers {
 
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable> {
         let mut set = self.set.lock();
         set.clear();
@@ -164,7 +164,7 @@ async fn an_entry_of_a_newer_version_stops_the_replica_without_advice_to_replace
         }
         fn restore(
             &self,
-            _: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+            _: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
         ) -> Result<(), Unreadable> {
             Ok(())
         }

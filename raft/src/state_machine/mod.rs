@@ -322,7 +322,7 @@ fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> StorageR
         unit.map_err(|error| {
             let message = error.to_string();
             corrupt = Some(error);
-            message
+            message.into()
         })
     });
     let restored = machine.restore(&mut units);

@@ -83,7 +83,7 @@ impl Machine for KvMachine {
 
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable> {
         let mut state = self.state.lock();
         *state = State { restores: state.restores + 1, ..State::default() };

@@ -88,7 +88,7 @@ impl Machine for MetaMachine {
 
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable> {
         let mut restored = None;
         for unit in units {

@@ -168,6 +168,10 @@ async fn serve_clients(
         Some(socket) if startup.is_without_tcp => {
             tracing::info!("ready: redis-cli -s {}", socket.path.display())
         }
+        // Nobody can connect to the address of all interfaces.
+        _ if address.ip().is_unspecified() => {
+            tracing::info!("ready: redis-cli -p {}", address.port())
+        }
         _ => tracing::info!("ready: redis-cli -h {} -p {}", address.ip(), address.port()),
     }
     listener::run(node.clone(), listeners, threads).await

@@ -84,7 +84,7 @@ impl Machine for ShardMachine {
 
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable> {
         self.consistency.begin_replacing();
         self.slots.begin_restoring();

@@ -5,9 +5,9 @@
 //! DATA/skipped      the numbers of the entries that the setting `skip-entry` has named
 //! ```
 //!
-//! A process that runs out of memory cannot say why. So it notes each entry from before its start while it applies it, and
-//! the next start names the entry that was not finished. An entry's number is its random seed, which no entry of another
-//! shard has: the setting can be given to a whole cluster, and can stay.
+//! A process that runs out of memory cannot say why. So it notes each entry from before its start while it applies it,
+//! and the next start names the entry that was not finished. An entry's number is its random seed, which no entry of
+//! another shard has: the setting can be given to a whole cluster, and can stay.
 
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -112,7 +112,7 @@ impl Machine for SkippingMachine {
 
     fn restore(
         &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), String>>,
+        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
     ) -> Result<(), Unreadable> {
         self.machine.restore(units)
     }

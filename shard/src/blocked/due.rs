@@ -1,5 +1,5 @@
-//! Blocked commands that may find something although none of their keys has changed: XREADGROUP ... CLAIM, once an entry
-//! has been pending elsewhere for long enough.
+//! Blocked commands that may find something although none of their keys has changed: XREADGROUP ... CLAIM, once an
+//! entry has been pending elsewhere for long enough.
 //!
 //! Their keys become ready then, so that the next entry lists them.
 

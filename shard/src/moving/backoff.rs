@@ -75,7 +75,7 @@ mod tests {
         };
         assert_eq!(held(&backoff), [true, true, false, true]);
         assert!(!backoff.is_delayed(&planned(3, 2), now + DELAY_MIN));
-        assert_eq!(backoff.delay_after(3, 2, &MoveError::Full), DELAY_MIN * 2);
+        assert_eq!(backoff.delay_after(3, 2, &MoveError::Full).as_millis(), 200);
         backoff.reset(3, 2);
         assert_eq!(held(&backoff), [true, false, false, false]);
     }

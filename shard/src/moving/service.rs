@@ -94,7 +94,7 @@ async fn propose(
         Ok(checked) => checked,
         Err(why) => {
             tracing::warn!(node = caller, "refused a step of a move: {why}");
-            return futures::future::ready(Answer::Refused(why)).boxed();
+            return futures::future::ready(Answer::Refused(why.to_string())).boxed();
         }
     };
     if !local.group.leads() {
@@ -119,19 +119,34 @@ async fn propose(
     }
 }
 
+/// Why a target refuses a step. The source gets the text.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum BadStep {
+    #[error("it is for shard {meant}, this is shard {own}")]
+    OtherShard { meant: u32, own: u32 },
+    #[error("it is a step {0}")]
+    Undecodable(String),
+    #[error("{0}")]
+    Invalid(&'static str),
+}
+
 /// Checks that a step is valid for a target. Returns its attempt, and whether the step begins it.
-fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), String> {
+fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), BadStep> {
     if request.shard != shard {
-        return Err(format!("it is for shard {}, this is shard {shard}", request.shard));
+        return Err(BadStep::OtherShard { meant: request.shard, own: shard });
     }
     if !Step::is_step(&request.step) {
-        return Err("it is no step".into());
+        return Err(BadStep::Invalid("it is no step"));
     }
-    let step = Step::decode(&request.step).map_err(|bad| format!("it is a step {bad}"))?;
+    let step = Step::decode(&request.step).map_err(|bad| BadStep::Undecodable(bad.to_string()))?;
     match step {
-        Step::Open { from, .. } if from == shard => Err("a shard gives no slots to itself".into()),
-        Step::Open { slots, .. } if slots.is_empty() => Err("it moves no slots".into()),
-        Step::Import { body, .. } if body.is_empty() => Err("it is an empty chunk".into()),
+        Step::Open { from, .. } if from == shard => {
+            Err(BadStep::Invalid("a shard gives no slots to itself"))
+        }
+        Step::Open { slots, .. } if slots.is_empty() => Err(BadStep::Invalid("it moves no slots")),
+        Step::Import { body, .. } if body.is_empty() => {
+            Err(BadStep::Invalid("it is an empty chunk"))
+        }
         Step::Open { id, .. } => Ok((id, true)),
         Step::Import { id, .. } | Step::Activate { id, .. } | Step::Abort { id } => Ok((id, false)),
         Step::Claim { .. }
@@ -140,7 +155,7 @@ fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), String> {
         | Step::Release { .. }
         | Step::Cancel { .. }
         | Step::Forget { .. }
-        | Step::Bar { .. } => Err("it is a step that a group takes by itself".into()),
+        | Step::Bar { .. } => Err(BadStep::Invalid("it is a step that a group takes by itself")),
     }
 }
 
@@ -168,7 +183,7 @@ mod tests {
 
     const ID: MoveId = MoveId { migration: 1, number: 2, attempt: 3 };
 
-    fn checked(step: &Step) -> Result<MoveId, String> {
+    fn checked(step: &Step) -> Result<MoveId, BadStep> {
         check(4, &request(4, step.encode().into())).map(|(id, _)| id)
     }
 
@@ -199,7 +214,7 @@ mod tests {
     fn garbage_is_refused_with_a_sentence() {
         let step = Step::Abort { id: ID }.encode();
         let refused = |shard, step: &[u8]| {
-            check(4, &request(shard, Bytes::copy_from_slice(step))).unwrap_err()
+            check(4, &request(shard, Bytes::copy_from_slice(step))).unwrap_err().to_string()
         };
         assert_eq!(refused(5, &step), "it is for shard 5, this is shard 4");
         assert_eq!(refused(4, b""), "it is no step");

@@ -51,7 +51,7 @@ pub(super) struct StepSender<'a> {
 enum Connection {
     /// There is no connection; why the last one broke.
     Broken(String),
-    Connecting(BoxFuture<'static, Result<Stream, String>>),
+    Connecting(BoxFuture<'static, Result<Stream, Unreachable>>),
     /// The first unanswered step must be answered by this time.
     Open(Box<Stream>, Instant),
 }
@@ -147,7 +147,7 @@ impl<'a> StepSender<'a> {
                             Connection::Open(Box::new(stream), Instant::now() + ANSWER_TIMEOUT);
                         continue;
                     }
-                    Err(why) => why,
+                    Err(why) => why.to_string(),
                 },
                 Connection::Open(stream, deadline) => {
                     match timeout_at(*deadline, stream.answers.message()).await {
@@ -192,25 +192,39 @@ impl<'a> StepSender<'a> {
         leader.or_else(|| replicas.get(self.tries / 2 % replicas.len().max(1)).copied())
     }
 
-    fn connect(&mut self) -> BoxFuture<'static, Result<Stream, String>> {
+    fn connect(&mut self) -> BoxFuture<'static, Result<Stream, Unreachable>> {
         let pause = if self.tries == 0 { Duration::ZERO } else { RETRY_DELAY };
         let (candidate, shard) = (self.candidate(), self.shard);
         let local = self.local.clone();
         Box::pin(async move {
             tokio::time::sleep(pause).await;
-            let node = candidate.ok_or_else(|| format!("shard {shard} has no nodes"))?;
+            let node = candidate.ok_or(Unreachable::NoNodes(shard))?;
             let opened = timeout(CONNECT_TIMEOUT, open(&local, node)).await;
-            opened.map_err(|_| format!("node {node} does not answer"))?
+            opened.map_err(|_| Unreachable::Silent(node))?
         })
     }
 }
 
-async fn open(local: &MigrationShard, node: NodeId) -> Result<Stream, String> {
+/// Why no stream was opened. The next attempt asks another node.
+#[derive(Debug, thiserror::Error)]
+enum Unreachable {
+    #[error("shard {0} has no nodes")]
+    NoNodes(u32),
+    #[error("no address of node {0} is known")]
+    NoAddress(NodeId),
+    #[error("node {0} does not answer")]
+    Silent(NodeId),
+    #[error("node {0}: {1}")]
+    Refused(NodeId, String),
+}
+
+async fn open(local: &MigrationShard, node: NodeId) -> Result<Stream, Unreachable> {
     let channel = local.peers.channel(node);
-    let channel = channel.ok_or_else(|| format!("no address of node {node} is known"))?;
+    let channel = channel.ok_or(Unreachable::NoAddress(node))?;
     let mut client = MigrateClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (requests, outgoing) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
     let steps = client.steps(local.identity.request(node, ReceiverStream::new(outgoing)));
-    let answers = steps.await.map_err(|status| format!("node {node}: {}", status.message()))?;
+    let answers =
+        steps.await.map_err(|status| Unreachable::Refused(node, status.message().into()))?;
     Ok(Stream { requests, answers: answers.into_inner() })
 }

@@ -1,7 +1,7 @@
 //! Keeps the blocking commands of a batch that has no quorum, for as long as its entry may be committed.
 //!
-//! What they pop then has to be put back (`routing::put_back`), and only their replies tell what that is. Bounded by the
-//! batches in flight.
+//! What they pop then has to be put back (`routing::put_back`), and only their replies tell what that is. Bounded by
+//! the batches in flight.
 
 use super::{Batcher, InFlight};
 use crate::request::Deliveries;

@@ -6,6 +6,9 @@
 use std::sync::Arc;
 
 use keyspace::{Keyspace, UnitId};
+use raft::Unreadable;
+
+use crate::unreadable::{of_entry, of_unit};
 
 /// The body is a piece of a unit.
 const PIECE: u8 = 1;
@@ -90,7 +93,7 @@ impl Staging {
 
     /// Imports a chunk. After an error, which is the same on every replica, the move can only be aborted.
     /// Earlier chunks stay as they were.
-    pub(super) fn import(&mut self, body: &[u8]) -> Result<(), String> {
+    pub(super) fn import(&mut self, body: &[u8]) -> Result<(), Unreadable> {
         match body {
             [PIECE, a, b, c, d, is_last @ (0 | 1), piece @ ..] => {
                 let unit = UnitId::from_le_bytes([*a, *b, *c, *d]);
@@ -109,18 +112,18 @@ impl Staging {
                 };
                 let loaded = self.keyspace.load_unit(unit, whole);
                 self.partial = Vec::new();
-                loaded.map_err(|corrupt| corrupt.to_string())
+                loaded.map_err(of_unit)
             }
             [UNITS, units @ ..] => {
                 let mut rest = units;
                 while !rest.is_empty() {
                     let (unit, bytes) = take_unit(&mut rest).ok_or("units that are cut short")?;
                     let loaded = self.keyspace.load_unit(unit, bytes);
-                    loaded.map_err(|corrupt| corrupt.to_string())?;
+                    loaded.map_err(of_unit)?;
                 }
                 Ok(())
             }
-            [RECORDS, records @ ..] => self.keyspace.replay(records).map_err(|bad| bad.to_string()),
+            [RECORDS, records @ ..] => self.keyspace.replay(records).map_err(of_entry),
             _ => Err("unknown kind of chunk".into()),
         }
     }

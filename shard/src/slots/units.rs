@@ -227,13 +227,13 @@ fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], String> {
+fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Unreadable> {
     let (bytes, behind) = rest.split_first_chunk().ok_or("the slots' unit is cut short")?;
     *rest = behind;
     Ok(*bytes)
 }
 
-fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], String> {
+fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Unreadable> {
     let len = usize::try_from(u64::from_le_bytes(take(rest)?)).unwrap_or(usize::MAX);
     let (bytes, behind) = rest.split_at_checked(len).ok_or("the slots' unit is cut short")?;
     *rest = behind;

@@ -1,5 +1,5 @@
-//! Checks what docs/develop/retries-and-once.md says about commands without a reply: which clients resend them, and that
-//! the options shown there prevent it.
+//! Checks what docs/develop/retries-and-once.md says about commands without a reply: which clients resend them, and
+//! that the options shown there prevent it.
 
 use std::path::Path;
 use std::time::Duration;

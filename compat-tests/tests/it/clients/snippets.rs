@@ -17,8 +17,8 @@ const FILES: [(&str, &str, &str); 10] = [
     ("go-redis", "go/connect.go", "go"),
     ("Jedis", "java/src/JedisChecks.java", "java"),
     ("Lettuce", "java/src/LettuceChecks.java", "java"),
-    ("redis-rs", "rust/src/redis_rs.rs", "rust"),
-    ("fred", "rust/src/fred.rs", "rust"),
+    ("redis-rs", "rust/src/redis_rs/mod.rs", "rust"),
+    ("fred", "rust/src/fred/mod.rs", "rust"),
     ("hiredis", "c/hiredis.c", "c"),
 ];
 

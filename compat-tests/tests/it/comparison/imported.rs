@@ -1,4 +1,5 @@
-//! Random commands at a source that is being imported, with every option that it has, and every key compared afterwards.
+//! Random commands at a source that is being imported, with every option that it has, and every key compared
+//! afterwards.
 
 use compat_tests::client::Client;
 use compat_tests::random::{number_from, seed};
