@@ -8,7 +8,7 @@ use std::sync::Arc;
 use keyspace::{Keyspace, UnitId};
 use raft::Unreadable;
 
-use crate::unreadable::{of_entry, of_unit};
+use crate::unreadable::of_unit;
 
 /// The body is a piece of a unit.
 const PIECE: u8 = 1;
@@ -123,7 +123,9 @@ impl Staging {
                 }
                 Ok(())
             }
-            [RECORDS, records @ ..] => self.keyspace.replay(records).map_err(of_entry),
+            [RECORDS, records @ ..] => {
+                self.keyspace.replay(records).map_err(|bad| bad.to_string().into())
+            }
             _ => Err("unknown kind of chunk".into()),
         }
     }
