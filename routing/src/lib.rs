@@ -1,7 +1,7 @@
 //! Gets a request to the leader that can execute it, and keeps what that takes: the topology, and who leads.
 //!
 //! [`Router::execute`] finds the shard's leader. If that is this node, it calls the shard. Otherwise the request
-//! travels over a stream to the leader (`links`), which checks and executes it (`forward`). An attempt that was
+//! travels over a stream to the leader (`links`), which checks and executes it (`forward_service`). An attempt that was
 //! certainly not executed is repeated until a deadline; one whose outcome is unknown never is (`execute`).
 //!
 //! Knows no sockets or sessions, and nothing of the inside of a shard. What it needs of the node's clients is in
@@ -14,7 +14,7 @@ mod any_slots;
 mod configure;
 mod databases;
 mod execute;
-mod forward;
+mod forward_service;
 mod leaders;
 mod levels;
 mod limits;

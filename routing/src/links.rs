@@ -6,7 +6,7 @@
 //! Invariant: a write that was sent on the stream and not answered has an unknown outcome; one that
 //! was not sent has certainly not been executed. A segment that was blocked at the leader may have
 //! been served when the stream breaks. The same holds for requests at a former leader that does not
-//! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`receipts`).
+//! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`in_doubt`).
 //!
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
 //! sent to it.

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 
 use crate::any_slots::AnySlots;
-use crate::forward::ForwardService;
+use crate::forward_service::ForwardService;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::LocalClients;

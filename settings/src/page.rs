@@ -64,7 +64,7 @@ fn values(row: &Row) -> String {
 /// The expected content of `docs/reference/settings.md`.
 fn markdown() -> String {
     let mut page = String::from(
-        "# Settings\n\nGenerated from the table in `shard/src/base/settings/table.rs`; change it \
+        "# Settings\n\nGenerated from the table in `settings/src/table.rs`; change it \
          there.\n\nA setting can be given in the configuration file under `[settings]`, on the \
          command line as `--set name=value`, and, where the table says *live*, by `CONFIG SET` \
          while the node runs.\n\n| name | values | default | changes | \

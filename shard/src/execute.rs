@@ -21,7 +21,7 @@ use crate::request::{
     SegmentReceiver, Ticket, UnknownCause,
 };
 use crate::shard::Shard;
-use crate::watch::{WatchFlag, WatchedKey};
+use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
 
 /// A read that a connection answers from this replica, without a request.
 pub struct LocalRead<'a> {
@@ -41,6 +41,11 @@ pub struct LocalRead<'a> {
 impl Shard {
     /// Executes a request as the leader, once. Returns it with its response; retries are the caller's.
     pub async fn execute(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
+        if segment.request.watch().is_some_and(ExecWatch::is_broken) {
+            // It need not wait behind other requests, or for a quorum.
+            segment.abort();
+            return segment;
+        }
         if segment.request.has_writes() {
             return self.write(sink, segment).await;
         }

@@ -26,7 +26,8 @@
 //! 5. The segments return to their connections, with one wake-up for each thread (`request::delivery`).
 //!
 //! An attempt ends with an [`Outcome`]. *Not executed* is certain, so the request can be sent again. *Unknown* means
-//! that the entry left this node's hands and may still be committed; such a request is never sent again.
+//! that the entry left this node's hands and may still be committed; such a request is never sent again,
+//! unless the log shows that it did not run.
 //!
 //! # What takes another way
 //!
@@ -37,14 +38,21 @@
 //! - **A watched EXEC** is proposed only while nothing else is in flight (`watch`).
 //! - **A blocking command** that finds nothing waits on the leader (`blocked`). Each later entry lists the waiters that
 //!   it may serve, so that all replicas serve the same.
-//! - **A forwarded request** is checked like a client's (`forwarded`). It carries a receipt, by which its sender finds
+//! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
 //!   it in its own log if the leader fails (`receipts`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.
 //!
 //! # Adding a kind of request
 //!
-//! Add a variant to `Kind` and a method that builds it (`request`), and its message (`request::message`). Say whether
-//! it may share a batch (`propose::taking`), and run it in `Applying::run_segment`.
+//! 1. Add a variant to `Kind`, and a method that builds it and asserts what may stand beside it (`request`). The
+//!    compiler then asks whether it runs on a draft, whether other batches may be in flight, and for its message.
+//! 2. Followers see only the entry, never the `Kind`. What changes data in a new way is a new record
+//!    (`keyspace::entry`), which the `interpreter` runs.
+//! 3. An older leader ignores a new field of `proto/forward.proto`, and an older replica stops at a new record. So use
+//!    neither below a new feature level. Check what a peer sends in `request::message` and `admit`.
+//! 4. In `routing`, say how it is split when slots move (`execute/split.rs`), and whether it may be sent again
+//!    ([`Request::is_repeatable`]).
+//! 5. In `server`, `dispatch` flushes before a request that must be alone, and the connection sends it at once.
 //!
 //! Knows no sockets, sessions, other shards' leaders or topology changes. What it needs of its node is in the traits
 //! [`ClientNotifier`], [`ScriptServer`], [`ClusterRules`] and [`MigrationHost`].
@@ -52,6 +60,7 @@
 // Segments stay boxed as they pass between threads: a move copies a pointer, not 300 bytes.
 #![allow(clippy::vec_box)]
 
+mod admit;
 mod apply;
 mod blocked;
 mod client_events;
@@ -59,7 +68,6 @@ mod clock;
 mod consistency;
 mod eviction;
 mod execute;
-mod forwarded;
 mod interpreter;
 mod long_commands;
 mod moving;

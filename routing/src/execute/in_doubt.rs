@@ -1,5 +1,5 @@
 //! Waits until this node's own log tells what became of a forwarded segment that its leader did not answer
-//! (`receipts`).
+//! (`shard/src/receipts.rs`).
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! COMMANDLOG: returns slow commands, large requests and large replies. SLOWLOG, its older form, has only the first.
 //!
-//! Leaves out what is logged (`measure::command_log`).
+//! Leaves out what is logged (`metrics::command_log`).
 
 use std::sync::Arc;
 

@@ -35,7 +35,7 @@ mod applying;
 mod blocking;
 mod changes;
 mod drafted;
-mod forwarded;
+mod own_receipts;
 mod serving;
 mod skipping;
 

@@ -8,7 +8,7 @@
 //! - *ready key*: a key that may hold data for a waiter that no entry has listed since. The next
 //!   entry lists its waiters. For example, the key got data in the same entry in which the waiter
 //!   blocked.
-//! - *reroute*: return the segment to the `router`, which sends it to the key's current leader.
+//! - *reroute*: return the segment to `routing`, which sends it to the key's current leader.
 //! - *ticket*: the handle by which a client's connection follows its wait and ends it.
 //!
 //! Nothing here is replicated.

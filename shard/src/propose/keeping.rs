@@ -1,6 +1,6 @@
 //! Keeps the blocking commands of a batch that has no quorum, for as long as its entry may be committed.
 //!
-//! What they pop then has to be put back (`routing::put_back`), and only their replies tell what that is. Bounded by
+//! What they pop then has to be put back (`Router::put_back`), and only their replies tell what that is. Bounded by
 //! the batches in flight.
 
 use super::{Batcher, InFlight};

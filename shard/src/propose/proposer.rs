@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::drafting::DraftedEntry;
 use super::linger::Linger;
-use super::taking::{Selection, must_run_alone};
+use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble};
 use crate::clock::shard_ms;
 use crate::receipts;
@@ -86,7 +86,11 @@ impl Batcher {
                 || (is_slow
                     && in_flight.len() < IN_FLIGHT_MAX
                     && !proposer.runs_alone
-                    && !self.queue.lock().front().is_some_and(must_run_alone));
+                    && !self
+                        .queue
+                        .lock()
+                        .front()
+                        .is_some_and(|next| next.request.needs_current_data()));
             let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger, now);
             if may_propose
                 && !lingers
@@ -271,7 +275,7 @@ impl Proposer {
         }
         let selection = if nothing_in_flight { Selection::Plain } else { Selection::Pipelined };
         let segments = self.batcher.take_segments(batch, selection);
-        self.runs_alone |= segments.iter().any(|segment| must_run_alone(segment));
+        self.runs_alone |= segments.iter().any(|segment| segment.request.needs_current_data());
         let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
         let count = segments.len();
         let payload =

@@ -24,11 +24,6 @@ pub(super) enum Selection {
     Pipelined,
 }
 
-/// Whether a segment runs only when nothing else is in flight, since it depends on the current data.
-pub(super) fn must_run_alone(segment: &Segment) -> bool {
-    segment.request.watch().is_some() || segment.request.scripts().is_some()
-}
-
 impl Batcher {
     /// Takes waiting segments for a batch. Answers those that must not run any more.
     pub(super) fn take_segments(&self, batch: Batch, selection: Selection) -> Vec<Box<Segment>> {
@@ -40,7 +35,7 @@ impl Batcher {
         let now = uptime();
         let mut queue = self.queue.lock();
         while let Some(next) = queue.front() {
-            if selection == Selection::Pipelined && must_run_alone(next) {
+            if selection == Selection::Pipelined && next.request.needs_current_data() {
                 break;
             }
             let is_wanted = next.request.scripts().is_some() == (selection == Selection::Scripts);
@@ -71,7 +66,7 @@ impl Batcher {
             }
         }
         let may_run_alone = selection != Selection::Pipelined;
-        assert!(may_run_alone || !taken.iter().any(|segment| must_run_alone(segment)));
+        assert!(may_run_alone || !taken.iter().any(|segment| segment.request.needs_current_data()));
         queue.put_back(passed);
         drop(queue);
         deliveries.flush();

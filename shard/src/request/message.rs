@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use ::proto::forward::{self as proto, ExecuteRequest, ExecuteResponse};
 use keyspace::Run;
-use keyspace::entry::{EntryWriter, RequestId};
+use keyspace::entry::{EntryWriter, Record, RequestId};
 use metrics::Metrics;
 use metrics::report::Report;
 use raft::Level;
@@ -37,7 +37,11 @@ impl Segment {
     /// Its request for another node, without what identifies it on the stream.
     pub fn request_message(&self) -> ExecuteRequest {
         let Segment { request, response, .. } = self;
-        let session = request.watch().and_then(ExecWatch::session_at_leader);
+        let (session, block_ms) = match &request.kind {
+            Kind::Pipeline | Kind::Scripts(_) => (None, None),
+            Kind::Watched(watch, _) => (watch.session_at_leader(), None),
+            Kind::Blocking(blocking) => (None, Some(blocking.left_ms())),
+        };
         let user = request.scripts().map(|RunAs(user)| user.as_ref());
         ExecuteRequest {
             ops: encode_ops(&request.ops),
@@ -47,7 +51,7 @@ impl Segment {
             literals: request.literals.to_vec().into(),
             session: session.unwrap_or(0),
             watched_exec: session.is_some(),
-            block_ms: request.blocking().map(Blocking::left_ms),
+            block_ms,
             script_user: user.flatten().map(|script| proto::User {
                 name: script.user.name.clone().into(),
                 id: script.user.id,
@@ -149,8 +153,7 @@ pub(crate) fn decode_request(
     level: Level,
 ) -> Result<Box<Segment>, &'static str> {
     let ops = decode_ops(&message.ops).ok_or("malformed operations")?;
-    let records = |raw| EntryWriter::from_raw(raw).map_err(|_| "malformed records");
-    let (writes, reads) = (records(&message.writes)?, records(&message.reads)?);
+    let (writes, reads) = (decode_records(&message.writes)?, decode_records(&message.reads)?);
     let total = |kind| ops.iter().filter(|op| op.kind == kind).map(|op| op.count as usize).sum();
     let totals: [usize; 3] = [OpKind::Write, OpKind::Read, OpKind::Literal].map(total);
     if totals != [writes.records(), reads.records(), message.literals.len()] {
@@ -188,6 +191,18 @@ pub(crate) fn decode_request(
     });
     segment.response.report = message.wants_report.then(|| Report::new(message.is_monitored));
     Ok(segment)
+}
+
+/// Decodes records that are commands or transactions.
+fn decode_records(raw: &[u8]) -> Result<EntryWriter, &'static str> {
+    let records = EntryWriter::from_raw(raw).map_err(|_| "malformed records")?;
+    let mut reader = records.reader();
+    while let Ok(Some(record)) = reader.next_record() {
+        if !matches!(record, Record::Command { .. } | Record::Transaction { .. }) {
+            return Err("a record that only a leader creates");
+        }
+    }
+    Ok(records)
 }
 
 /// The user that a request's scripts run as, for a shard at this feature level; `None`: without
@@ -293,6 +308,36 @@ mod tests {
             ..proto::ExecuteResponse::default()
         };
         assert_eq!(not_executed.encode_to_vec(), b"\x08\x07\x10\x05");
+    }
+
+    #[test]
+    fn records_that_only_a_leader_creates_are_refused() {
+        let (mut effects, mut ready) = (EntryWriter::default(), EntryWriter::default());
+        effects.effects(&keyspace::entry::Effects::default());
+        ready.ready(0, b"k");
+        for (records, is_write) in [(&effects, true), (&effects, false), (&ready, true)] {
+            let mut message = ExecuteRequest { resp: 2, ..ExecuteRequest::default() };
+            message.ops = vec![u32::from(!is_write), 1];
+            let field = if is_write { &mut message.writes } else { &mut message.reads };
+            *field = records.raw().to_vec().into();
+            let refusal = decode_request(message, (None, None), 3).err();
+            assert_eq!(refusal, Some("a record that only a leader creates"));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_message_makes_decoding_panic(
+            ops in proptest::collection::vec(0..5_u32, 0..5),
+            writes in proptest::collection::vec(0..8_u8, 0..12),
+            is_watched: bool,
+        ) {
+            let message = ExecuteRequest { resp: 2, ops, writes: writes.into(), ..ExecuteRequest::default() };
+            if let Ok(segment) = decode_request(message, (None, is_watched.then(Arc::default)), 3) {
+                segment.request.each_command(&mut |_| {});
+                assert_eq!(segment.request.parts().count() > 0, segment.request.ops.iter().any(|op| op.count > 0 || op.kind == OpKind::Literal));
+            }
+        }
     }
 
     #[test]

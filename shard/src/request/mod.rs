@@ -280,6 +280,14 @@ impl Request {
         }
     }
 
+    /// Whether it depends on the data as they are when it is proposed, so that no other batch may be in flight.
+    pub(crate) fn needs_current_data(&self) -> bool {
+        match self.kind {
+            Kind::Scripts(_) | Kind::Watched(..) => true,
+            Kind::Pipeline | Kind::Blocking(_) => false,
+        }
+    }
+
     /// The watch, if it is a watched EXEC.
     pub fn watch(&self) -> Option<&ExecWatch> {
         if let Kind::Watched(watch, _) = &self.kind { Some(watch) } else { None }

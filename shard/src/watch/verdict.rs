@@ -1,4 +1,4 @@
-//! Decides whether a watched EXEC runs. No other code does.
+//! Decides whether a watched EXEC runs. The router also aborts one whose watch it fails to renew.
 //!
 //! Every replica has to reach the same result, but only the leader has the watch. So the evidence is complete only
 //! after three steps, and the EXEC runs if it passes all:
@@ -58,12 +58,17 @@ impl ExecWatch {
         self.epoch = None;
     }
 
+    /// Whether it is certain already that the EXEC aborts.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.flag.is_set()
+    }
+
     /// The first step. `leads`: this node leads the watch's shard.
     pub fn before_attempt(&self, leads: bool, now: WatchEpoch) -> WatchVerdict {
         let is_here = self.home == Home::Here;
         let has_moved = leads != is_here;
         match self.epoch {
-            _ if self.flag.is_set() => WatchVerdict::Broken,
+            _ if self.is_broken() => WatchVerdict::Broken,
             Some(epoch) if has_moved || epoch != now => WatchVerdict::Renew,
             // The new leader does not know what changed in between.
             None if has_moved || (is_here && self.term != now.term) => WatchVerdict::Broken,
@@ -73,7 +78,7 @@ impl ExecWatch {
 
     /// The second step. `has_abandoned`: a proposal that was given up may still be committed, and change any key.
     pub(crate) fn holds_before_entry(&self, has_abandoned: bool) -> bool {
-        !self.flag.is_set() && !has_abandoned
+        !self.is_broken() && !has_abandoned
     }
 }
 

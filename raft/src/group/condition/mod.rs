@@ -107,6 +107,8 @@ pub(crate) enum Refusal {
     UnknownLoss,
     #[error("this replica is about to start over")]
     Contradicted,
+    #[error("this replica has stopped")]
+    Stopped,
     #[error("this node's disk hangs")]
     DiskHangs,
     #[error("this replica has just restarted, and a leader may rely on its lease")]
@@ -161,7 +163,11 @@ impl Condition {
 
     /// Whether it may accept any call of another replica.
     pub(crate) fn may_answer(self) -> Result<(), Refusal> {
-        if matches!(self, Condition::Contradicted(_)) { Err(Refusal::Contradicted) } else { Ok(()) }
+        match self {
+            Condition::Contradicted(_) => Err(Refusal::Contradicted),
+            Condition::Stopped(_) => Err(Refusal::Stopped),
+            Condition::Complete(_) | Condition::Refilling(_) | Condition::Lost { .. } => Ok(()),
+        }
     }
 
     /// Whether it has every entry that it acknowledged.
@@ -169,9 +175,14 @@ impl Condition {
         matches!(self, Condition::Complete(_))
     }
 
-    /// Whether it lacks entries and does not know which. It must neither accept entries nor form its group.
+    /// Whether it may lack entries and not know which. It must neither accept entries nor form its group. A replica
+    /// that has ended no longer knows whether its folder was lost.
     pub(crate) fn has_unknown_loss(self) -> bool {
-        matches!(self, Condition::Lost { step: RecoveryStep::Noticed | RecoveryStep::Asking, .. })
+        match self {
+            Condition::Complete(_) | Condition::Refilling(_) => false,
+            Condition::Lost { step, .. } => step != RecoveryStep::Fetching,
+            Condition::Contradicted(_) | Condition::Stopped(_) => true,
+        }
     }
 
     /// Whether it must neither send, nor propose, nor confirm reads.

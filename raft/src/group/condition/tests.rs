@@ -136,13 +136,9 @@ impl History<'_> {
         expect("is withdrawn", now.is_withdrawn(), is_withdrawn);
         expect("abstains", now.abstains(), abstains);
         expect("is stopped", now.is_stopped(), self.has(Event::Stopped));
-        if !self.has(Event::Stopped) {
-            expect("answers", now.may_answer().is_ok(), !self.has(Event::Contradicted));
-        }
-        if !self.has_ended() {
-            let is_unknown = self.is_folder_lost() && !self.knows_gap();
-            expect("refuses entries", now.has_unknown_loss(), is_unknown);
-        }
+        expect("answers", now.may_answer().is_ok(), !self.has_ended());
+        let is_unknown = self.is_folder_lost() && !self.knows_gap();
+        expect("refuses entries", now.has_unknown_loss(), is_unknown || self.has_ended());
     }
 }
 

@@ -89,7 +89,7 @@ fn check_records(
                 }
             }
             Record::Waiter { .. } | Record::Ready { .. } | Record::Effects { .. } => {
-                return Err("a record that only a leader creates");
+                unreachable!("decoding has refused it");
             }
         }
     }
