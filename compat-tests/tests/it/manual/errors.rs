@@ -42,7 +42,7 @@ const ERRORS: [(&str, &str, &str); 23] = [
 const OTHER_CRATES: [&str; 8] =
     ["admin", "archive", "compat-tests", "ebpf", "follow", "fuzz", "operator", "xtask"];
 /// Words that begin a text as a code would, and are neither codes nor in the reference of commands.
-const NOT_CODES: [&str; 3] = ["PROTOCOL", "SLEEP", "TLS"];
+const NOT_CODES: [&str; 4] = ["PRI", "PROTOCOL", "SLEEP", "TLS"];
 
 #[test]
 fn the_error_reference_matches_the_table() {
