@@ -9,8 +9,10 @@ mod metrics;
 mod slot_ranges;
 pub(crate) mod starting;
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,14 +25,15 @@ use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::task::JoinHandle;
 
 use self::dashboard::Dashboard;
 use self::starting::Starting;
 use crate::node::Node;
 use crate::readiness;
 
-/// Scrapers and probes need a handful. The rest is room for clients that connect and send nothing;
-/// further connections wait in the kernel's queue.
+/// Scrapers and probes need a handful. The rest is room for clients that connect and send nothing. At the limit, a new
+/// connection replaces the oldest one without a complete request, so that those cannot make a probe fail.
 const CONNECTIONS_MAX: usize = 512;
 /// Answers for viewers of the dashboard that are sent at the same time. The other connections stay free for probes,
 /// however slowly viewers read.
@@ -69,8 +72,9 @@ async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Re
     let listener = TcpListener::from_std(socket)?;
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let site = Arc::new(site);
+    // The connections that have not completed a request, oldest first.
+    let mut silent: VecDeque<(JoinHandle<()>, Arc<AtomicBool>)> = VecDeque::new();
     loop {
-        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -79,12 +83,23 @@ async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Re
                 continue;
             }
         };
-        let site = site.clone();
-        tokio::spawn(async move {
+        silent
+            .retain(|(task, has_asked)| !task.is_finished() && !has_asked.load(Ordering::Relaxed));
+        if permits.available_permits() == 0
+            && let Some((oldest, _)) = silent.pop_front()
+        {
+            oldest.abort();
+        }
+        let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let has_asked = Arc::new(AtomicBool::new(false));
+        let (site, flag) = (site.clone(), has_asked.clone());
+        let task = tokio::spawn(async move {
+            let serving = serve_connection(stream, &site, &flag);
             // A client that is too slow or disconnects gets no response.
-            let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, serve_connection(stream, &site)).await;
+            let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, serving).await;
             drop(permit);
         });
+        silent.push_back((task, has_asked));
     }
 }
 
@@ -99,14 +114,19 @@ enum Site {
     },
 }
 
-async fn serve_connection(mut stream: TcpStream, site: &Site) -> io::Result<()> {
-    let served = exchange(&mut stream, site).await;
+/// Sets `has_asked` when the head of the request is complete.
+async fn serve_connection(
+    mut stream: TcpStream,
+    site: &Site,
+    has_asked: &AtomicBool,
+) -> io::Result<()> {
+    let served = exchange(&mut stream, site, has_asked).await;
     // Closing with unread input resets the connection, and the client could lose an error response.
     let _ = stream.try_read(&mut [0; HEAD_BYTES_MAX]);
     served
 }
 
-async fn exchange(stream: &mut TcpStream, site: &Site) -> io::Result<()> {
+async fn exchange(stream: &mut TcpStream, site: &Site, has_asked: &AtomicBool) -> io::Result<()> {
     // hyper would wait for more after an empty line, and would not answer the preface of HTTP/2.
     let mut start = [0; 4];
     stream.peek(&mut start).await?;
@@ -121,6 +141,7 @@ async fn exchange(stream: &mut TcpStream, site: &Site) -> io::Result<()> {
     // A viewer's permit is held until the last byte is sent.
     let viewer = &OnceLock::new();
     let service = service_fn(move |request: hyper::Request<Incoming>| async move {
+        has_asked.store(true, Ordering::Relaxed);
         let (head, _body) = request.into_parts();
         Ok::<_, Infallible>(answer(site, &head, viewer).await.into_response())
     });
@@ -235,7 +256,8 @@ mod tests {
             client.read_to_string(&mut text).await.unwrap();
             text
         };
-        tokio::join!(serve_connection(stream, &site), asking).1
+        let has_asked = AtomicBool::new(false);
+        tokio::join!(serve_connection(stream, &site, &has_asked), asking).1
     }
 
     async fn status(line: &[u8]) -> u16 {

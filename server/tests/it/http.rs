@@ -1,5 +1,8 @@
 //! The HTTP pages for probes and scrapers, on a running node.
 
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
 use super::program::{Running, call, exchange, until};
 
 fn get(port: u16, request: &str) -> Option<(u16, String)> {
@@ -44,6 +47,34 @@ fn a_running_node_is_healthy_ready_and_measured() {
     assert_eq!(get(port, "HEAD /healthz HTTP/1.1\r\n\r\n").unwrap(), (200, String::new()));
     let long = format!("GET /{} HTTP/1.1\r\n", "x".repeat(8 * 1024));
     assert_eq!(get(port, &long).unwrap().0, 431);
+}
+
+#[test]
+fn incomplete_requests_do_not_make_a_probe_wait() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = test_ports::reserve();
+    let listen = format!("127.0.0.1:{port}");
+    let _node =
+        Running::start(&["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()]);
+    until("readiness", || page(port, "/readyz").filter(|(status, _)| *status == 200));
+
+    let begin = |index| {
+        // The answer shows that the kernel's queue is empty. A full one would delay `connect` by seconds.
+        if index % 50 == 0 {
+            assert_eq!(page(port, "/healthz").unwrap().0, 200);
+        }
+        let mut stream = TcpStream::connect(("127.0.0.1", port + 20_000)).unwrap();
+        stream.write_all(b"GET / HT").unwrap();
+        stream.set_nonblocking(true).unwrap();
+        stream
+    };
+    let streams: Vec<TcpStream> = (0..520).map(begin).collect();
+    assert_eq!(page(port, "/healthz").unwrap().0, 200);
+    let is_open = |mut stream: &TcpStream| {
+        stream.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    };
+    // Had the probe waited for the timeout of the oldest, their neighbours would have ended with them.
+    assert!(!is_open(&streams[0]) && is_open(&streams[20]));
 }
 
 /// The value of a metric of a standalone node.
