@@ -28,6 +28,9 @@ pub struct AdminArgs {
     /// How to connect without `tls_dir`, according to a file.
     #[arg(skip)]
     pub(crate) wire: Option<tls::Wire>,
+    /// The only cluster that the command may use, according to a file.
+    #[arg(skip)]
+    pub(crate) expected: Option<crate::Identity>,
     /// Print JSON.
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -89,8 +92,8 @@ pub(crate) enum AdminCommand {
     BalanceLeaders,
     /// Change the number of replicas of every shard online.
     ///
-    /// In a cluster of `ringfort up` this starts and stops the processes. Elsewhere it prints which
-    /// replicas to add with add-replica, or to remove with remove-replica.
+    /// In a cluster of `ringfort up` this starts and stops the processes, and removes replicas without
+    /// asking. Elsewhere it prints which replicas to add with add-replica, or to remove with remove-replica.
     Replicas {
         /// Replicas per shard.
         #[arg(value_parser = clap::value_parser!(u32).range(1..=9))]
@@ -192,7 +195,7 @@ pub(crate) enum AdminCommand {
     /// until every node has run for a day. Then the new formats take effect, and the previous
     /// version refuses the data.
     Upgrade {
-        /// Switch to the new formats now instead of after a day.
+        /// Switch to the new formats now instead of after a day; exits with 1 if a node is not upgraded.
         #[arg(long)]
         finish: bool,
     },
@@ -320,7 +323,7 @@ pub(crate) struct BackupsArgs {
 /// The arguments of `ringfort admin restore`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// RDB files, or the address of a backup in object storage.
+    /// RDB files, folders with such files, or the address of a backup in object storage.
     #[arg(required = true, value_name = "FILE|URL")]
     pub(crate) from: Vec<PathBuf>,
     /// Replace existing keys; otherwise they stay as they are.

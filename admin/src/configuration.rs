@@ -11,7 +11,7 @@ use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
 
 /// Beside the RDB files of a backup.
-const FILE: &str = "configuration";
+pub(crate) const FILE: &str = "configuration";
 
 /// The error for a backup without users and settings.
 pub(crate) fn missing() -> Error {

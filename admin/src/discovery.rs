@@ -1,13 +1,15 @@
 //! Decides which nodes a command asks, and with which certificates.
 //!
 //! `--node` and `--tls-dir` come first, then `--config` or `--dir`, then the environment. If nothing names a node,
-//! the defaults of this machine are tried. Leaves out reading the files, whose formats belong to the server.
+//! the defaults of this machine are tried. A folder or file also has the cluster's id, and the nodes of another
+//! cluster at its addresses are not used. Leaves out reading the files, whose formats belong to the server.
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use cluster::admin::Admin;
-use cluster::admin::proto::StatusResponse;
-use cluster::{Address, PEER_PORT_OFFSET};
+use cluster::admin::proto::{StatusResponse, Topology};
+use cluster::{Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 use tls::Wire;
 
 use crate::args::{AdminArgs, node_address};
@@ -31,6 +33,32 @@ pub struct Contacts {
     pub nodes: Vec<Address>,
     /// With TLS or without.
     pub wire: Wire,
+    /// Which cluster has to answer there.
+    pub identity: Identity,
+}
+
+/// The cluster that a folder or file names. Addresses do not identify it: local clusters take turns on the same ports.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The folder or file.
+    pub path: PathBuf,
+}
+
+impl Identity {
+    /// Fails if `node`, which has answered with this topology, belongs to another cluster.
+    pub fn check(&self, node: &Address, topology: Option<&Topology>) -> Result<()> {
+        match topology.filter(|topology| topology.cluster_id != self.cluster_id) {
+            None => Ok(()),
+            Some(other) => Err(Error::OtherCluster {
+                node: node.to_string(),
+                found: other.cluster_id.clone(),
+                expected: self.cluster_id.clone(),
+                path: self.path.clone(),
+            }),
+        }
+    }
 }
 
 /// What the files say about where the cluster is.
@@ -71,6 +99,7 @@ fn with_defaults(
             args.node = contacts.nodes.clone();
         }
         args.wire = Some(contacts.wire.clone());
+        args.expected = Some(contacts.identity.clone());
         return Ok(args);
     }
     let variable = |name| variable(name).filter(|value| !value.is_empty());
@@ -82,32 +111,37 @@ fn with_defaults(
     Ok(args)
 }
 
-/// The peer address of the node whose client address is `given`; otherwise `given` itself. A node that is down is
-/// no error here, since some commands wait for it.
+/// The peer address of the node whose client or HTTP address is `given`; otherwise `given` itself. A node that is
+/// down is no error here, since some commands wait for it.
 async fn peer_address(given: &Address, wire: &Wire) -> Address {
-    if let Some(port) = given.port.checked_add(PEER_PORT_OFFSET)
-        && status(given, wire).await.is_err()
-    {
+    if status(given, wire).await.is_ok() {
+        return given.clone();
+    }
+    let of_client = given.port.checked_add(PEER_PORT_OFFSET);
+    let of_http = given.port.checked_sub(HTTP_PORT_OFFSET).map(|port| port + PEER_PORT_OFFSET);
+    for port in of_client.into_iter().chain(of_http) {
         let peer = Address { host: given.host.clone(), port };
         // The check keeps a command away from an unrelated node that happens to listen there.
-        if status(&peer, wire).await.is_ok_and(|node| client_port(&node) == Some(given.port)) {
+        if status(&peer, wire).await.is_ok_and(|node| has_port(&node, given.port)) {
             return peer;
         }
     }
     given.clone()
 }
 
-fn client_port(status: &StatusResponse) -> Option<u16> {
-    let mut replicas = status.topology.as_ref()?.shards.iter().flat_map(|shard| &shard.replicas);
-    let own = replicas.find(|replica| replica.node_id == status.node_id)?;
-    own.client.rsplit_once(':')?.1.parse().ok()
+/// Whether this is the node's port for clients or for HTTP.
+fn has_port(status: &StatusResponse, port: u16) -> bool {
+    let shards = status.topology.iter().flat_map(|known| &known.shards);
+    let own = shards.flat_map(|shard| &shard.replicas).filter(|one| one.node_id == status.node_id);
+    let suffix = format!(":{port}");
+    own.flat_map(|own| [&own.client, &own.http]).any(|address| address.ends_with(&suffix))
 }
 
 /// Tries `ringfort up` on its default ports, a standalone node, and the default folder of `ringfort up`.
 async fn find_local(args: AdminArgs, location: Location, effect: Effect) -> Result<AdminArgs> {
     let (wire, first) = (wire(&args)?, local(UP_PEER_PORT));
     let first_error = match status(&first, &wire).await {
-        Ok(status) => return Ok(with_all_nodes(args, first, &status)),
+        Ok(status) => return Ok(with_all_nodes(args, first, &status, &location)),
         Err(error) => error,
     };
     for offset in 1..UP_NODES_MAX {
@@ -115,7 +149,7 @@ async fn find_local(args: AdminArgs, location: Location, effect: Effect) -> Resu
         if let Ok(status) = status(&node, &wire).await
             && is_default_up_node(&status, offset)
         {
-            return Ok(with_all_nodes(args, node, &status));
+            return Ok(with_all_nodes(args, node, &status, &location));
         }
     }
     let standalone = local(STANDALONE_PEER_PORT);
@@ -123,13 +157,19 @@ async fn find_local(args: AdminArgs, location: Location, effect: Effect) -> Resu
         eprintln!("{}", fallback_notice(&standalone, effect)?);
         return Ok(AdminArgs { node: vec![standalone], ..args });
     };
-    if let Location::Nearby(Contacts { nodes, wire }) = location {
+    if let Location::Nearby(Contacts { nodes, wire, identity }) = location {
+        let mut other_cluster = None;
         for node in &nodes {
-            if status(node, &wire).await.is_ok_and(|status| !status.supervisor.is_empty()) {
+            let Ok(status) = status(node, &wire).await else { continue };
+            if let Err(error) = identity.check(node, status.topology.as_ref()) {
+                other_cluster.get_or_insert(error);
+            } else if !status.supervisor.is_empty() {
                 eprintln!("asking the cluster in ./ringfort-up, at {node}");
-                return Ok(AdminArgs { node: nodes.clone(), wire: Some(wire), ..args });
+                let (wire, expected) = (Some(wire), Some(identity));
+                return Ok(AdminArgs { node: nodes.clone(), wire, expected, ..args });
             }
         }
+        other_cluster.map_or(Ok(()), Err)?;
     }
     Err(Error::Unavailable(format!(
         "{first_error}, {second_error}; name a node with --node, its file with --config, or the \
@@ -139,7 +179,18 @@ async fn find_local(args: AdminArgs, location: Location, effect: Effect) -> Resu
 }
 
 /// Lists `first`, then the other nodes of its cluster: `top` and `backup --follow` may outlive a node.
-fn with_all_nodes(args: AdminArgs, first: Address, status: &StatusResponse) -> AdminArgs {
+fn with_all_nodes(
+    args: AdminArgs,
+    first: Address,
+    status: &StatusResponse,
+    location: &Location,
+) -> AdminArgs {
+    // No refusal: the command names no folder, and the default ports have always come first.
+    if let Location::Nearby(nearby) = location
+        && nearby.identity.check(&first, status.topology.as_ref()).is_err()
+    {
+        eprintln!("asking the cluster at {first}, which is not the one in ./ringfort-up");
+    }
     let replicas =
         status.topology.iter().flat_map(|known| &known.shards).flat_map(|one| &one.replicas);
     let others = replicas.filter_map(|replica| replica.peer.parse().ok());
@@ -186,7 +237,8 @@ mod tests {
 
     #[test]
     fn flags_override_files_and_files_override_the_environment() {
-        let file = Location::Named(Contacts { nodes: vec![local(5)], wire: Wire::Plain });
+        let identity = Identity { cluster_id: "c1".into(), path: "node.toml".into() };
+        let file = Location::Named(Contacts { nodes: vec![local(5)], wire: Wire::Plain, identity });
         for (flags, location, nodes, tls_dir) in [
             ("", &Location::Unknown, "a:1,127.0.0.1:2", "env"),
             ("--node b:3 --tls-dir flag", &Location::Unknown, "b:3", "flag"),

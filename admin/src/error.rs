@@ -1,7 +1,7 @@
 //! Why a command failed, by what the user or the caller has to do next.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use archive::ArchiveError;
@@ -45,6 +45,28 @@ pub enum Error {
         /// The first shard whose data do not continue the archive.
         shard: u32,
     },
+    /// Start the cluster that was meant: another one has its addresses.
+    #[error(
+        "{node} belongs to cluster {found}, not to cluster {expected} of {}: stop that cluster and start \
+         this one, or name the folder or file of the one that runs",
+        path.display()
+    )]
+    OtherCluster {
+        /// The peer address that answered.
+        node: String,
+        /// The id of its cluster.
+        found: String,
+        /// The id in the folder or file.
+        expected: String,
+        /// The folder or file.
+        path: PathBuf,
+    },
+    /// Upgrade these nodes first.
+    #[error("the upgrade is not finished, since {0}: upgrade every node, then repeat the command")]
+    NotUpgraded(String),
+    /// Name the folder that a backup was written to.
+    #[error("{} has no files *.rdb: name the folder of a backup, or an RDB file", .0.display())]
+    NoRdbFiles(PathBuf),
     /// A local file, the terminal or the runtime failed.
     #[error(transparent)]
     Io(Arc<io::Error>),

@@ -32,17 +32,21 @@ mod upgrade;
 
 use cluster::Address;
 use cluster::admin::AdminError;
+use cluster::admin::proto::Topology;
 use cluster::survey::Survey;
 use tls::{Credentials, Wire};
 
 pub use crate::args::AdminArgs;
 use crate::args::AdminCommand;
 use crate::control::ClusterChange;
-pub use crate::discovery::{Contacts, Location};
+pub use crate::discovery::{Contacts, Identity, Location};
 pub use crate::error::Error;
 use crate::error::Result;
 use crate::progress::Bar;
 pub use crate::scale::{check_second_shard, is_spread};
+
+/// Why a surveyed node counts as absent although its address answers.
+const OTHER_CLUSTER: &str = "a node of another cluster answers at this address";
 
 /// Runs one admin command.
 pub fn run(args: &AdminArgs, location: Location) -> Result<()> {
@@ -200,6 +204,11 @@ async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<()>
     let survey = survey(args).await?;
     let replica = survey.replicas().iter().find(|replica| replica.node_id == id);
     let replica = replica.ok_or_else(|| Error::Usage(format!("there is no node {id}")))?;
+    if let Err(error @ AdminError::Refused { why, .. }) = &replica.answer
+        && why == OTHER_CLUSTER
+    {
+        return Err(Error::context(format!("node {id}"), error.clone()));
+    }
     let accepted = async { survey.connect(replica).await?.accept_data().await }.await;
     let accepted = accepted.map_err(|error| Error::context(format!("node {id}"), error))?;
     if args.json {
@@ -247,21 +256,39 @@ async fn checkpoint(args: &AdminArgs) -> Result<()> {
 /// Asks the given node, and then every node in its topology.
 async fn survey(args: &AdminArgs) -> Result<Survey> {
     let wire = wire(args)?;
-    first_answer(args, async |node| Survey::from(node, &wire).await).await
+    let ask = async |node: &Address| Survey::from(node, &wire).await;
+    let mut survey = first_answer(args, ask, |survey| Some(&survey.topology)).await?;
+    // Another cluster may have taken the address of a node that is down.
+    for node in &mut survey.nodes {
+        if let (Some(expected), Ok(status)) = (&args.expected, &node.answer)
+            && expected.check(&node.peer, status.topology.as_ref()).is_err()
+        {
+            let why = OTHER_CLUSTER.to_owned();
+            node.answer = Err(AdminError::Refused { address: node.peer.clone(), why });
+        }
+    }
+    Ok(survey)
 }
 
-/// Asks the given nodes in turn, until one answers.
+/// Asks the given nodes in turn, until one of the expected cluster answers.
 async fn first_answer<T>(
     args: &AdminArgs,
     ask: impl AsyncFn(&Address) -> Result<T, AdminError>,
+    topology: impl Fn(&T) -> Option<&Topology>,
 ) -> Result<T> {
-    let mut errors = Vec::new();
+    let (mut errors, mut other_cluster) = (Vec::new(), None);
     for node in &args.node {
         match ask(node).await {
-            Ok(answer) => return Ok(answer),
+            Ok(answer) => {
+                match args.expected.as_ref().map(|it| it.check(node, topology(&answer))) {
+                    Some(Err(error)) => other_cluster = other_cluster.or(Some(error)),
+                    _ => return Ok(answer),
+                }
+            }
             Err(error) => errors.push(error.to_string()),
         }
     }
+    other_cluster.map_or(Ok(()), Err)?;
     Err(Error::Unavailable(format!("{}{}", errors.join(", "), tls_hint(args))))
 }
 
@@ -298,9 +325,9 @@ mod tests {
             "b" => Ok(node.port),
             _ => Err(AdminError::Unreachable { address: node.clone(), why: why.clone() }),
         };
-        assert_eq!(first_answer(&args, ask).await.unwrap(), 2);
+        assert_eq!(first_answer(&args, ask, |_| None).await.unwrap(), 2);
         let args = AdminArgs { node: args.node[..1].to_vec(), ..args };
-        let error = first_answer(&args, ask).await.unwrap_err().to_string();
+        let error = first_answer(&args, ask, |_| None).await.unwrap_err().to_string();
         assert!(error.starts_with("a:1 is unreachable: down; "), "{error}");
     }
 }

@@ -1,16 +1,17 @@
 //! Progress bars for long work. They appear only on a terminal: pipes, logs and `--json` never get one.
 
+use std::fmt;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{HumanDuration, ProgressBar, ProgressState, ProgressStyle};
 
 /// Interval at which a bar is redrawn while nothing changes, so that its clock runs.
 pub(crate) const TICK_INTERVAL: Duration = Duration::from_millis(125);
 
 /// The layouts without and with a known total. `wide_msg` is cut to the terminal's width.
 const SPINNER: &str = "{spinner} {elapsed} {wide_msg}";
-const BAR: &str = "{bar:20} {percent:>3} %, {eta} left  {wide_msg}";
+const BAR: &str = "{bar:20} {percent:>3} %{left}  {wide_msg}";
 
 /// One line on standard error, which is erased when the value is dropped.
 pub(crate) struct Bar(ProgressBar);
@@ -58,7 +59,15 @@ impl Drop for Bar {
 }
 
 fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).expect("the templates are constants")
+    let style = ProgressStyle::with_template(template).expect("the templates are constants");
+    style.with_key("left", write_time_left)
+}
+
+/// Writes nothing until there is a rate to estimate from.
+fn write_time_left(state: &ProgressState, out: &mut dyn fmt::Write) {
+    if state.pos() > 0 && !state.eta().is_zero() {
+        let _ = write!(out, ", {:#} left", HumanDuration(state.eta()));
+    }
 }
 
 #[cfg(test)]

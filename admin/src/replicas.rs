@@ -208,7 +208,8 @@ fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> Strin
     }
     let heading = if settings.is_empty() { "" } else { "\n[settings]\n" };
     let mut text = format!(
-        "listen = \"{}\"\npeer-listen = \"{}\"\nhttp-listen = \"{}\"\n{certificates}{heading}{settings}\n\
+        "listen = \"{}\"\npeer-listen = \"{}\"\nhttp-listen = \"{}\"\n\
+         data-dir = \"data-{node_id}\"\n{certificates}{heading}{settings}\n\
          [cluster]\ncluster-id = \"{}\"\nnode-id = {node_id}\njoin = [\n",
         to_listen(client),
         to_listen(peer),

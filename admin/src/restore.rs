@@ -74,6 +74,7 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
             "--at and --key-file need an address such as s3://bucket/folder".into(),
         ));
     }
+    let options = &RestoreArgs { from: rdb_files(&options.from)?, ..options.clone() };
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
     let files: Vec<Part> = options.from.iter().map(part).collect();
     let stored = crate::configuration::load(options)?;
@@ -85,6 +86,29 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
         configure,
     )
     .await
+}
+
+/// The files that the arguments mean. A backup's folder, and `folder/*` too, stands for its RDB files.
+fn rdb_files(named: &[PathBuf]) -> Result<Vec<PathBuf>> {
+    let is_rdb = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "rdb");
+    let mut files = Vec::new();
+    for path in named {
+        let is_beside = |other: &PathBuf| is_rdb(other) && other.parent() == path.parent();
+        if path.is_dir() {
+            let listed: std::io::Result<Vec<PathBuf>> = std::fs::read_dir(path)
+                .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+            let mut inside = listed.map_err(|error| Error::file("read", path, error))?;
+            inside.retain(is_rdb);
+            if inside.is_empty() {
+                return Err(Error::NoRdbFiles(path.clone()));
+            }
+            inside.sort();
+            files.append(&mut inside);
+        } else if !(path.ends_with(crate::configuration::FILE) && named.iter().any(is_beside)) {
+            files.push(path.clone());
+        }
+    }
+    Ok(files)
 }
 
 /// Restores the keys of all files, on the shards that own them now. `configure` runs once the files are found to be
@@ -353,5 +377,18 @@ mod tests {
         assert!(!tally.admit(b"a\n", None, &vec![0; KEY_BYTES_MAX]));
         assert_eq!(tally.too_large.first(), ["a\\n"]);
         assert_eq!((tally.restored, tally.expired), (2, 1));
+    }
+
+    #[test]
+    fn a_backups_folder_and_all_its_files_mean_its_rdb_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = [dir.path().to_owned()];
+        assert!(matches!(rdb_files(&folder), Err(Error::NoRdbFiles(_))));
+        let all = ["configuration", "shard-0.rdb", "shard-1.rdb"].map(|name| dir.path().join(name));
+        for path in &all {
+            std::fs::write(path, "").unwrap();
+        }
+        assert_eq!(rdb_files(&folder).unwrap(), all[1..]);
+        assert_eq!(rdb_files(&all).unwrap(), all[1..]);
     }
 }

@@ -14,8 +14,8 @@ const HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// `q`, `Q` and Ctrl-C.
-const QUIT_KEYS: &[u8] = b"qQ\x03";
+/// `q`, `Q`, Ctrl-C and Ctrl-Z. A suspended program would leave the shell on this screen, and has nothing to resume.
+const QUIT_KEYS: &[u8] = b"qQ\x03\x1a";
 
 /// Dropping it restores the terminal.
 pub(crate) struct Screen {
@@ -71,16 +71,18 @@ pub(crate) async fn quit_key() {
     }
 }
 
-/// Listens for SIGINT and SIGTERM at once; the future waits for either.
+/// Listens for SIGINT, SIGTERM and SIGTSTP at once; the future waits for any of them.
 #[cfg(unix)]
 pub(crate) fn quit_signal() -> io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut suspend = signal(SignalKind::from_raw(rustix::process::Signal::TSTP.as_raw()))?;
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
+            _ = suspend.recv() => {}
         }
     })
 }

@@ -8,9 +8,12 @@ use std::time::Duration;
 
 use base::unix_ms;
 use bytesize::ByteSize;
+use cluster::Address;
 use cluster::admin::Admin;
+use cluster::admin::proto::StatusResponse;
 use cluster::overview::keys::{biggest, hottest, slowest};
 use cluster::overview::{ClusterView, Connections};
+use settings::Id;
 
 use super::table::aligned;
 use super::{first_answer, print_json, wire};
@@ -60,8 +63,8 @@ pub(super) async fn run(args: &AdminArgs, seconds: u64) -> Result<()> {
 /// Asks the given node for the topology, then every node for what it measures.
 async fn view(args: &AdminArgs, connections: &Connections) -> Result<ClusterView> {
     let wire = wire(args)?;
-    let status =
-        first_answer(args, async |node| Admin::connect(node, &wire).await?.status().await).await?;
+    let ask = async |node: &Address| Admin::connect(node, &wire).await?.status().await;
+    let status = first_answer(args, ask, |status| status.topology.as_ref()).await?;
     let topology =
         status.topology.ok_or_else(|| Error::Protocol("the answer has no topology".into()))?;
     Ok(ClusterView::of(topology, connections, &wire, None, unix_ms).await)
@@ -159,7 +162,7 @@ fn nodes(view: &ClusterView) -> Vec<Vec<String>> {
                 format!("{:.0}", node.measured.commands_per_second),
                 format!("{:.0}", node.measured.p99_us),
                 status.keys.to_string(),
-                ByteSize(status.memory_bytes).to_string(),
+                memory(status),
                 node.lag(view.committed(node.shard)).to_string(),
                 status.clients.to_string(),
             ]),
@@ -171,11 +174,21 @@ fn nodes(view: &ClusterView) -> Vec<Vec<String>> {
     rows
 }
 
+/// A node's memory, beside its limit if it has one.
+fn memory(status: &StatusResponse) -> String {
+    let used = ByteSize(status.memory_bytes);
+    let setting = status.settings.iter().find(|setting| setting.name == Id::Maxmemory.row().name);
+    match setting.and_then(|setting| setting.value.parse().ok()) {
+        Some(0) | None => used.to_string(),
+        Some(limit) => format!("{used} of {}", ByteSize(limit)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use cluster::admin::AdminError;
     use cluster::admin::proto::{
-        BigKey, Group, HotKey, MeasurementsResponse, Replica, Shard, SlowCommand, StatusResponse,
+        BigKey, Group, HotKey, MeasurementsResponse, NodeSetting, Replica, Shard, SlowCommand,
         Topology,
     };
 
@@ -232,5 +245,19 @@ mod tests {
             nodes: vec![node(1, 0, 1), node(2, 0, 1), dead],
         };
         insta::assert_snapshot!("top", render(&view));
+    }
+
+    #[test]
+    fn memory_stands_beside_its_limit() {
+        let shown = |value: &str| {
+            let limit =
+                NodeSetting { name: "maxmemory".into(), value: value.into(), is_default: false };
+            memory(&StatusResponse {
+                memory_bytes: 2048,
+                settings: vec![limit],
+                ..Default::default()
+            })
+        };
+        assert_eq!([shown("4096"), shown("0")], ["2.0 KiB of 4.0 KiB", "2.0 KiB"]);
     }
 }

@@ -73,7 +73,22 @@ pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<()> {
     } else {
         print!("{}", render(&report));
     }
+    if finish && !report.finished {
+        return Err(Error::NotUpgraded(older_nodes(&report)));
+    }
     Ok(())
+}
+
+/// Names the nodes that do not run the newest version among them.
+fn older_nodes(report: &Report) -> String {
+    let age = |node: &&NodeReport| {
+        let numbers = node.version.split(['.', '-', '+']).map_while(|part| part.parse().ok());
+        (node.level_max, numbers.collect::<Vec<u64>>())
+    };
+    let newest = report.nodes.iter().max_by_key(age).map(|node| &node.version);
+    let older = report.nodes.iter().filter(|node| Some(&node.version) != newest);
+    let older = older.map(|node| format!("node {} runs {}", node.node, node.version));
+    older.collect::<Vec<_>>().join(" and ")
 }
 
 /// Asks every node to raise the groups that it leads. The error is that of the first node that cannot.
@@ -156,5 +171,18 @@ mod tests {
         let upgraded = reported(&[("0.2.0", 0, 1), ("0.2.0", 0, 1)]);
         assert!(upgraded.ends_with("ringfort admin upgrade --finish\n"), "{upgraded}");
         assert!(reported(&[("0.2.0", 1, 1)]).ends_with("The upgrade is finished.\n"));
+    }
+
+    #[test]
+    fn the_nodes_that_hold_up_an_upgrade_are_named() {
+        let node = |(node, version): (u64, &str)| NodeReport {
+            node,
+            version: version.into(),
+            level: 2,
+            level_max: 2,
+        };
+        let nodes = (1..).zip(["0.9.0", "0.10.0", "0.9.0"]).map(node).collect();
+        let report = Report { level: 2, finished: false, nodes };
+        assert_eq!(older_nodes(&report), "node 1 runs 0.9.0 and node 3 runs 0.9.0");
     }
 }

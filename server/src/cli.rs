@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use admin::{AdminArgs, Contacts, Location};
+use admin::{AdminArgs, Contacts, Identity, Location};
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use tls::Wire;
@@ -90,6 +90,11 @@ fn hint(arguments: &[OsString]) -> Option<String> {
         let is_unknown = error.kind() == ErrorKind::UnknownArgument;
         return setting_hint(flag.strip_prefix("--").filter(|_| is_unknown)?);
     }
+    if is_for_redis_server(arguments)
+        && let Some(hint) = arguments.iter().find_map(|word| mistyped_flag_hint(word.to_str()?))
+    {
+        return Some(hint);
+    }
     if !first.starts_with("--") && is_for_redis_server(arguments) {
         return None;
     }
@@ -129,6 +134,18 @@ fn setting_hint(name: &str) -> Option<String> {
     ))
 }
 
+/// The remedy for a mistyped flag of `serve` among arguments of redis-server. Settings get theirs when they are read.
+fn mistyped_flag_hint(word: &str) -> Option<String> {
+    let flag = word.split('=').next().filter(|flag| flag.starts_with("--"))?;
+    let error = Cli::try_parse_from(["ringfort", "serve", flag]).err()?;
+    let meant = error.get(clap::error::ContextKind::SuggestedArg)?.to_string();
+    // Clap also finds valid directives similar, such as --databases and --data-dir.
+    let is_typo = flag.len().abs_diff(meant.len()) <= 1
+        && flag.chars().all(|letter| meant.contains(letter))
+        && settings::Settings::names_of(&flag[2..]).next().is_none();
+    is_typo.then(|| format!("there is no {flag}: did you mean `ringfort serve {meant}`?"))
+}
+
 /// Whether these are arguments of redis-server: a configuration file, `-`, or `--name value`.
 fn is_for_redis_server(arguments: &[OsString]) -> bool {
     let Some(first) = arguments.first() else { return false };
@@ -158,9 +175,20 @@ pub(crate) fn print_completions(shell: clap_complete::Shell) -> Result<(), CliEr
 
 /// Writes a manual page for each command.
 pub(crate) fn write_manpages(dir: &Path) -> Result<(), CliError> {
+    let mut root = Cli::command().disable_help_subcommand(true);
+    root.build();
     std::fs::create_dir_all(dir)
-        .and_then(|()| clap_mangen::generate_to(Cli::command(), dir))
+        .and_then(|()| clap_mangen::generate_to(with_usage_of_help(root), dir))
         .map_err(|source| CliError::Write { dir: dir.to_owned(), source })
+}
+
+/// Makes the usage line of `--help` the synopsis. That of clap_mangen lists options without their values.
+fn with_usage_of_help(mut command: clap::Command) -> clap::Command {
+    for subcommand in command.get_subcommands_mut() {
+        *subcommand = with_usage_of_help(std::mem::take(subcommand));
+    }
+    let usage = command.render_usage().to_string();
+    command.override_usage(usage.trim_start_matches("Usage: ").to_owned())
 }
 
 /// Runs `ringfort admin`, after reading the files that say where its cluster is.
@@ -193,8 +221,17 @@ fn node_contacts(file: &Path) -> Result<Contacts, CliError> {
         let ip = if listen.ip().is_unspecified() { [127, 0, 0, 1].into() } else { listen.ip() };
         nodes.push(cluster::Address { host: ip.to_string(), port: listen.port() });
     }
+    let identity = Identity { cluster_id: cluster_id(&config), path: file.to_owned() };
     let credentials = config.tls.filter(|_| config.settings.tls_cluster());
-    Ok(Contacts { nodes, wire: credentials.map_or(Wire::Plain, Wire::Tls) })
+    Ok(Contacts { nodes, wire: credentials.map_or(Wire::Plain, Wire::Tls), identity })
+}
+
+/// The id of the cluster that a node with this configuration belongs to.
+fn cluster_id(config: &Config) -> String {
+    let named = config.cluster.as_ref().map(|cluster| cluster.cluster_id.clone());
+    named
+        .or_else(|| crate::serve::assigned_cluster_id(&config.data_dir))
+        .unwrap_or_else(|| cluster::STANDALONE_CLUSTER_ID.to_owned())
 }
 
 /// Why one of this module's commands failed.
@@ -298,15 +335,24 @@ mod tests {
             ("version", "run `ringfort --version`"),
             ("--shards 3", "run `ringfort up --shards`"),
             ("--config=a.toml", "run `ringfort serve --config`"),
+            ("--data-dri x", "did you mean `ringfort serve --data-dir`?"),
             ("serve --port 6380", "use --listen IP:PORT"),
             ("serve --requirepass=hunter2", "use --set requirepass=VALUE"),
         ] {
             let hint = hint(line).unwrap_or_default();
             assert!(hint.contains(remedy) && !hint.contains("hunter2"), "{line}: {hint}");
         }
-        for line in
-            ["serve", "serve --lisen x", "serve --help", "up", "help", "--port 1", "./status"]
-        {
+        for line in [
+            "serve",
+            "serve --lisen x",
+            "serve --help",
+            "up",
+            "help",
+            "--port 1",
+            "./status",
+            "--databases 4",
+            "--data-dir x",
+        ] {
             assert_eq!(hint(line), None, "{line}");
         }
     }
@@ -325,7 +371,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("node.toml");
         std::fs::write(&file, "peer-listen = \"0.0.0.0:4321\"\n").unwrap();
-        let Contacts { nodes, wire } = node_contacts(&file).unwrap();
+        let Contacts { nodes, wire, .. } = node_contacts(&file).unwrap();
         assert_eq!(nodes, ["127.0.0.1:4321".parse().unwrap()]);
         assert!(matches!(wire, Wire::Plain));
     }

@@ -64,6 +64,12 @@ pub(crate) async fn load_or_wait(
     Ok(Some(Config { cluster: Some(assignment), ..config }))
 }
 
+/// The id of the cluster to which the node with this data folder was assigned, if any.
+pub(crate) fn assigned_cluster_id(dir: &Path) -> Option<String> {
+    let file = dir.join(ASSIGNMENT);
+    Some(decode(&std::fs::read(&file).ok()?, &file).ok()?.cluster_id)
+}
+
 fn decode(bytes: &[u8], file: &Path) -> Result<ClusterConfig, ServeError> {
     let damaged =
         |why: &dyn std::fmt::Display| ServeError::Assignment(format!("{}: {why}", file.display()));

@@ -16,6 +16,7 @@ use base::long_work;
 use raft::{Group, Groups, Storage};
 use settings::files;
 
+pub(crate) use self::assignment::assigned_cluster_id;
 pub use self::error::ServeError;
 pub use self::start::{start, storage_options};
 use crate::config::{Bound, Config};

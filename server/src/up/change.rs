@@ -314,7 +314,7 @@ impl Changer<'_> {
 
     async fn ask(&self, replica: &proto::Replica) -> Option<StatusResponse> {
         let peer = replica.peer.parse().ok()?;
-        self.supervisor.connect(&peer).await.ok()?.status().await.ok()
+        self.supervisor.status_at(&peer).await.ok()
     }
 
     async fn topology(&self) -> Result<proto::Topology> {

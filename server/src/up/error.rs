@@ -16,6 +16,13 @@ pub(crate) enum UpError {
     /// Correct the command line. The same command would fail again.
     #[error("{0}")]
     Usage(String),
+    /// Leave out `--config`, or change the setting in another way.
+    #[error(
+        "--config is only for new clusters, and the one in {} does not have the file's {setting}: leave out \
+         --config, and use CONFIG SET or edit the node.toml files of its nodes",
+        dir.display()
+    )]
+    OtherSetting { dir: PathBuf, setting: String },
     /// Correct a file's content.
     #[error("{}: {why}", path.display())]
     Invalid { path: PathBuf, why: String },

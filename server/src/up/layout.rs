@@ -161,13 +161,6 @@ impl Layout {
                 shape.port
             )));
         }
-        if args.config.is_some() {
-            return Err(UpError::Usage(format!(
-                "--config is only for new clusters, and there already is one in {}: edit the \
-                 node.toml files of its nodes instead",
-                dir.display()
-            )));
-        }
         if args.tls && matches!(wire, Wire::Plain) {
             return Err(UpError::Usage(format!(
                 "--tls is only for new clusters, and the one in {} was created without it",
@@ -181,7 +174,24 @@ impl Layout {
                 layout.dir.display()
             )));
         }
+        if args.config.is_some() {
+            layout.expect_settings(new_settings(args)?)?;
+        }
         Ok(Some(layout))
+    }
+
+    /// Fails unless the nodes have these settings, as they do when the command that created them is repeated.
+    fn expect_settings(&self, mut wanted: toml::Table) -> Result<()> {
+        if matches!(self.wire, Wire::Plain) {
+            // `create` has replaced it.
+            wanted.remove("tls-cluster");
+        }
+        let Some(first) = self.nodes().next() else { return Ok(()) };
+        let present = node_settings(&first.config())?;
+        match wanted.into_iter().find(|(name, value)| present.get(name) != Some(value)) {
+            Some((setting, _)) => Err(UpError::OtherSetting { dir: self.dir.clone(), setting }),
+            None => Ok(()),
+        }
     }
 
     /// Reads the folder, if there is a cluster in it.
@@ -265,6 +275,20 @@ impl Layout {
     /// The last requested number of shards, and of replicas of each.
     pub(super) fn size(&self) -> (u32, u32) {
         (self.shape.shards, self.shape.replicas)
+    }
+
+    /// The number of nodes of each shard. It differs from [`Layout::size`] after a change that failed half way.
+    pub(super) fn node_counts(&self) -> Vec<u32> {
+        let mut counts = BTreeMap::new();
+        for node in self.nodes() {
+            *counts.entry(node.shard).or_insert(0) += 1;
+        }
+        counts.into_values().collect()
+    }
+
+    /// What tells its nodes from those of another cluster on the same ports.
+    pub(super) fn identity(&self) -> admin::Identity {
+        admin::Identity { cluster_id: self.shape.cluster_id.clone(), path: self.dir.clone() }
     }
 
     /// The path of the running supervisor's control socket.
@@ -582,10 +606,18 @@ mod tests {
         let other = UpArgs { port: Some(7001), ..args(dir.path()) };
         let error = Layout::open(&other).unwrap_err().to_string();
         assert!(error.contains("has --port 7000, which cannot change"), "{error}");
-        let config = UpArgs { config: Some("x".into()), ..args(dir.path()) };
-        assert!(
-            Layout::open(&config).unwrap_err().to_string().contains("--config is only for new")
-        );
+    }
+
+    #[test]
+    fn the_first_command_with_its_file_can_be_repeated_but_not_with_other_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = dir.path().join("settings.toml");
+        let args = UpArgs { config: Some(config.clone()), ..args(&dir.path().join("up")) };
+        std::fs::write(&config, "[settings]\nrequirepass = \"first\"\n").unwrap();
+        assert_eq!(Layout::open(&args).unwrap().shape, Layout::open(&args).unwrap().shape);
+        std::fs::write(&config, "[settings]\nrequirepass = \"second\"\n").unwrap();
+        let error = Layout::open(&args).unwrap_err().to_string();
+        assert!(error.contains("does not have the file's requirepass"), "{error}");
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &UpArgs) -> Result<()> {
         .build()
         .map_err(|error| UpError::system("start", error))?;
     let planned = Layout::planned(args)?;
-    let resize = resize::decide(planned.size(), args, resize::ask);
+    let resize = resize::decide(planned.size(), &planned.node_counts(), args, resize::ask);
     if runtime.block_on(control::is_listening(&planned.control())) {
         return runtime.block_on(forward_to_running(&planned, resize));
     }
@@ -66,8 +66,7 @@ pub(crate) fn run(args: &UpArgs) -> Result<()> {
     planned.check_ports()?;
     let changes = match resize {
         Resize::Changes(changes) => changes,
-        Resize::Declined => Vec::new(),
-        Resize::Unconfirmed(notice) => {
+        Resize::Declined(notice) | Resize::Unconfirmed(notice) => {
             print_problem(&notice);
             Vec::new()
         }
@@ -82,7 +81,7 @@ pub(crate) fn contacts(dir: &Path) -> Result<Contacts> {
         UpError::Usage(format!("there is no cluster in {dir}: name the --dir of `ringfort up`"))
     })?;
     let nodes = layout.nodes().map(|node| node.peer()).collect();
-    Ok(Contacts { nodes, wire: layout.wire().clone() })
+    Ok(Contacts { nodes, wire: layout.wire().clone(), identity: layout.identity() })
 }
 
 /// Asks the `ringfort up` that runs the cluster to resize it, or else to restart its dead nodes.
@@ -101,7 +100,11 @@ async fn forward_to_running(layout: &Layout, resize: Resize) -> Result<()> {
             }
             Ok(())
         }
-        Resize::Changes(_) | Resize::Declined => request(ClusterChange::Restart).await,
+        Resize::Changes(_) => request(ClusterChange::Restart).await,
+        Resize::Declined(notice) => {
+            print_problem(&notice);
+            Ok(())
+        }
         // Fails, so that a script that meant to shrink the cluster notices.
         Resize::Unconfirmed(notice) => Err(UpError::Refused(format!(
             "{notice}; to restart dead nodes, leave out --shards and --replicas"
@@ -178,7 +181,16 @@ impl Supervisor {
     }
 
     async fn status(&self, node: &NodeLayout) -> Result<StatusResponse, AdminError> {
-        self.connect(&node.peer()).await?.status().await
+        self.status_at(&node.peer()).await
+    }
+
+    /// Fails if another cluster has taken the port, as it can while a node is down.
+    async fn status_at(&self, peer: &cluster::Address) -> Result<StatusResponse, AdminError> {
+        let status = self.connect(peer).await?.status().await?;
+        let checked = self.layout.borrow().identity().check(peer, status.topology.as_ref());
+        checked
+            .map_err(|why| AdminError::Refused { address: peer.clone(), why: why.to_string() })?;
+        Ok(status)
     }
 
     /// Waits until `at`, and returns what the cluster then lacks. `None`: every shard has a leader and every

@@ -214,6 +214,30 @@ fn admin_takes_a_client_port_the_environment_or_a_file_as_its_node() {
 }
 
 #[test]
+fn a_folder_or_file_does_not_reach_another_cluster_on_its_ports() {
+    let (first, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = first.path();
+    let up = Up { dir, shards: 1, replicas: 1, port: test_ports::reserve_block(1) };
+    let mut running = up.start_ready();
+    running.signal(Signal::TERM);
+    assert!(running.wait().success());
+    up.wait_until_gone();
+    let _running = Up { dir: other.path(), ..up }.start_ready();
+
+    let (folder, file) =
+        (dir.display().to_string(), dir.join("node-1/node.toml").display().to_string());
+    for flags in [["--dir", &folder], ["--config", &file]] {
+        for command in [&["status"][..], &["top"], &["replicas", "2"]] {
+            let (status, output) = run(&[&["admin"][..], &flags, command].concat());
+            assert_eq!(status.code(), Some(1), "{output}");
+            assert!(output.contains("belongs to cluster"), "{output}");
+        }
+    }
+    let (status, output) = run(&["admin", "--node", &(up.port + 20_000).to_string(), "status"]);
+    assert!(status.success(), "the HTTP port names the node too: {output}");
+}
+
+#[test]
 fn completions_and_manual_pages_cover_the_commands() {
     let (status, script) = run(&["completions", "bash"]);
     assert!(status.success() && script.contains("--shrink") && script.contains("add-replica"));
@@ -224,6 +248,8 @@ fn completions_and_manual_pages_cover_the_commands() {
     for page in ["ringfort.1", "ringfort-up.1", "ringfort-admin-status.1"] {
         assert!(pages.join(page).exists(), "{page}");
     }
+    let page = std::fs::read_to_string(pages.join("ringfort-up.1")).unwrap();
+    assert!(!page.contains(r"[\fB\-\-shards\fR]"), "an option without its value: {page}");
 }
 
 /// The old leader still believes that it leads, but status pages and metrics must not say so.
