@@ -39,7 +39,15 @@ export function bytes(value) {
  * @param {number | null | undefined} limit
  */
 export function bytesOf(value, limit) {
-  return limit ? `${bytes(value)} of ${bytes(limit)}` : bytes(value);
+  return limit ? `${bytes(value)}\n${ofLimit(limit)}` : bytes(value);
+}
+
+/**
+ * What follows a size that has this limit.
+ * @param {number | null | undefined} limit
+ */
+export function ofLimit(limit) {
+  return limit ? `of ${bytes(limit)}` : "";
 }
 
 /**

@@ -4,7 +4,7 @@
 
 import { showBars } from "./bars.js";
 import { byId, html, repeat, setText } from "./elements.js";
-import { bytesOf, count, duration, latency, percent, plural, time } from "./format.js";
+import { bytes, count, duration, latency, ofLimit, percent, plural, time } from "./format.js";
 import { Refusal } from "./poll.js";
 import { assess, memoryLimit, sum, totals } from "./summary.js";
 
@@ -41,7 +41,8 @@ export class Overview {
     setText(byId("commands"), count(commands_per_second));
     setText(byId("p99"), latency(p99_us));
     setText(byId("keys"), count(keys));
-    setText(byId("memory"), bytesOf(memory_bytes, memoryLimit(status)));
+    setText(byId("memory"), bytes(memory_bytes));
+    setText(byId("memory-limit"), ofLimit(memoryLimit(status)));
     setText(byId("clients"), count(clients));
     showBars(byId("work"), work(status), 1);
   }

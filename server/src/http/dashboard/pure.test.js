@@ -76,7 +76,7 @@ test("the last start is told while it is recent", () => {
 
 test("memory stands beside its limit if every shard has one", () => {
   const limited = (id) => ({ ...shard(id), memory_max_bytes: 4096 });
-  assert.equal(format.bytesOf(2048, memoryLimit(status([limited(0), limited(1)]))), "2 KiB of 8 KiB");
+  assert.equal(format.bytesOf(2048, memoryLimit(status([limited(0), limited(1)]))), "2 KiB\nof 8 KiB");
   assert.equal(format.bytesOf(2048, memoryLimit(status([limited(0), shard(1)]))), "2 KiB");
 });
 
