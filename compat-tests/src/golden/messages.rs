@@ -174,7 +174,7 @@ fn use_as_admin(cluster: &Cluster) {
     run("transfer-leader 0");
     run(&format!("backup {backup}"));
     let files = std::fs::read_dir(&backup).expect("the backup").flatten();
-    for file in files {
+    for file in files.filter(|file| file.path().extension().is_some_and(|ending| ending == "rdb")) {
         run(&format!("restore --replace {}", file.path().display()));
     }
     import::during(PORT, || Backups::create().begin(PORT));
