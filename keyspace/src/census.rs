@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use crate::access::Found;
 use crate::keyspace::Keyspace;
 use crate::locks::Unit;
+use crate::packed::Packed;
 use crate::slot_data::SlotData;
 use crate::value::Kind;
 
@@ -58,8 +59,9 @@ struct Counts {
     types: Vec<TypeSize>,
 }
 
+/// The counts of one slot.
 #[derive(Default)]
-struct SlotCount {
+pub(crate) struct SlotCount {
     types: Vec<TypeSize>,
     /// The largest keys, the largest first: name, type and bytes.
     big: Vec<(Box<[u8]>, Kind, u64)>,
@@ -68,10 +70,16 @@ struct SlotCount {
 impl Census {
     /// Counts a slot anew.
     pub(crate) fn count(&self, unit: Unit, data: &SlotData) {
+        let mut count = SlotCount::default();
+        data.table().iter().for_each(|packed| count.add(packed));
+        self.set(unit, count);
+    }
+
+    /// Replaces the counts of a slot.
+    pub(crate) fn set(&self, unit: Unit, count: SlotCount) {
         if unit.is_of_kept_replies() {
             return;
         }
-        let count = SlotCount::of(data);
         let mut counts = self.0.lock();
         let Counts { slots, types } = &mut *counts;
         let before = match count.types.is_empty() {
@@ -99,20 +107,17 @@ fn add(sums: &mut Vec<TypeSize>, types: &[TypeSize]) {
 }
 
 impl SlotCount {
-    fn of(data: &SlotData) -> SlotCount {
-        let mut count = SlotCount::default();
-        for packed in data.table().iter() {
-            let found = Found::new(packed, 0);
-            let (kind, bytes) = (found.kind(), found.memory_bytes());
-            add(&mut count.types, &[TypeSize { kind, keys: 1, bytes: bytes as u64 }]);
-            if bytes >= BIG_BYTES_MIN {
-                let name = &packed.key()[..packed.key().len().min(NAME_BYTES_MAX)];
-                let at = count.big.partition_point(|(.., other)| *other >= bytes as u64);
-                count.big.insert(at, (name.into(), kind, bytes as u64));
-                count.big.truncate(BIG_KEYS_OF_SLOT);
-            }
+    /// Counts another key.
+    pub(crate) fn add(&mut self, packed: &Packed) {
+        let found = Found::new(packed, 0);
+        let (kind, bytes) = (found.kind(), found.memory_bytes());
+        add(&mut self.types, &[TypeSize { kind, keys: 1, bytes: bytes as u64 }]);
+        if bytes >= BIG_BYTES_MIN {
+            let name = &packed.key()[..packed.key().len().min(NAME_BYTES_MAX)];
+            let at = self.big.partition_point(|(.., other)| *other >= bytes as u64);
+            self.big.insert(at, (name.into(), kind, bytes as u64));
+            self.big.truncate(BIG_KEYS_OF_SLOT);
         }
-        count
     }
 }
 

@@ -4,7 +4,7 @@
 //! Freeing a set of a million members takes about ten milliseconds, during which a shard would
 //! answer nobody. It changes no state, so it can happen later and in any order.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use crate::packed::Packed;
 use crate::table::Table;
@@ -18,7 +18,7 @@ pub struct Discarded(Contents);
 
 enum Contents {
     Key(#[expect(dead_code, reason = "held only to be dropped")] Packed),
-    Slots(Vec<Table>),
+    Slots(Vec<Arc<Table>>),
 }
 
 impl Discarded {
@@ -26,7 +26,7 @@ impl Discarded {
     pub fn keys(&self) -> usize {
         match &self.0 {
             Contents::Key(_) => 1,
-            Contents::Slots(tables) => tables.iter().map(Table::len).sum(),
+            Contents::Slots(tables) => tables.iter().map(|table| table.len()).sum(),
         }
     }
 }
@@ -52,7 +52,7 @@ impl Discards {
     }
 
     /// Hands on the contents of flushed slots.
-    pub(crate) fn slots(&self, tables: Vec<Table>) {
+    pub(crate) fn slots(&self, tables: Vec<Arc<Table>>) {
         if let Some(sink) = self.0.get()
             && !tables.is_empty()
         {

@@ -13,12 +13,53 @@ const MIX: [u64; 3] = [0x9E37_79B9_7F4A_7C15, 0x6A09_E667_F3BC_C909, 0xBB67_AE85
 /// The hash of `bytes` under the key `seed`.
 pub(crate) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let left = seed ^ MIX[0];
-    let mut state = seed.rotate_left(32) ^ MIX[1] ^ bytes.len() as u64;
-    let (chunks, rest) = bytes.as_chunks::<16>();
-    for chunk in chunks {
-        let number = u128::from_le_bytes(*chunk);
-        state = fold(number as u64 ^ left, (number >> 64) as u64 ^ state);
+    let state = seed.rotate_left(32) ^ MIX[1] ^ bytes.len() as u64;
+    let (chunks, rest) = bytes.as_chunks();
+    finish(left, chunks.iter().fold(state, |state, chunk| mix(left, state, chunk)), rest)
+}
+
+/// [`hash`] of bytes that come in pieces. Their length has to be known first.
+pub(crate) struct Hasher {
+    left: u64,
+    state: u64,
+    /// Fewer than 16 bytes.
+    rest: Vec<u8>,
+}
+
+impl Hasher {
+    pub(crate) fn new(seed: u64, len: usize) -> Hasher {
+        let state = seed.rotate_left(32) ^ MIX[1] ^ len as u64;
+        Hasher { left: seed ^ MIX[0], state, rest: Vec::new() }
     }
+
+    /// Takes the next piece.
+    pub(crate) fn add(&mut self, mut piece: &[u8]) {
+        if !self.rest.is_empty() {
+            let first;
+            (first, piece) = piece.split_at(piece.len().min(16 - self.rest.len()));
+            self.rest.extend_from_slice(first);
+            let Some(chunk) = self.rest.first_chunk() else { return };
+            self.state = mix(self.left, self.state, chunk);
+            self.rest.clear();
+        }
+        let (chunks, rest) = piece.as_chunks();
+        self.state = chunks.iter().fold(self.state, |state, chunk| mix(self.left, state, chunk));
+        self.rest.extend_from_slice(rest);
+    }
+
+    pub(crate) fn finish(self) -> u64 {
+        finish(self.left, self.state, &self.rest)
+    }
+}
+
+#[inline]
+fn mix(left: u64, state: u64, chunk: &[u8; 16]) -> u64 {
+    let number = u128::from_le_bytes(*chunk);
+    fold(number as u64 ^ left, (number >> 64) as u64 ^ state)
+}
+
+#[inline]
+fn finish(left: u64, mut state: u64, rest: &[u8]) -> u64 {
     if !rest.is_empty() {
         let (first, second) = ends(rest);
         state = fold(first ^ left, second ^ state);
@@ -54,6 +95,16 @@ fn fold(left: u64, right: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn pieces_have_the_hash_of_the_whole() {
+        let bytes: Vec<u8> = (0..=255).collect();
+        for (len, piece_bytes) in [(0, 1), (15, 4), (16, 5), (100, 1), (255, 17), (256, 32)] {
+            let mut hasher = super::Hasher::new(7, len);
+            bytes[..len].chunks(piece_bytes).for_each(|piece| hasher.add(piece));
+            assert_eq!(hasher.finish(), super::hash(7, &bytes[..len]));
+        }
+    }
+
     use std::collections::HashSet;
 
     use super::*;

@@ -56,6 +56,7 @@ mod number;
 mod object;
 mod once;
 mod packed;
+mod pages;
 mod pin;
 mod prefetch;
 mod psync;

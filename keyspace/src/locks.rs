@@ -36,6 +36,11 @@ impl Unit {
         (first..first + u32::from(SLOTS)).contains(&self.0)
     }
 
+    /// Its number in checkpoints, where the keyspace's metadata come first.
+    pub(crate) fn id(self) -> crate::keyspace::UnitId {
+        self.0 + 1
+    }
+
     pub(crate) fn stored(self) -> u8 {
         (self.0 / u32::from(SLOTS)) as u8
     }

@@ -1,5 +1,4 @@
-//! Work that may take long: a command on a large key, the copy of a large slot for a checkpoint, the wait for a
-//! slot that another thread reads.
+//! Work that may take long: a command on a large key, or the wait for a slot that another thread reads.
 //!
 //! The host is told before such work begins, so that the thread's other tasks can continue elsewhere.
 
@@ -164,17 +163,6 @@ mod tests {
             write(&keyspace, &[b"set", format!("key:{key}").as_bytes(), b"v"]);
         }
         assert_eq!(keys(), 1);
-    }
-
-    #[test]
-    fn the_host_is_told_of_a_large_slot_that_a_checkpoint_needs() {
-        let keyspace = std::sync::Arc::new(Keyspace::new(1));
-        keyspace.run_long_work_by(count_long);
-        let value = vec![b'v'; LONG_BYTES_MIN];
-        write(&keyspace, &[b"set", b"k", &value]);
-        let _pin = keyspace.pin(None);
-        assert_eq!(write(&keyspace, &[b"append", b"k", b"v"]), 1);
-        assert_eq!(write(&keyspace, &[b"append", b"k", b"v"]), 0, "it was copied once");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::stream::Stream;
 use crate::tdigest::Tdigest;
 use crate::topk::TopK;
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 use crate::zset::Zset;
 
 /// A value that is not embedded.
@@ -83,13 +83,11 @@ pub(crate) trait Data: Clone + Default {
     }
 
     /// Appends its serialized form: its whole state except for spare capacity.
-    fn encode(&self, out: &mut Vec<u8>);
+    fn encode(&self, out: &mut WireWriter<'_>);
 
     /// The size of its content, which is the same on every replica, unlike [`Data::heap_bytes`].
     fn content_bytes(&self) -> usize {
-        let mut encoded = Vec::new();
-        self.encode(&mut encoded);
-        encoded.len()
+        WireWriter::count(|out| self.encode(out))
     }
 
     /// Decodes what [`Data::encode`] wrote, with the same order of elements and the same encoding.
@@ -151,7 +149,7 @@ impl Object {
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
         each!(self, bytes => crate::wire::put_string(out, bytes), data => data.encode(out));
     }
 

@@ -361,6 +361,13 @@ impl Packed {
     }
 }
 
+impl Clone for Packed {
+    /// Takes constant time: a large value shares its pages.
+    fn clone(&self) -> Packed {
+        self.copied(self.key())
+    }
+}
+
 impl Drop for Packed {
     fn drop(&mut self) {
         let Header { form, key_len, capacity, .. } = *self.header();

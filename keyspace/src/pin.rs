@@ -1,51 +1,62 @@
 //! Pins: copy-on-write snapshots of the whole state, read slot by slot while writes go on.
 //!
 //! Each pin starts an epoch, and each slot remembers the epoch in which it last changed. Before a
-//! change, what it overwrites is saved for every pin that has not yet returned the slot (`saved_slot`).
-//! Once no pin needs more of a slot, its changes cost one comparison. Under the slot's lock, a pin
-//! takes what was saved, and the rest from the slot's current state.
+//! change, what it overwrites is saved for every pin that has not yet read it (`saved_slot`).
+//! Once no pin needs more of a slot, its changes cost one comparison.
 //!
-//! Any number of pins may be open. Saved bytes are freed as the pin returns them. A slow reader
-//! costs memory: at worst a copy of every slot. A collection of many megabytes is copied as a
-//! whole. A pin of digests saves eight bytes per slot instead (`digests`).
+//! Any number of pins may be open. What they saved is freed as they read it, so a slow reader costs memory
+//! ([`Keyspace::pinned_bytes`]): at worst a copy of all data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
-use crate::digests::slot_digest_bytes;
-use crate::keyspace::{Keyspace, UnitId};
+use crate::census::SlotCount;
+use crate::database::Slot;
+use crate::keyspace::{Keyspace, META_UNIT, UnitId};
 use crate::locks::{Held, Unit};
-use crate::long_work::{LongWork, LongWorkHost};
 use crate::once::KEPT_REPLIES;
-use crate::saved_slot::{SavedSlot, Scope};
+use crate::packed::Packed;
+use crate::saved_slot::SavedSlot;
 use crate::slot::SLOTS;
 use crate::slot_data::SlotData;
-use crate::unit::encode_slot;
+use crate::table::Table;
+use crate::unit::SlotEncoder;
 
 /// A snapshot of the state at one log index, read unit by unit while writes go on (copy-on-write).
 /// Dropping it ends the copying.
 pub struct Pin {
     keyspace: Arc<Keyspace>,
     state: Arc<PinState>,
-    meta: Option<(UnitId, Vec<u8>)>,
+    meta: Option<Vec<u8>>,
     has_field_expiries: bool,
+    /// Kept from slot to slot.
+    buffer: Vec<u8>,
 }
 
-/// What a pin returns for each slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// Its serialized form, for checkpoints.
-    Bytes,
-    /// Its digest.
-    Digest,
+/// Takes the keys of a slot.
+pub(crate) trait KeyVisitor {
+    /// A key, while its slot is locked.
+    fn small(&mut self, packed: &Packed);
+
+    /// Called after each step, without the lock, with the keys that were too large for [`KeyVisitor::small`].
+    fn unlocked(&mut self, large: &[Packed]);
+}
+
+impl<F: FnMut(&Packed)> KeyVisitor for F {
+    fn small(&mut self, packed: &Packed) {
+        self(packed);
+    }
+
+    fn unlocked(&mut self, large: &[Packed]) {
+        large.iter().for_each(self);
+    }
 }
 
 /// The state that a pin shares with the writer.
 pub(crate) struct PinState {
-    form: Form,
     epoch: u32,
     /// Only slots that changed after this epoch are returned.
     since: u32,
@@ -53,8 +64,10 @@ pub(crate) struct PinState {
     only: Option<Box<[bool]>>,
     /// The next unit to return; advances under that unit's lock.
     next: AtomicU32,
-    /// Units that have changed since the pin, as they were then.
+    /// Units that have changed since the pin, or are partly read. Each is used only under its slot's lock.
     saved: Mutex<BTreeMap<u32, SavedSlot>>,
+    /// Their memory.
+    bytes: AtomicUsize,
 }
 
 /// What the pins note in each slot: two of their epochs; 0: none.
@@ -81,12 +94,7 @@ impl Pins {
     }
 
     /// Starts a pin.
-    pub(crate) fn start(
-        &mut self,
-        form: Form,
-        since: Option<u64>,
-        only: Option<&[u16]>,
-    ) -> Arc<PinState> {
+    pub(crate) fn start(&mut self, since: Option<u64>, only: Option<&[u16]>) -> Arc<PinState> {
         let only = only.map(|slots| {
             let mut only = vec![false; SLOTS.into()].into_boxed_slice();
             for slot in slots {
@@ -95,68 +103,58 @@ impl Pins {
             only
         });
         let state = Arc::new(PinState {
-            form,
             epoch: self.epoch,
             // Epochs have 32 bits. A larger one was not returned by a pin, so return everything.
             since: since.and_then(|epoch| u32::try_from(epoch).ok()).unwrap_or(0),
             only,
             next: AtomicU32::new(0),
             saved: Mutex::new(BTreeMap::new()),
+            bytes: AtomicUsize::new(0),
         });
         self.epoch += 1;
         self.open.push(state.clone());
         state
     }
 
-    /// Saves what is about to change for the open pins. Called before every change of the slot.
-    pub(crate) fn save(&self, held: &mut Held<'_>, scope: Scope, long_work: &LongWorkHost) {
+    /// Saves the key with this hash for the open pins. Called before every change of a key.
+    #[inline]
+    pub(crate) fn save_key(&self, held: &mut Held<'_>, hash: u32) {
         if held.data.epochs.saved != self.epoch {
-            self.save_now(held, scope, long_work);
+            self.save(held, &|saved, data| saved.save_key(hash, data.table()));
         }
     }
 
+    /// Gives the open pins the table that was just taken out of a slot, with keys of this many bytes.
+    pub(crate) fn save_table(&self, held: &mut Held<'_>, table: &Arc<Table>, bytes: usize) {
+        self.save(held, &|saved, _| saved.save_table(table, bytes));
+    }
+
     #[cold]
-    fn save_now(&self, held: &mut Held<'_>, scope: Scope, long_work: &LongWorkHost) {
+    fn save(&self, held: &mut Held<'_>, save: &dyn Fn(&mut SavedSlot, &SlotData)) {
         let mut is_needed = false;
         for pin in &self.open {
-            is_needed |= pin.save(held, scope, long_work);
+            let mut units = pin.saved.lock();
+            if pin.includes_current(held.unit, &held.data) || units.contains_key(&held.unit.0) {
+                let saved = units.entry(held.unit.0).or_default();
+                let before = saved.bytes();
+                save(saved, &held.data);
+                pin.bytes.fetch_add(saved.bytes() - before, Ordering::Relaxed);
+                is_needed |= saved.follows_slot();
+            }
         }
         let saved = if is_needed { 0 } else { self.epoch };
         held.data.epochs = Epochs { changed: self.epoch, saved };
     }
+}
 
-    /// Saves the rest of a slot of which pins have single keys, since the keys are about to get other
-    /// hashes.
-    pub(crate) fn save_before_rehash(&self, held: &Held<'_>, long_work: &LongWorkHost) {
-        for pin in &self.open {
-            if pin.saved.lock().contains_key(&held.unit.0) {
-                pin.save(held, Scope::Slot, long_work);
-            }
-        }
+impl Keyspace {
+    /// The memory of overwritten and deleted keys that open pins have yet to read.
+    pub fn pinned_bytes(&self) -> usize {
+        self.writer().pins.open.iter().map(|pin| pin.bytes.load(Ordering::Relaxed)).sum()
     }
 }
 
 impl PinState {
-    /// Saves what is about to change, if the pin needs it. Returns whether it still needs other keys of
-    /// the slot.
-    fn save(&self, held: &Held<'_>, scope: Scope, long_work: &LongWorkHost) -> bool {
-        let data = &*held.data;
-        // Taken out, so that the reader of other slots does not wait for a long copy.
-        let before = self.saved.lock().remove(&held.unit.0);
-        let saved = match (before, self.form) {
-            (Some(before), _) => before.save(data, scope, long_work),
-            (None, _) if !self.includes_current(held.unit, data) => return false,
-            (None, Form::Bytes) => SavedSlot::new().save(data, scope, long_work),
-            (None, Form::Digest) => {
-                let digest = || slot_digest_bytes(data, true);
-                SavedSlot::Whole(long_work.run(LongWork::Write, data.counts().bytes, digest))
-            }
-        };
-        let needs_more = matches!(saved, SavedSlot::Keys(_));
-        self.saved.lock().insert(held.unit.0, saved);
-        needs_more
-    }
-
     /// Whether the current state of the slot belongs to the pin and has not been returned yet.
     fn includes_current(&self, unit: Unit, data: &SlotData) -> bool {
         let changed = data.epochs.changed;
@@ -182,10 +180,10 @@ impl Pin {
     pub(crate) fn new(
         keyspace: Arc<Keyspace>,
         state: Arc<PinState>,
-        meta: (UnitId, Vec<u8>),
+        meta: Vec<u8>,
         has_field_expiries: bool,
     ) -> Pin {
-        Pin { keyspace, state, meta: Some(meta), has_field_expiries }
+        Pin { keyspace, state, meta: Some(meta), has_field_expiries, buffer: Vec::new() }
     }
 
     /// Whether any hash had fields that expire.
@@ -199,49 +197,99 @@ impl Pin {
         self.state.epoch.into()
     }
 
-    /// The next unit and its bytes (versioned; the store adds checksums). Empty bytes: the unit is
-    /// empty. `None`: all were returned. Locks only that unit's slot.
-    pub fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        if let Some(meta) = self.meta.take() {
-            return Some(meta);
+    /// Passes the bytes of the next unit to `write`, in pieces and without holding a lock (versioned; the store adds
+    /// checksums). Returns the unit; `None`: all were returned. A unit without pieces is empty.
+    pub fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        if let Some(meta) = self.take_meta() {
+            write(META_UNIT, &meta);
+            return Some(META_UNIT);
         }
+        let unit = self.next_slot()?;
+        let mut buffer = std::mem::take(&mut self.buffer);
+        self.visit_slot(
+            unit,
+            &mut SlotEncoder::new(&mut buffer, &mut |piece| write(unit.id(), piece)),
+        );
+        self.buffer = buffer;
+        Some(unit.id())
+    }
+
+    /// [`Pin::write_unit`] in one piece.
+    pub fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
+        let mut bytes = Vec::new();
+        let unit = self.write_unit(&mut |_, piece| bytes.extend_from_slice(piece))?;
+        Some((unit, bytes))
+    }
+
+    /// The keyspace's metadata, which comes before the slots; `None` after the first call.
+    pub(crate) fn take_meta(&mut self) -> Option<Vec<u8>> {
+        self.meta.take()
+    }
+
+    /// The next slot of the pin. It stays the next one until it was visited.
+    pub(crate) fn next_slot(&mut self) -> Option<Unit> {
+        let next = &self.state.next;
         loop {
-            let unit = Unit(self.state.next.load(Ordering::Relaxed));
+            let unit = Unit(next.load(Ordering::Relaxed));
             if unit.0 >= Unit::count(self.keyspace.databases()) && !unit.is_of_kept_replies() {
                 let kept_replies = Unit::new(KEPT_REPLIES, 0);
-                if unit > kept_replies || self.state.form == Form::Digest {
+                if unit > kept_replies {
                     return None;
                 }
-                self.state.next.store(kept_replies.0, Ordering::Relaxed);
+                next.store(kept_replies.0, Ordering::Relaxed);
                 continue;
             }
-            let Some(slots) = self.keyspace.stored(unit.stored()).slots() else {
+            let Some(slot) = self.slot(unit) else {
                 // Never written before the pin. If it is written now, its slots do not belong to
                 // the pin.
-                let next = Unit::new(unit.stored(), 0).0 + u32::from(SLOTS);
-                self.state.next.store(next, Ordering::Relaxed);
+                next.store(Unit::new(unit.stored(), 0).0 + u32::from(SLOTS), Ordering::Relaxed);
                 continue;
             };
             let skipped = self.state.excluded_from(unit.slot());
             if skipped > 0 {
-                self.state.next.store(unit.0 + skipped, Ordering::Relaxed);
+                next.store(unit.0 + skipped, Ordering::Relaxed);
                 continue;
             }
-            let data = slots[usize::from(unit.slot())].data.lock();
-            let saved = self.state.saved.lock().remove(&unit.0);
-            let bytes = saved.map(|saved| saved.into_bytes(&data)).or_else(|| {
-                self.state.includes_current(unit, &data).then(|| match self.state.form {
-                    Form::Bytes => encode_slot(&data),
-                    Form::Digest => slot_digest_bytes(&data, false),
-                })
+            let data = slot.data.lock();
+            if self.state.includes_current(unit, &data)
+                || self.state.saved.lock().contains_key(&unit.0)
+            {
+                return Some(unit);
+            }
+            next.store(unit.0 + 1, Ordering::Relaxed);
+        }
+    }
+
+    /// Visits the keys of the slot that [`Pin::next_slot`] returned. Locks it for a short step at a time.
+    pub(crate) fn visit_slot(&mut self, unit: Unit, visitor: &mut impl KeyVisitor) {
+        let (slot, state) = (self.slot(unit).expect("the pin returned it"), &self.state);
+        let mut count = SlotCount::default();
+        loop {
+            let data = slot.data.lock();
+            let mut saved = state.saved.lock().remove(&unit.0).unwrap_or_default();
+            let before = saved.bytes();
+            let step = saved.step(data.table(), &mut |packed| {
+                count.add(packed);
+                visitor.small(packed);
             });
-            self.state.next.store(unit.0 + 1, Ordering::Relaxed);
-            if let Some(bytes) = bytes {
-                self.keyspace.census().count(unit, &data);
-                // Unit 0 is the keyspace's metadata.
-                return Some((unit.0 + 1, bytes));
+            let left = if step.is_last { 0 } else { saved.bytes() };
+            state.bytes.fetch_sub(before - left, Ordering::Relaxed);
+            match step.is_last {
+                true => state.next.store(unit.0 + 1, Ordering::Relaxed),
+                false => drop(state.saved.lock().insert(unit.0, std::mem::take(&mut saved))),
+            }
+            // A writer that waits must not lose the lock to the next step.
+            MutexGuard::unlock_fair(data);
+            step.large.iter().for_each(|packed| count.add(packed));
+            visitor.unlocked(&step.large);
+            if step.is_last {
+                return self.keyspace.census().set(unit, count);
             }
         }
+    }
+
+    fn slot(&self, unit: Unit) -> Option<&Slot> {
+        Some(&self.keyspace.stored(unit.stored()).slots()?[usize::from(unit.slot())])
     }
 }
 

@@ -92,7 +92,7 @@ fn read<'a>(reader: &mut WireReader<'a>, databases: u8) -> Result<Record<'a>, Fa
     let mut args = ArgVec::new();
     args.reserve(usize::try_from(count).unwrap_or(usize::MAX).min(COUNT_TRUSTED_MAX));
     for _ in 0..count {
-        args.push(reader.string()?);
+        args.push(reader.lasting_string()?);
     }
     if args.is_empty() {
         return Err("a command without a name");

@@ -1,103 +1,127 @@
-//! What a pin keeps of a slot that changes before the pin has returned it.
+//! A slot as it was when a pin was taken, read in small steps while it changes.
 //!
-//! A write saves only the key that it changes, so that it does not wait for a copy of hundreds of
-//! others. The pin's reader later combines the saved keys with those that have not changed. Keys are
-//! saved by their hash, which gives their place in the slot's order.
+//! The pin's reader goes through the slot in the order of hashes. A write ahead of it first saves a clone of its key,
+//! which takes constant time. A slot that is emptied hands over its whole table.
 //!
-//! Invariant: the result has the same bytes that the slot had when the pin was taken.
+//! Invariant: the reader visits exactly the keys that the slot had when the pin was taken.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::long_work::{LongWork, LongWorkHost};
-use crate::slot_data::SlotData;
-use crate::unit::{encode_key, encode_slot_by};
+use crate::packed::Packed;
+use crate::table::Table;
 
-/// At most one in so many keys of a slot is saved singly. A key takes more memory and time that way
-/// than as a part of the whole slot.
-const KEYS_PER_SAVED_KEY_MIN: usize = 8;
+/// What a step visits under the slot's lock: about a tenth of a millisecond of work.
+const STEP_BYTES_MAX: usize = 64 << 10;
 
-/// What a write may change in a slot.
-#[derive(Clone, Copy)]
-pub(crate) enum Scope {
-    /// The key with this hash.
-    Key(u32),
-    /// All keys.
-    Slot,
+/// A larger key is cloned under the lock, and visited without it. The clone holds about this much itself, and shares
+/// the rest.
+const LOCKED_KEY_BYTES_MAX: usize = 16 << 10;
+
+/// What a saved hash takes besides its keys.
+const HASH_BYTES: usize = 80;
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct SavedSlot {
+    /// The keys with lower hashes were visited.
+    from: u32,
+    /// The keys of each hash that was written since: one or none, unless hashes collide.
+    keys: BTreeMap<u32, Vec<Packed>>,
+    /// The table with the other keys, once the slot no longer has it.
+    table: Option<Arc<Table>>,
+    /// The memory that only this holds.
+    bytes: usize,
 }
 
-/// A slot as it was when a pin was taken.
-pub(crate) enum SavedSlot {
-    /// The serialized keys of each hash that was written since; no bytes if there were none. The slot
-    /// itself has the other keys.
-    Keys(BTreeMap<u32, Vec<u8>>),
-    /// What the pin returns for the slot.
-    Whole(Vec<u8>),
+/// The result of a step.
+pub(crate) struct Step {
+    /// Clones of large keys, which are still to be visited.
+    pub(crate) large: Vec<Packed>,
+    pub(crate) is_last: bool,
 }
 
 impl SavedSlot {
-    /// For a slot that has not changed yet.
-    pub(crate) fn new() -> SavedSlot {
-        SavedSlot::Keys(BTreeMap::new())
-    }
-
-    /// Saves what is about to change in `data`, unless it was saved before.
-    pub(crate) fn save(self, data: &SlotData, scope: Scope, long_work: &LongWorkHost) -> SavedSlot {
-        let SavedSlot::Keys(mut keys) = self else { return self };
-        match scope {
-            Scope::Key(hash) if keys.contains_key(&hash) => {}
-            Scope::Key(hash) if keys.len() < data.table().len() / KEYS_PER_SAVED_KEY_MIN => {
-                keys.insert(hash, encode_keys_with(hash, data, long_work));
-            }
-            Scope::Key(_) | Scope::Slot => {
-                let whole = || combine(&keys, data);
-                return SavedSlot::Whole(long_work.run(
-                    LongWork::Write,
-                    data.counts().bytes,
-                    whole,
-                ));
-            }
+    /// Saves the keys of a hash that is about to change in `current`, unless that is needless.
+    pub(crate) fn save_key(&mut self, hash: u32, current: &Table) {
+        if self.table.is_some() || hash < self.from || self.keys.contains_key(&hash) {
+            return;
         }
-        SavedSlot::Keys(keys)
+        let same = current.iter_from(hash).take_while(|(other, _)| *other == hash);
+        let mut keys = Vec::new();
+        for (_, packed) in same {
+            keys.reserve_exact(1);
+            keys.push(packed.clone());
+        }
+        self.bytes += bytes_of(&keys);
+        self.keys.insert(hash, keys);
     }
 
-    /// What the pin returns for the slot, which now has `data`.
-    pub(crate) fn into_bytes(self, data: &SlotData) -> Vec<u8> {
-        match self {
-            SavedSlot::Keys(keys) => combine(&keys, data),
-            SavedSlot::Whole(bytes) => bytes,
+    /// Keeps the table that the slot has given up, with keys of this many bytes.
+    pub(crate) fn save_table(&mut self, table: &Arc<Table>, bytes: usize) {
+        if self.table.is_none() {
+            self.table = Some(table.clone());
+            self.bytes += bytes;
+        }
+    }
+
+    /// Whether later changes of the slot may have to be saved.
+    pub(crate) fn follows_slot(&self) -> bool {
+        self.table.is_none()
+    }
+
+    /// The memory that it keeps from being freed, without pages that large values have replaced.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Visits the next keys. `current` is the slot's table.
+    pub(crate) fn step(&mut self, current: &Table, visit: &mut impl FnMut(&Packed)) -> Step {
+        let (mut large, mut bytes) = (Vec::new(), 0);
+        let table = self.table.as_deref().unwrap_or(current);
+        let mut unchanged = table.iter_from(self.from).peekable();
+        loop {
+            let next_saved = self.keys.first_key_value().map(|(hash, _)| *hash);
+            let Some(hash) =
+                unchanged.peek().map(|(hash, _)| *hash).into_iter().chain(next_saved).min()
+            else {
+                return Step { large, is_last: true };
+            };
+            if bytes >= STEP_BYTES_MAX {
+                self.from = hash;
+                return Step { large, is_last: false };
+            }
+            let mut take = |packed: &Packed| {
+                let own = packed.heap_bytes();
+                if own > LOCKED_KEY_BYTES_MAX {
+                    large.push(packed.clone())
+                } else {
+                    visit(packed)
+                }
+                bytes += own;
+            };
+            let is_saved = next_saved == Some(hash);
+            while let Some((_, packed)) = unchanged.next_if(|(other, _)| *other == hash) {
+                if !is_saved {
+                    take(packed);
+                }
+            }
+            if is_saved && let Some((_, keys)) = self.keys.pop_first() {
+                keys.iter().for_each(take);
+                self.bytes -= bytes_of(&keys);
+                bytes += HASH_BYTES;
+            }
         }
     }
 }
 
-/// The serialized keys that have this hash: one or none, unless hashes collide.
-fn encode_keys_with(hash: u32, data: &SlotData, long_work: &LongWorkHost) -> Vec<u8> {
-    let mut out = Vec::new();
-    for (_, packed) in data.table().iter_from(hash).take_while(|(other, _)| *other == hash) {
-        let bytes = packed.heap_bytes();
-        long_work.run(LongWork::Write, bytes, || {
-            out.reserve(bytes);
-            encode_key(packed, &mut out);
-        });
-    }
-    out
-}
-
-/// The serialized slot, with the saved keys in the place of the current ones.
-fn combine(saved: &BTreeMap<u32, Vec<u8>>, data: &SlotData) -> Vec<u8> {
-    encode_slot_by(data.counts().bytes, |out| {
-        let mut saved = saved.iter().peekable();
-        let mut last_saved = None;
-        for (hash, packed) in data.table().iter_from(0) {
-            while let Some((saved_hash, bytes)) = saved.next_if(|(other, _)| **other <= hash) {
-                out.extend_from_slice(bytes);
-                last_saved = Some(*saved_hash);
-            }
-            if last_saved != Some(hash) {
-                encode_key(packed, out);
-            }
-        }
-        saved.for_each(|(_, bytes)| out.extend_from_slice(bytes));
-    })
+fn bytes_of(keys: &[Packed]) -> usize {
+    let own = |packed: &Packed| match packed.value().kind() {
+        // A string is mostly replaced as a whole.
+        crate::value::Kind::String => packed.heap_bytes(),
+        _ => packed.heap_bytes().min(LOCKED_KEY_BYTES_MAX),
+    };
+    HASH_BYTES + keys.iter().map(own).sum::<usize>()
 }
 
 #[cfg(test)]
@@ -105,56 +129,54 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::slot_data::Hashed;
-    use crate::unit::encode_slot;
+    use crate::slot_data::{Hashed, SlotData};
+    use crate::unit::digest_key;
     use crate::value::{StringValue, Ttl};
 
-    /// Sets a key, or removes it. Every three keys have the same hash.
-    fn write(data: &mut SlotData, key: u8, value: Option<i64>) {
+    /// Sets a key to a value of so many times 100 bytes, or removes it.
+    fn write(data: &mut SlotData, key: u8, len: Option<u8>) {
         let hashed = Hashed { key: &[key], hash: hash_of(key) };
-        match value {
-            Some(value) => data.set(hashed, StringValue::Int(value), Ttl::Clear, 0),
+        match len.map(|len| vec![len; usize::from(len) * 100]) {
+            Some(value) => data.set(hashed, StringValue::Bytes(&value), Ttl::Clear, 0),
             None => data.remove(hashed),
         };
     }
 
+    /// Every three keys have the same hash.
     fn hash_of(key: u8) -> u32 {
         u32::from(key / 3) << 25
     }
 
-    fn filled(keys: impl IntoIterator<Item = u8>) -> SlotData {
-        let mut data = SlotData::default();
-        keys.into_iter().for_each(|key| write(&mut data, key, Some(0)));
-        data
-    }
-
     proptest! {
-        #[test]
-        fn the_slot_comes_back_with_the_bytes_that_it_had(
-            keys in prop::collection::vec(any::<u8>(), 0..300),
-            writes in prop::collection::vec(any::<(u8, Option<i64>)>(), 0..30),
-            is_cleared: bool,
-        ) {
-            let (mut data, long_work) = (filled(keys), LongWorkHost::default());
-            let (before, mut saved) = (encode_slot(&data), SavedSlot::new());
-            for (key, value) in writes {
-                saved = saved.save(&data, Scope::Key(hash_of(key)), &long_work);
-                write(&mut data, key, value);
-            }
-            if is_cleared {
-                saved = saved.save(&data, Scope::Slot, &long_work);
-                data.clear();
-            }
-            prop_assert_eq!(saved.into_bytes(&data), before);
-        }
-    }
+        #![proptest_config(ProptestConfig::with_cases(64))]
 
-    #[test]
-    fn keys_are_saved_singly_up_to_an_eighth_of_the_slot() {
-        let (data, long_work) = (filled(0..80), LongWorkHost::default());
-        let save = |saved: SavedSlot, hash| saved.save(&data, Scope::Key(hash), &long_work);
-        let saved = (0..10).chain(0..10).fold(SavedSlot::new(), save);
-        assert!(matches!(&saved, SavedSlot::Keys(keys) if keys.len() == 10));
-        assert!(matches!(save(saved, 10), SavedSlot::Whole(_)));
+        #[test]
+        fn the_reader_sees_the_keys_that_the_slot_had(
+            keys in prop::collection::vec(any::<(u8, u8)>(), 0..100),
+            writes in prop::collection::vec(any::<(u8, Option<u8>)>(), 0..60),
+            cleared_at in 0..60_usize,
+        ) {
+            let (mut data, mut saved) = (SlotData::default(), SavedSlot::default());
+            keys.into_iter().for_each(|(key, len)| write(&mut data, key, Some(len)));
+            let mut before: Vec<u64> = data.table().iter().map(digest_key).collect();
+            let mut seen = Vec::new();
+            for round in 0.. {
+                for (key, len) in writes.iter().skip(3 * round).take(3) {
+                    saved.save_key(hash_of(*key), data.table());
+                    write(&mut data, *key, *len);
+                }
+                if round == cleared_at {
+                    saved.save_table(&Arc::new(data.clear()), 0);
+                }
+                let step = saved.step(data.table(), &mut |packed| seen.push(digest_key(packed)));
+                seen.extend(step.large.iter().map(digest_key));
+                if step.is_last {
+                    break;
+                }
+            }
+            before.sort_unstable();
+            seen.sort_unstable();
+            prop_assert_eq!((seen, saved.bytes()), (before, 0));
+        }
     }
 }

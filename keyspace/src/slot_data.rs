@@ -3,6 +3,7 @@
 //! Leaves out: locks, copies for pins, notifying observers.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::access_data;
@@ -123,6 +124,20 @@ impl Default for SlotData {
 }
 
 impl SlotData {
+    /// A slot with `len` keys, which may come in any order.
+    pub(crate) fn of(len: usize, keys: impl Iterator<Item = Packed>, hash_seed: u64) -> SlotData {
+        let mut data = SlotData { table: Table::with_capacity(len), ..SlotData::default() };
+        for packed in keys {
+            data.insert(table::truncate_hash(hash(hash_seed, packed.key())), packed);
+        }
+        data
+    }
+
+    /// A slot with the keys of a table, which are hashed anew. They are cloned if a pin still has the table.
+    pub(crate) fn rehashed(table: Arc<Table>, hash_seed: u64) -> SlotData {
+        SlotData::of(table.len(), Arc::unwrap_or_clone(table).into_entries(), hash_seed)
+    }
+
     pub(crate) fn table(&self) -> &Table {
         &self.table
     }
@@ -153,11 +168,6 @@ impl SlotData {
         let packed = self.table.remove(bucket);
         self.subtract(Share::of(&packed));
         Some(packed)
-    }
-
-    /// Reserves capacity for this many more keys, which may come in any order.
-    pub(crate) fn reserve(&mut self, keys: usize) {
-        self.table.reserve(keys);
     }
 
     /// Inserts an entry. Returns the one that it replaces, for the caller to free.
@@ -390,27 +400,10 @@ impl SlotData {
         self.next_expiry_ms = next_expiry_ms;
     }
 
-    /// Rehashes all keys with another seed.
-    pub(crate) fn rehash(&mut self, hash_seed: u64) {
-        if self.table.len() == 0 {
-            return;
-        }
-        let before = self.clear();
-        self.reserve(before.len());
-        for packed in before.into_entries() {
-            self.insert(table::truncate_hash(hash(hash_seed, packed.key())), packed);
-        }
-    }
-
-    /// Empties the slot and returns its table, for the caller to free.
+    /// Empties the slot and returns its table.
     pub(crate) fn clear(&mut self) -> Table {
-        self.take().table
-    }
-
-    /// Empties the slot and returns its contents.
-    pub(crate) fn take(&mut self) -> SlotData {
         let empty = SlotData { epochs: self.epochs, ..SlotData::default() };
-        std::mem::replace(self, empty)
+        std::mem::replace(self, empty).table
     }
 
     /// Changes the entry in a bucket, and updates the counts.

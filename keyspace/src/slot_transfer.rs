@@ -3,7 +3,6 @@
 use crate::keyspace::{Clock, Keyspace, Observer, Writer};
 use crate::locks::{Held, Unit};
 use crate::once::KEPT_REPLIES;
-use crate::saved_slot::Scope;
 use crate::slot::SLOTS;
 use crate::slot_data::SlotData;
 
@@ -13,7 +12,6 @@ impl Keyspace {
     /// use it.
     pub fn import_slots(&self, slots: &[u16], from: &Keyspace) {
         assert_eq!(self.databases(), from.databases(), "both keyspaces belong to the same cluster");
-        self.copy_cache().clear();
         let (mut writer, mut from_writer) = (self.writer(), from.writer());
         if self.hash_seed() == 0 && from.hash_seed() != 0 {
             self.init_hash_seed(&mut writer, from);
@@ -30,14 +28,12 @@ impl Keyspace {
                     continue;
                 }
                 let mut held = Held { unit: Unit::new(from_stored, slot), data };
-                let mut taken =
-                    from.change(&mut from_writer, &mut held, Scope::Slot, SlotData::take);
+                let table = from.replace(&mut from_writer, &mut held, SlotData::default());
                 drop(held);
-                taken.rehash(self.hash_seed());
+                let taken = SlotData::rehashed(table, self.hash_seed());
                 let target = &self.stored(stored).slots_or_make()[usize::from(slot)];
                 let mut held = Held { unit: Unit::new(stored, slot), data: target.data.lock() };
-                tables.push(self.change(&mut writer, &mut held, Scope::Slot, SlotData::clear));
-                self.replace(&mut writer, &mut held, taken);
+                tables.push(self.replace(&mut writer, &mut held, taken));
             }
         }
         self.advance(from.last_now_ms());
@@ -55,7 +51,6 @@ impl Keyspace {
 
     /// Deletes all keys in these slots. Large values are freed by another thread.
     pub fn drop_slots(&self, slots: &[u16]) {
-        self.copy_cache().clear();
         let mut writer = self.writer();
         let mut tables = Vec::new();
         for db in (0..self.databases()).chain([KEPT_REPLIES]) {
@@ -65,7 +60,7 @@ impl Keyspace {
                 let data = all_slots[usize::from(slot)].data.lock();
                 if data.table().len() > 0 {
                     let mut held = Held { unit: Unit::new(stored, slot), data };
-                    tables.push(self.change(&mut writer, &mut held, Scope::Slot, SlotData::clear));
+                    tables.push(self.replace(&mut writer, &mut held, SlotData::default()));
                 }
             }
         }

@@ -13,13 +13,13 @@ use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::object::{Data, Object};
 use crate::packed::{Packed, Value};
-use crate::saved_slot::Scope;
 use crate::script::Catalog;
 use crate::slot::slot_of;
 pub(crate) use crate::slot_data::Edit;
 use crate::slot_data::{AccessContext, Hashed, SlotData, is_live};
 use crate::slot_ranges::{EVERY_SLOT, SlotRange, first_from};
 use crate::value::{Kind, StringValue, Ttl, WrongType};
+use crate::wire::WireWriter;
 
 /// A write, with its locked slots.
 pub struct Txn<'a> {
@@ -187,8 +187,6 @@ impl<'a> Txn<'a> {
         let result = self.edit_by(key, |data, hashed| {
             data.string_mut(hashed, len_min, now_ms).map(|bytes| Some(edit(bytes, before)))
         })?;
-        // The string may have grown without notifying watchers, so a script's cached copy is stale.
-        self.view.keyspace.copy_cache().touched(self.view.db(), key);
         Ok(result.expect("the closure above returns Some"))
     }
 
@@ -337,7 +335,6 @@ impl<'a> Txn<'a> {
             if [stored_first, stored_second].contains(&held.unit.stored()) {
                 for packed in held.data.table().iter() {
                     for db in [first, second] {
-                        keyspace.copy_cache().touched(db, packed.key());
                         self.observer.touched(db, held.unit.slot(), packed.key());
                     }
                 }
@@ -376,13 +373,10 @@ impl<'a> Txn<'a> {
         let held = held.expect("the command's row declares this key");
         let hashed = keyspace.hashed(key);
         let Some((result, changed)) =
-            keyspace
-                .change(self.writer, held, Scope::Key(hashed.hash), |data| edit(data, hashed))?
+            keyspace.change(self.writer, held, hashed.hash, |data| edit(data, hashed))?
         else {
             return Ok(None);
         };
-        // Even an equal value may have another encoding now.
-        keyspace.copy_cache().touched(key_ref.db, key);
         if changed {
             self.changes += 1;
             self.observer.touched(key_ref.db, held.unit.slot(), key);
@@ -428,9 +422,8 @@ impl<'a> Txn<'a> {
             if held.data.table().len() == 0 || !is_meant {
                 continue;
             }
-            let table = keyspace.change(self.writer, held, Scope::Slot, SlotData::clear);
+            let table = keyspace.replace(self.writer, held, SlotData::default());
             for packed in table.iter() {
-                keyspace.copy_cache().touched(db, packed.key());
                 self.observer.touched(db, slot, packed.key());
             }
             tables.push(table);
@@ -448,10 +441,8 @@ impl<'a> Txn<'a> {
         let held = self.view.locks.get_mut(keyspace, key_ref);
         let held = held.expect("the command's row declares this key");
         let hashed = keyspace.hashed(key_ref.key);
-        let scope = Scope::Key(hashed.hash);
-        let result = keyspace.change(self.writer, held, scope, |data| edit(data, hashed));
+        let result = keyspace.change(self.writer, held, hashed.hash, |data| edit(data, hashed));
         self.changes += 1;
-        keyspace.copy_cache().touched(key_ref.db, key_ref.key);
         self.observer.touched(key_ref.db, held.unit.slot(), key_ref.key);
         result
     }
@@ -462,11 +453,7 @@ fn content_bytes(packed: &Packed) -> usize {
     match packed.value() {
         Value::Int(number) => StringValue::Int(number).len(),
         Value::Bytes(bytes) => bytes.len(),
-        Value::Hash(hash) => {
-            let mut encoded = Vec::new();
-            hash.encode(&mut encoded);
-            encoded.len()
-        }
+        Value::Hash(hash) => WireWriter::count(|out| hash.encode(out)),
         Value::Object(object) => object.content_bytes(),
     }
 }

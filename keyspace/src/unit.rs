@@ -4,21 +4,21 @@
 //! order of keys has no meaning. The metadata: version, then the fields of [`Meta`] in order. Empty
 //! bytes are an empty slot. The checkpoint store adds checksums; lengths are checked here.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::hashing::hash;
+use crate::hashing::{Hasher, hash};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::log_time::TimeJumps;
 use crate::object::Object;
 use crate::packed::{NewValue, Packed, Value};
+use crate::pages::SharedBytes;
+use crate::pin::KeyVisitor;
 use crate::script::Catalog;
 use crate::slot::slot_of;
 use crate::slot_data::{SlotData, new_value, string_of};
-use crate::table;
 use crate::value::{Kind, StringValue};
-use crate::wire::{Fault, WireReader, check_version, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, check_version, put_string, put_varint};
 
 /// Version of a slot's layout; other versions are rejected.
 const SLOT_VERSION: u8 = 1;
@@ -55,6 +55,9 @@ const FLAG_RAW: u8 = 0x20;
 
 /// Seed of the digests' hashes: arbitrary, but equal on all replicas.
 pub(crate) const DIGEST_SEED: u64 = 0x5269_6E67_666F_7274;
+
+/// The largest value whose serialized form a digest keeps in memory.
+const HASHED_AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
 /// The keyspace's metadata: its state besides the slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,23 +171,42 @@ impl Meta {
     }
 }
 
-/// The serialized form of a slot; no bytes if it is empty.
-pub(crate) fn encode_slot(data: &SlotData) -> Vec<u8> {
-    encode_slot_by(data.counts().bytes, |out| {
-        data.table().iter().for_each(|packed| encode_key(packed, out));
-    })
+/// Passes the serialized form of a slot to a sink, key by key; no bytes if it has none.
+pub(crate) struct SlotEncoder<'e> {
+    /// The keys of this step.
+    buffer: &'e mut Vec<u8>,
+    sink: &'e mut dyn FnMut(&[u8]),
+    has_begun: bool,
 }
 
-/// The serialized form of a slot whose keys `encode_keys` appends; no bytes if it appends none.
-pub(crate) fn encode_slot_by(capacity: usize, encode_keys: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    let mut out = Vec::with_capacity(capacity);
-    out.push(SLOT_VERSION);
-    encode_keys(&mut out);
-    if out == [SLOT_VERSION] { Vec::new() } else { out }
+impl<'e> SlotEncoder<'e> {
+    pub(crate) fn new(buffer: &'e mut Vec<u8>, sink: &'e mut dyn FnMut(&[u8])) -> SlotEncoder<'e> {
+        SlotEncoder { buffer, sink, has_begun: false }
+    }
+}
+
+impl KeyVisitor for SlotEncoder<'_> {
+    fn small(&mut self, packed: &Packed) {
+        WireWriter::append_to(self.buffer, |out| encode_key(packed, out));
+    }
+
+    fn unlocked(&mut self, large: &[Packed]) {
+        if self.buffer.is_empty() && large.is_empty() {
+            return;
+        }
+        if !std::mem::replace(&mut self.has_begun, true) {
+            (self.sink)(&[SLOT_VERSION]);
+        }
+        (self.sink)(self.buffer);
+        self.buffer.clear();
+        WireWriter::stream(self.sink, |out| {
+            large.iter().for_each(|packed| encode_key(packed, out))
+        });
+    }
 }
 
 /// Appends a key with its value.
-pub(crate) fn encode_key(packed: &Packed, out: &mut Vec<u8>) {
+fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
     let expires_at_ms = packed.expires_at_ms();
     let mut form = match packed.value() {
         Value::Int(_) => KIND_INTEGER,
@@ -217,12 +239,14 @@ fn collection_byte(kind: Kind) -> u8 {
 }
 
 /// Decodes a slot. Fails if a key does not belong to `slot`; hashes keys with `hash_seed`.
-pub(crate) fn decode_slot(bytes: &[u8], slot: u16, hash_seed: u64) -> Result<SlotData, Fault> {
-    let mut data = SlotData::default();
-    if bytes.is_empty() {
-        return Ok(data);
+pub(crate) fn decode_slot(
+    mut reader: WireReader<'_>,
+    slot: u16,
+    hash_seed: u64,
+) -> Result<SlotData, Fault> {
+    if reader.is_done() {
+        return Ok(SlotData::default());
     }
-    let mut reader = WireReader::new(bytes);
     check_version(reader.byte()?, SLOT_VERSION)?;
     let mut keys = Vec::new();
     while !reader.is_done() {
@@ -233,26 +257,11 @@ pub(crate) fn decode_slot(bytes: &[u8], slot: u16, hash_seed: u64) -> Result<Slo
         keys.push(packed);
     }
     let len = keys.len();
-    data.reserve(len);
-    for packed in keys {
-        data.insert(table::truncate_hash(hash(hash_seed, packed.key())), packed);
-    }
+    let data = SlotData::of(len, keys.into_iter(), hash_seed);
     if data.table().len() != len {
         return Err("a duplicate key");
     }
     Ok(data)
-}
-
-/// Calls `look` for every key in a slot's serialized form.
-pub(crate) fn each_key(bytes: &[u8], mut look: impl FnMut(&Packed)) -> Result<(), Fault> {
-    let mut reader = WireReader::new(bytes);
-    if !bytes.is_empty() {
-        check_version(reader.byte()?, SLOT_VERSION)?;
-    }
-    while !reader.is_done() {
-        look(&decode_key(&mut reader)?);
-    }
-    Ok(())
 }
 
 fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
@@ -262,7 +271,7 @@ fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
     }
     let access = reader.u32()?;
     let expires_at_ms = if form & FLAG_EXPIRES != 0 { Some(reader.varint()?) } else { None };
-    let key = reader.string()?;
+    let key = SharedBytes::from(reader.string()?);
     if u32::try_from(key.len()).is_err() {
         return Err("a key of more than 4 GiB");
     }
@@ -277,7 +286,7 @@ fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
             NewValue::Object(Object::decode(kind, reader)?)
         }
     };
-    let mut packed = Packed::new(key, value, expires_at_ms, access);
+    let mut packed = Packed::new(&key, value, expires_at_ms, access);
     packed.set_raw(form & FLAG_RAW != 0);
     Ok(packed)
 }
@@ -288,21 +297,7 @@ pub(crate) fn digest_slot(data: &SlotData) -> u64 {
     data.table().iter().map(digest_key).fold(0, u64::wrapping_add)
 }
 
-fn digest_key(packed: &Packed) -> u64 {
-    let value = match (string_of(packed), packed.value()) {
-        (Ok(value), _) => value.to_bytes(),
-        (Err(_), Value::Hash(hash)) => {
-            let mut bytes = hash.encoding().as_bytes().to_vec();
-            hash.encode(&mut bytes);
-            Cow::Owned(bytes)
-        }
-        (Err(_), Value::Object(object)) => {
-            let mut bytes = object.encoding().as_bytes().to_vec();
-            object.encode(&mut bytes);
-            Cow::Owned(bytes)
-        }
-        (Err(_), Value::Int(_) | Value::Bytes(_)) => unreachable!("these are strings"),
-    };
+pub(crate) fn digest_key(packed: &Packed) -> u64 {
     // An integer and the same number stored as text differ: replicas must agree on encodings too.
     let encoding = match packed.value() {
         Value::Int(_) => 2,
@@ -315,7 +310,31 @@ fn digest_key(packed: &Packed) -> u64 {
         bytes
     });
     let seed = hash(hash(DIGEST_SEED, packed.key()), &expiry);
-    hash(seed ^ u64::from(encoding), &value)
+    let seed = seed ^ u64::from(encoding);
+    match (string_of(packed), packed.value()) {
+        (Ok(value), _) => hash(seed, &value.to_bytes()),
+        (Err(_), Value::Hash(hash)) => hash_written(seed, packed, &|out| {
+            out.extend_from_slice(hash.encoding().as_bytes());
+            hash.encode(out);
+        }),
+        (Err(_), Value::Object(object)) => hash_written(seed, packed, &|out| {
+            out.extend_from_slice(object.encoding().as_bytes());
+            object.encode(out);
+        }),
+        (Err(_), Value::Int(_) | Value::Bytes(_)) => unreachable!("these are strings"),
+    }
+}
+
+/// The hash of what `write` writes of a key's value. A large one is written twice rather than kept in memory.
+fn hash_written(seed: u64, packed: &Packed, write: &dyn Fn(&mut WireWriter<'_>)) -> u64 {
+    if packed.heap_bytes() <= HASHED_AT_ONCE_BYTES_MAX {
+        let mut bytes = Vec::new();
+        WireWriter::append_to(&mut bytes, write);
+        return hash(seed, &bytes);
+    }
+    let mut hasher = Hasher::new(seed, WireWriter::count(write));
+    WireWriter::stream(&mut |piece| hasher.add(piece), write);
+    hasher.finish()
 }
 
 #[cfg(test)]
@@ -325,6 +344,14 @@ mod tests {
     use super::*;
 
     const SEED: u64 = 77;
+
+    fn encode_slot(data: &SlotData) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let keys: Vec<Packed> = data.table().iter().cloned().collect();
+        SlotEncoder::new(&mut Vec::new(), &mut |piece| bytes.extend_from_slice(piece))
+            .unlocked(&keys);
+        bytes
+    }
 
     fn key(n: u8) -> Vec<u8> {
         format!("{{tag}}{n}").into_bytes()
@@ -336,7 +363,7 @@ mod tests {
             let value = StringValue::encode(value);
             let mut packed = Packed::new(&key(*n), new_value(value), *expiry, u32::from(*n));
             packed.set_raw(*raw);
-            data.insert(table::truncate_hash(hash(SEED, &key(*n))), packed);
+            data.insert(crate::table::truncate_hash(hash(SEED, &key(*n))), packed);
         }
         data
     }
@@ -376,12 +403,12 @@ mod tests {
         fn an_encoded_slot_is_decoded_with_any_hash_seed(keys in keys(), other_seed: u64) {
             let data = filled(&keys);
             let bytes = encode_slot(&data);
-            let copy = decode_slot(&bytes, slot_of(b"tag"), SEED).unwrap();
+            let copy = decode_slot(WireReader::new(&bytes), slot_of(b"tag"), SEED).unwrap();
             prop_assert_eq!(encode_slot(&copy), &bytes[..]);
             prop_assert_eq!(digest_slot(&copy), digest_slot(&data));
-            let mut reseeded = decode_slot(&bytes, slot_of(b"tag"), other_seed).unwrap();
+            let mut reseeded = decode_slot(WireReader::new(&bytes), slot_of(b"tag"), other_seed).unwrap();
             prop_assert_eq!(digest_slot(&reseeded), digest_slot(&data));
-            reseeded.rehash(SEED);
+            let reseeded = SlotData::rehashed(Arc::new(reseeded.clear()), SEED);
             prop_assert_eq!(encode_slot(&reseeded), bytes);
         }
 
@@ -399,7 +426,7 @@ mod tests {
                 }
                 bytes.truncate(len.index(bytes.len()) + 1);
             }
-            let _ = decode_slot(&bytes, slot_of(b"tag"), SEED);
+            let _ = decode_slot(WireReader::new(&bytes), slot_of(b"tag"), SEED);
             let _ = Meta::decode(&bytes, 16);
         }
     }
@@ -423,7 +450,7 @@ mod tests {
     #[test]
     fn a_key_of_another_slot_is_refused() {
         let bytes = encode_slot(&filled(&[(1, b"x".to_vec(), None, false)]));
-        assert!(decode_slot(&bytes, slot_of(b"tag") + 1, SEED).is_err());
+        assert!(decode_slot(WireReader::new(&bytes), slot_of(b"tag") + 1, SEED).is_err());
     }
 
     #[test]

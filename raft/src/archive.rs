@@ -152,7 +152,7 @@ impl Replay {
         machine: Arc<dyn Machine>,
         at: Position,
         level: Level,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
+        units: &mut crate::Units<'_>,
     ) -> StorageResult<Replay> {
         let what = || format!("the checkpoint at entry {}", at.index);
         if level > LEVEL_MAX {
@@ -225,10 +225,7 @@ mod tests {
             unreachable!("a replay makes no checkpoints")
         }
 
-        fn restore(
-            &self,
-            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-        ) -> Result<(), Unreadable> {
+        fn restore(&self, units: &mut crate::Units<'_>) -> Result<(), Unreadable> {
             for unit in units {
                 self.0.lock().push(format!("unit {}", unit?.0));
             }
@@ -247,7 +244,7 @@ mod tests {
     #[test]
     fn a_replay_takes_each_entry_once_and_in_order() {
         let machine = Arc::<Told>::default();
-        let mut units = [Ok((7, vec![1]))].into_iter();
+        let mut units = [Ok((7, vec![1].into()))].into_iter();
         let at = Position { index: 4, term: 1 };
         let mut replay = Replay::begin(machine.clone(), at, 1, &mut units).unwrap();
         replay.apply(&entry(5, b"")).unwrap();

@@ -43,7 +43,7 @@ pub use group::{
 };
 pub use level::{LEVEL_MAX, Level};
 pub use log::Fsync;
-pub use machine::{Committed, Machine, Pinned, UnitId, Unreadable};
+pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{Caller, Groups, Identity, Peers, peer_server, service};
 pub use recovery::refill::starts_over;
 pub use storage::{Storage, StorageOptions};

@@ -51,10 +51,7 @@ pub trait Machine: Send + Sync + 'static {
     fn pin(&self, since: Option<u64>) -> Box<dyn Pinned>;
 
     /// Replaces the whole state by these units.
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable>;
+    fn restore(&self, units: &mut Units<'_>) -> Result<(), Unreadable>;
 
     /// Called after a successful [`Machine::restore`], with the index of the last entry in the new state.
     fn restored(&self, _last: u64) {}
@@ -68,13 +65,47 @@ pub trait Machine: Send + Sync + 'static {
     }
 }
 
+/// The units of a stored state.
+pub type Units<'a> = dyn Iterator<Item = Result<(UnitId, UnitBytes<'a>), Unreadable>> + 'a;
+
+/// The bytes of a stored unit. They are read as they are needed, since a unit may be most of the state.
+pub struct UnitBytes<'a> {
+    /// How many there are.
+    pub len: usize,
+    /// They end early if the rest cannot be read. The restore then fails, whatever the machine returns.
+    pub pieces: Box<dyn Iterator<Item = Vec<u8>> + 'a>,
+}
+
+impl UnitBytes<'_> {
+    /// All of them in one piece.
+    pub fn join(self) -> Result<Vec<u8>, Unreadable> {
+        let mut bytes = Vec::with_capacity(self.len);
+        self.pieces.for_each(|piece| bytes.extend_from_slice(&piece));
+        if bytes.len() == self.len { Ok(bytes) } else { Err("a unit is cut short".into()) }
+    }
+}
+
+impl From<Vec<u8>> for UnitBytes<'_> {
+    fn from(bytes: Vec<u8>) -> Self {
+        UnitBytes { len: bytes.len(), pieces: Box::new(std::iter::once(bytes)) }
+    }
+}
+
 /// A pinned state, read unit by unit while further entries are applied.
 pub trait Pinned: Send {
     /// Identifies the pin; see [`Machine::pin`].
     fn epoch(&self) -> u64;
 
-    /// The next unit; empty bytes: the unit became empty; `None`: the end.
-    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)>;
+    /// Passes the bytes of the next unit to `write`, in pieces of any size, and returns the unit. Without bytes, it
+    /// became empty. `None`: the end.
+    fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId>;
+
+    /// The same in one piece.
+    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
+        let mut bytes = Vec::new();
+        let unit = self.write_unit(&mut |_, piece| bytes.extend_from_slice(piece))?;
+        Some((unit, bytes))
+    }
 }
 
 #[cfg(test)]
@@ -93,10 +124,7 @@ pub(crate) mod tests {
             Box::new(NoMachine)
         }
 
-        fn restore(
-            &self,
-            units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-        ) -> Result<(), Unreadable> {
+        fn restore(&self, units: &mut Units<'_>) -> Result<(), Unreadable> {
             for unit in units {
                 unit?;
             }
@@ -109,7 +137,7 @@ pub(crate) mod tests {
             0
         }
 
-        fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
+        fn write_unit(&mut self, _: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
             None
         }
     }

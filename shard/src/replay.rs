@@ -41,7 +41,8 @@ impl Replay {
         // No entry is this process' own, so nobody waits for its replies.
         let machine = ShardMachine::new(0, (databases, slots), Arc::default(), Arc::default());
         let (keyspace, slots) = (machine.keyspace.clone(), machine.slots.clone());
-        let entries = raft::Replay::begin(Arc::new(machine), at, level, units)?;
+        let mut units = units.map(|unit| unit.map(|(unit, bytes)| (unit, bytes.into())));
+        let entries = raft::Replay::begin(Arc::new(machine), at, level, &mut units)?;
         Ok(Replay { entries, keyspace, slots })
     }
 

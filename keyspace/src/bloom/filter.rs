@@ -8,7 +8,7 @@ use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX};
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// The error rate of each layer is that of the one before, times this. So the sum of all stays below the rate that the
 /// client asked for.
@@ -183,7 +183,7 @@ impl Data for Bloom {
         self.bytes as usize
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.expansion.unwrap_or(0).into());
         put_varint(out, self.layers.len() as u64);
         for layer in &self.layers {

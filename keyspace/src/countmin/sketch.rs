@@ -5,7 +5,7 @@ use murmur2::murmur2;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// A count-min sketch.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl Data for CountMin {
         4 * self.counters.len()
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.width);
         put_varint(out, self.depth);
         out.extend_from_slice(&self.count.to_le_bytes());

@@ -6,7 +6,7 @@ use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, charged_growth};
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// A command adds nothing to a filter that already has this many layers. That is Redis' limit.
 const LAYERS_FULL: usize = 32;
@@ -335,7 +335,7 @@ impl Data for Cuckoo {
         self.bytes as usize
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         let Parts { buckets, bucket_size, iterations_max, expansion, len, deleted } = self.parts;
         let sizes = [bucket_size.into(), iterations_max.into(), expansion.into()];
         for number in [buckets, len, deleted].into_iter().chain(sizes) {

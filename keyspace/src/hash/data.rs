@@ -18,8 +18,9 @@ use crate::listpack::{Listpack, encoded_bytes};
 use crate::members::{Members, Pair};
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::pages::SharedBytes;
 use crate::value::{Kind, StringValue, Ttl};
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// Fields with their values.
 #[derive(Clone, Debug)]
@@ -261,7 +262,7 @@ impl Data for Hash {
         hash.expired_len(now_ms)
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         self.view().encode(out);
     }
 
@@ -275,7 +276,8 @@ impl Data for Hash {
             TAG_LARGE => {
                 let mut members = Members::new();
                 for _ in 0..reader.varint()? {
-                    if !set(&mut members, reader.string()?, reader.string()?) {
+                    let field = SharedBytes::from(reader.string()?);
+                    if !set(&mut members, &field, reader.string()?) {
                         return Err(DUPLICATE);
                     }
                 }

@@ -7,7 +7,7 @@ use super::timed::{Field, Pairs, SmallRef, TimedRef};
 use crate::listpack::{self, ListpackSlice};
 use crate::members::{Members, Pair, ScanStep};
 use crate::value::StringValue;
-use crate::wire::{put_string, put_varint};
+use crate::wire::{WireWriter, put_string, put_varint};
 
 /// Fields with their values. The variants are those of [`Hash`].
 #[derive(Clone, Copy, Debug)]
@@ -161,7 +161,7 @@ impl<'h> HashRef<'h> {
     }
 
     /// Appends the serialized form; see [`Data::encode`](crate::object::Data::encode).
-    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, out: &mut WireWriter<'_>) {
         match self {
             HashRef::Small(listpack) => {
                 out.push(super::data::TAG_SMALL);

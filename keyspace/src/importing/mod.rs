@@ -256,7 +256,7 @@ fn read_commands(bytes: &[u8], slot: u16) -> Result<Vec<(u64, ArgVec<'_>)>, Faul
         let count = reader.varint()?;
         let mut args = ArgVec::new();
         for _ in 0..count {
-            args.push(reader.string()?);
+            args.push(reader.lasting_string()?);
         }
         if args.is_empty() {
             return Err("a command without a name");

@@ -2,7 +2,7 @@
 
 use super::fields::Fields;
 use super::node::{DEPTH_MAX, Node};
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 const TAG_NULL: u8 = 0;
 const TAG_FALSE: u8 = 1;
@@ -15,7 +15,7 @@ const TAG_ARRAY: u8 = 7;
 const TAG_OBJECT: u8 = 8;
 
 /// Appends a value.
-pub(super) fn put(node: &Node, out: &mut Vec<u8>) {
+pub(super) fn put(node: &Node, out: &mut WireWriter<'_>) {
     let mut put_number = |tag: u8, bytes: [u8; 8]| {
         out.push(tag);
         out.extend_from_slice(&bytes);
@@ -132,7 +132,7 @@ mod tests {
         fn encoded_values_are_decoded(text in json()) {
             let node = parse::value(text.as_bytes()).unwrap();
             let mut bytes = Vec::new();
-            put(&node, &mut bytes);
+            crate::wire::WireWriter::append_to(&mut bytes, |out| put(&node, out));
             let mut reader = WireReader::new(&bytes);
             let copy = read(&mut reader).unwrap();
             prop_assert!(reader.is_done());

@@ -9,7 +9,7 @@ use crate::budget::Budget;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// A JSON document.
 #[derive(Clone, Debug, Default)]
@@ -95,7 +95,7 @@ impl Data for Document {
         self.heap_bytes
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         codec::put(&self.root, out);
     }
 

@@ -24,15 +24,14 @@ use crate::locks::{Held, Locks, Unit};
 use crate::log_time::TimeJumps;
 use crate::long_work::LongWorkHost;
 use crate::once::KEPT_REPLIES;
-use crate::pin::{Form, Pin, Pins};
-use crate::saved_slot::Scope;
-use crate::script::{Catalog, CopyCache, CurrentScript};
+use crate::pin::{Pin, Pins};
+use crate::script::{Catalog, CurrentScript};
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
-use crate::table;
+use crate::table::{self, Table};
 use crate::unit::{self, Meta};
 use crate::value::Kind;
-use crate::wire::{Fault, NEWER};
+use crate::wire::{Fault, NEWER, WireReader};
 
 /// One command to run in one database.
 #[derive(Clone, Copy, Debug)]
@@ -123,8 +122,6 @@ pub struct Keyspace {
     catalog: Mutex<Arc<Catalog>>,
     /// The script that is running; not part of the replicated state.
     running: CurrentScript,
-    /// Cached copies of large values that scripts change; not part of the replicated state.
-    copy_cache: CopyCache,
     /// Whether this is the draft of a script, which only that script's commands use.
     is_draft: AtomicBool,
     discards: Discards,
@@ -185,7 +182,6 @@ impl Keyspace {
             configured_limits: Mutex::default(),
             catalog: Mutex::default(),
             running: CurrentScript::default(),
-            copy_cache: CopyCache::default(),
             is_draft: AtomicBool::new(false),
             discards: Discards::default(),
             long_work: LongWorkHost::default(),
@@ -235,21 +231,21 @@ impl Keyspace {
     /// Takes a snapshot of the state between two entries. With `since`, only of units that changed
     /// after the pin with that epoch.
     pub fn pin(self: &Arc<Self>, since: Option<u64>) -> Pin {
-        self.start_pin(Form::Bytes, since, None)
+        self.start_pin(since, None)
     }
 
     /// Takes a snapshot of some slots of every database, and of the keyspace's metadata, between
     /// two entries.
     pub fn pin_slots(self: &Arc<Self>, slots: &[u16]) -> Pin {
-        self.start_pin(Form::Bytes, None, Some(slots))
+        self.start_pin(None, Some(slots))
     }
 
     /// Like [`Keyspace::pin`], but with digests instead of data, to compare replicas.
     pub fn pin_digests(self: &Arc<Self>, since: Option<u64>) -> DigestPin {
-        DigestPin(self.start_pin(Form::Digest, since, None))
+        DigestPin(self.start_pin(since, None))
     }
 
-    fn start_pin(self: &Arc<Self>, form: Form, since: Option<u64>, only: Option<&[u16]>) -> Pin {
+    fn start_pin(self: &Arc<Self>, since: Option<u64>, only: Option<&[u16]>) -> Pin {
         let mut writer = self.writer.lock();
         let meta = Meta {
             last_now_ms: self.last_now_ms(),
@@ -263,19 +259,32 @@ impl Keyspace {
             growth: writer.growth,
             time_jumps: writer.time_jumps,
         };
-        let state = writer.pins.start(form, since, only);
+        let state = writer.pins.start(since, only);
         let has_field_expiries = self.databases.iter().any(|database| database.timed_len() > 0);
-        Pin::new(self.clone(), state, (META_UNIT, meta.encode()), has_field_expiries)
+        Pin::new(self.clone(), state, meta.encode(), has_field_expiries)
     }
 
     /// Replaces the state of a unit by checkpointed bytes.
     pub fn load_unit(&self, unit: UnitId, bytes: &[u8]) -> Result<(), Corrupt> {
-        self.copy_cache.clear();
+        self.load(unit, WireReader::new(bytes))
+    }
+
+    /// The same from pieces that have this many bytes together.
+    pub fn load_pieces(
+        &self,
+        unit: UnitId,
+        bytes: usize,
+        pieces: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> Result<(), Corrupt> {
+        self.load(unit, WireReader::of_pieces(bytes, pieces))
+    }
+
+    fn load(&self, unit: UnitId, mut reader: WireReader<'_>) -> Result<(), Corrupt> {
         let mut writer = self.writer.lock();
         let loaded = if unit == META_UNIT {
-            self.load_meta(&mut writer, bytes)
+            reader.bytes(reader.left()).and_then(|bytes| self.load_meta(&mut writer, bytes))
         } else {
-            self.load_slot(&mut writer, unit, bytes)
+            self.load_slot(&mut writer, unit, reader)
         };
         loaded.map_err(|what| Corrupt { unit, what: what.to_owned() })
     }
@@ -297,14 +306,19 @@ impl Keyspace {
         Ok(())
     }
 
-    fn load_slot(&self, writer: &mut Writer, unit: UnitId, bytes: &[u8]) -> Result<(), Fault> {
+    fn load_slot(
+        &self,
+        writer: &mut Writer,
+        unit: UnitId,
+        reader: WireReader<'_>,
+    ) -> Result<(), Fault> {
         let slot_unit = Unit(unit - 1);
         if slot_unit.0 >= Unit::count(self.databases()) && !slot_unit.is_of_kept_replies() {
             return Err("an unknown database");
         }
         let database = self.stored(slot_unit.stored());
-        let data = unit::decode_slot(bytes, slot_unit.slot(), self.hash_seed())?;
-        if bytes.is_empty() && database.slots().is_none() {
+        let data = unit::decode_slot(reader, slot_unit.slot(), self.hash_seed())?;
+        if data.table().len() == 0 && database.slots().is_none() {
             return Ok(());
         }
         let slot = &database.slots_or_make()[usize::from(slot_unit.slot())];
@@ -316,7 +330,6 @@ impl Keyspace {
 
     /// Empties every database, before a snapshot is loaded.
     pub fn clear(&self) {
-        self.copy_cache.clear();
         let mut writer = self.writer.lock();
         let mut locks = Locks::all(self);
         for held in locks.held_mut() {
@@ -497,21 +510,6 @@ impl Keyspace {
         self.is_draft.load(Ordering::Relaxed)
     }
 
-    /// Cached copies of large values that scripts change.
-    pub(crate) fn copy_cache(&self) -> &CopyCache {
-        &self.copy_cache
-    }
-
-    /// Call it before applying the writes that scripts made on a draft of this keyspace.
-    pub fn begin_effects(&self) {
-        self.copy_cache.note_effects(true, false);
-    }
-
-    /// Call it after; `written` says whether all of them were applied.
-    pub fn end_effects(&self, written: bool) {
-        self.copy_cache.note_effects(false, written);
-    }
-
     /// Makes this keyspace a draft of `base`, with `clock`'s random numbers and this much room. Keeps the keys that
     /// are here.
     pub(crate) fn begin_like(&self, base: &Keyspace, clock: Clock, room_bytes: Option<i64>) {
@@ -631,16 +629,17 @@ impl Keyspace {
         hash(count, &now_ms.to_le_bytes())
     }
 
-    /// Changes what `scope` names in a slot's data: saves it for open pins first, and updates the
+    /// Changes the key with this hash in a slot's data: saves it for open pins first, and updates the
     /// database's counts after.
+    #[inline]
     pub(crate) fn change<R>(
         &self,
         writer: &mut Writer,
         held: &mut Held<'_>,
-        scope: Scope,
+        hash: u32,
         edit: impl FnOnce(&mut SlotData) -> R,
     ) -> R {
-        writer.pins.save(held, scope, &self.long_work);
+        writer.pins.save_key(held, hash);
         let before = held.data.counts();
         let result = edit(&mut held.data);
         let database = self.stored(held.unit.stored());
@@ -648,12 +647,21 @@ impl Keyspace {
         result
     }
 
-    pub(crate) fn replace(&self, writer: &mut Writer, held: &mut Held<'_>, data: SlotData) {
-        self.change(writer, held, Scope::Slot, |slot| {
-            let epochs = slot.epochs;
-            *slot = data;
-            slot.epochs = epochs;
-        });
+    /// Replaces all keys of a slot. Returns the table of the old ones, which open pins may share.
+    pub(crate) fn replace(
+        &self,
+        writer: &mut Writer,
+        held: &mut Held<'_>,
+        mut data: SlotData,
+    ) -> Arc<Table> {
+        let before = held.data.counts();
+        let table = Arc::new(held.data.clear());
+        writer.pins.save_table(held, &table, before.bytes);
+        data.epochs = held.data.epochs;
+        *held.data = data;
+        let database = self.stored(held.unit.stored());
+        database.update_totals(held.unit.slot(), before, held.data.counts());
+        table
     }
 
     pub(crate) fn census(&self) -> &Census {
@@ -671,12 +679,9 @@ impl Keyspace {
         }
         let mut locks = Locks::all(self);
         self.hash_seed.store(hash_seed, Ordering::Relaxed);
-        for held in locks.held_mut() {
-            writer.pins.save_before_rehash(held, &self.long_work);
-            let before = held.data.counts();
-            held.data.rehash(hash_seed);
-            let database = self.stored(held.unit.stored());
-            database.update_totals(held.unit.slot(), before, held.data.counts());
+        for held in locks.held_mut().filter(|held| held.data.table().len() > 0) {
+            let table = self.replace(writer, held, SlotData::default());
+            self.replace(writer, held, SlotData::rehashed(table, hash_seed));
         }
     }
 

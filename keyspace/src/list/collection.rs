@@ -8,7 +8,7 @@ use crate::listpack::Listpack;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::{Kind, StringValue};
-use crate::wire::{Fault, WireReader, put_string};
+use crate::wire::{Fault, WireReader, WireWriter, put_string};
 
 /// A list.
 #[derive(Clone, Debug)]
@@ -231,7 +231,7 @@ impl Data for List {
         }
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         match self {
             List::Small(pack) => {
                 out.push(SMALL);

@@ -6,7 +6,7 @@ use super::listpack_ops;
 use crate::limits::{Limit, Limits};
 use crate::listpack::{self, Listpack};
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, put_string};
+use crate::wire::{Fault, WireReader, WireWriter, put_string};
 
 /// The maximum size of a list's listpack (`list-max-listpack-size`).
 #[derive(Clone, Copy, Debug)]
@@ -187,7 +187,7 @@ impl Node {
     }
 
     /// Appends its serialized form.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         let (kind, bytes) = match &self.content {
             Content::Packed(pack) => (PACKED, pack.as_bytes()),
             Content::Plain(bytes) => (PLAIN, &bytes[..]),

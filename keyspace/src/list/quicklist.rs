@@ -13,7 +13,7 @@ use super::element::{ElementMatcher, End, PoppedElement};
 use super::node::{Elements, Node, NodeLimit};
 use crate::listpack::Listpack;
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// A sequence with a smaller capacity is not worth shrinking.
 const PLACES_MIN: usize = 8;
@@ -83,7 +83,7 @@ impl Quicklist {
     }
 
     /// Appends its serialized form.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.nodes.len() as u64);
         for node in &self.nodes {
             node.encode(out);

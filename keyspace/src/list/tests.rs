@@ -23,7 +23,7 @@ fn contents(list: &List) -> Model {
 
 fn decoded(list: &List) -> List {
     let mut bytes = Vec::new();
-    list.encode(&mut bytes);
+    crate::wire::WireWriter::append_to(&mut bytes, |out| list.encode(out));
     let mut reader = WireReader::new(&bytes);
     let decoded = List::decode(&mut reader).expect("it was encoded");
     assert!(reader.is_done());
@@ -32,7 +32,7 @@ fn decoded(list: &List) -> List {
 
 fn encoded(list: &List) -> Vec<u8> {
     let mut bytes = list.encoding().as_bytes().to_vec();
-    list.encode(&mut bytes);
+    crate::wire::WireWriter::append_to(&mut bytes, |out| list.encode(out));
     bytes
 }
 
@@ -247,7 +247,7 @@ proptest! {
         }
         prop_assume!(!model.is_empty());
         let mut bytes = Vec::new();
-        list.encode(&mut bytes);
+        crate::wire::WireWriter::append_to(&mut bytes, |out| list.encode(out));
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
         if let Ok(list) = List::decode(&mut WireReader::new(&bytes)) {

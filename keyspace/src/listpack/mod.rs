@@ -21,7 +21,7 @@ use std::ops::Deref;
 
 use crate::size_class::size_class;
 use crate::value::StringValue;
-use crate::wire::{Fault, put_string};
+use crate::wire::{Fault, WireWriter, put_string};
 pub(crate) use cost::{PASSES_FREE, ScanLimits, ScanSize, spend_for_arguments};
 pub(crate) use encoding::Element;
 use encoding::{Encoded, TERMINATOR, decode, element_bytes, has_valid_backlen, last_element_bytes};
@@ -120,12 +120,14 @@ impl ListpackSlice {
     /// Appends its size and its bytes, for a unit or a digest. They are those of DUMP, except that
     /// the header always has the number of elements if that fits. In memory it may be unknown,
     /// which depends on the spare capacity, and so may differ between replicas.
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        put_string(out, &self.0);
-        if self.known_len().is_none() {
-            let count = u16::try_from(self.len()).unwrap_or(COUNT_UNKNOWN);
-            let header = out.len() - self.bytes();
-            out[header + 4..header + HEADER_BYTES].copy_from_slice(&count.to_le_bytes());
+    pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
+        if self.known_len().is_some() {
+            return put_string(out, &self.0);
+        }
+        let count = u16::try_from(self.len()).unwrap_or(COUNT_UNKNOWN);
+        crate::wire::put_varint(out, self.bytes() as u64);
+        for part in [&self.0[..4], &count.to_le_bytes(), &self.0[HEADER_BYTES..]] {
+            out.extend_from_slice(part);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The elements of [`super::Members`]: a trait for anything with a name, and its two compact
 //! implementations.
 
-use crate::wire::put_string;
+use crate::pages::SharedBytes;
 
 /// An element that can be found by its name.
 pub(crate) trait Named {
@@ -14,7 +14,7 @@ pub(crate) trait Named {
 
 /// A member of a set: only a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Name(Box<[u8]>);
+pub(crate) struct Name(SharedBytes);
 
 impl Name {
     /// Copies `bytes`.
@@ -29,24 +29,24 @@ impl Named for Name {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.0.len()
+        self.0.heap_bytes()
     }
 }
 
-/// A field of a hash with its value, in one allocation: the field's length as a varint, the field,
+/// A field of a hash with its value, in one string: the field's length as a varint, the field,
 /// the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Pair(Box<[u8]>);
+pub(crate) struct Pair(SharedBytes);
 
 impl Pair {
     /// Copies field and value.
     pub(crate) fn new(field: &[u8], value: &[u8]) -> Pair {
-        let head_bytes = (field.len() | 1).ilog2() as usize / 7 + 1;
-        let mut bytes = Vec::with_capacity(head_bytes + field.len() + value.len());
-        put_string(&mut bytes, field);
-        bytes.extend_from_slice(value);
-        // The capacity is exact, so this does not reallocate.
-        Pair(bytes.into_boxed_slice())
+        let (mut head, head_bytes) = ([0; 10], (field.len() | 1).ilog2() as usize / 7 + 1);
+        for (index, byte) in head[..head_bytes].iter_mut().enumerate() {
+            *byte = (field.len() >> (7 * index)) as u8 | 0x80;
+        }
+        head[head_bytes - 1] &= 0x7F;
+        Pair(SharedBytes::concat([&head[..head_bytes], field, value]))
     }
 
     /// The field.
@@ -60,13 +60,14 @@ impl Pair {
         &self.0[self.field_range().1..]
     }
 
-    /// Replaces the value: in place, if the new one has the same length.
+    /// Replaces the value: in place, if the new one has the same length and no clone shares it.
     pub(crate) fn set_value(&mut self, value: &[u8]) {
         let (_, stop) = self.field_range();
-        if self.0.len() - stop == value.len() {
-            self.0[stop..].copy_from_slice(value);
-        } else {
-            self.0 = [&self.0[..stop], value].concat().into();
+        match self.0.get_mut() {
+            Some(bytes) if bytes.len() - stop == value.len() => {
+                bytes[stop..].copy_from_slice(value)
+            }
+            _ => self.0 = SharedBytes::concat([&self.0[..stop], value]),
         }
     }
 
@@ -88,6 +89,6 @@ impl Named for Pair {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.0.len()
+        self.0.heap_bytes()
     }
 }

@@ -1,32 +1,27 @@
 //! A hash index from names to the positions of their elements.
 //!
-//! A single table while it is small, then 256, selected by the upper byte of the hash, since
-//! growing a table moves all its entries. Up to 3,000,000 entries no insertion took more than 0.4
-//! ms, and the slowest was the switch to 256 tables.
+//! It grows and shrinks by one page at a time (linear hashing; Litwin, 1980): the lower bits of a hash select the page.
+//! A page is a small table with linear probing, in which the upper bits select the home bucket. Pages that wait for
+//! their split have twice the entries of the others, so each page has its own size.
+//!
+//! Invariants: an entry is in its home bucket or after it, wrapping around, with no empty bucket in between; every page
+//! has an empty bucket.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::LazyLock;
 
-use hashbrown::HashTable;
-
 use crate::hashing;
+use crate::pages::{COUNT_BYTES, Directory, Shared, unshared};
+use crate::size_class::size_class;
 
-/// Tables of a large index.
-const STRIPES: usize = 256;
+/// Another page is added above this many entries for each. The largest then take about 4 KiB.
+const PAGE_LEN_MAX: usize = 160;
 
-/// The most entries of a single table: the capacity of a table with 32,768 buckets. One more entry
-/// would move them all in any case.
-const SINGLE_LEN_MAX: usize = 28_672;
+/// A page is removed below this many entries for each.
+const PAGE_LEN_MIN: usize = PAGE_LEN_MAX / 3;
 
-/// Below this many entries it is a single table again. Far below the other limit, so that a length
-/// that varies around it does not move everything each time.
-const STRIPED_LEN_MIN: usize = SINGLE_LEN_MAX / 4;
-
-/// Bytes of a bucket: an entry, and a control byte.
-const BUCKET_BYTES: usize = size_of::<Entry>() + 1;
-
-/// Tables with a smaller capacity are not worth shrinking.
-const SHRINK_CAPACITY_MIN: usize = 56;
+/// What an entry takes on average, with its share of empty buckets and of the directory.
+const ENTRY_BYTES: usize = 14;
 
 /// Unknown to clients, so that they cannot cause collisions. Different in each process, which is
 /// safe since nothing depends on the order of the index: clients see only the positions of
@@ -39,114 +34,168 @@ pub(super) fn hash(name: &[u8]) -> u32 {
 }
 
 /// Positions by hash. Several positions may have the same hash.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Index {
-    /// One table, or [`STRIPES`] of them.
-    tables: Box<[HashTable<Entry>]>,
+    /// The first bucket of a page is its header: the `position` is the number of its entries.
+    pages: Directory<Bucket>,
     len: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Entry {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Bucket {
     hash: u32,
     position: u32,
 }
 
-impl Entry {
-    /// `HashTable` selects the bucket by the hash's lower bits, and compares its upper seven first.
-    /// The lower bits of this product depend only on lower bits of `hash`. Those that select the
-    /// stripe are not among them until a table has 2^24 buckets. Its upper bits depend on all bits.
-    fn table_hash(hash: u32) -> u64 {
-        u64::from(hash).wrapping_mul(0x9E37_79B9_7F4A_7C15)
-    }
-}
+const EMPTY: Bucket = Bucket { hash: 0, position: u32::MAX };
 
 impl Index {
-    /// No entries.
-    pub(super) fn new() -> Index {
-        Index { tables: Box::new([HashTable::new()]), len: 0 }
-    }
-
     /// The position with this hash for which `is` returns `true`.
+    #[inline]
     pub(super) fn find(&self, hash: u32, mut is: impl FnMut(usize) -> bool) -> Option<usize> {
-        let is = |entry: &Entry| entry.hash == hash && is(entry.position as usize);
-        let entry = self.tables[self.stripe(hash)].find(Entry::table_hash(hash), is)?;
-        Some(entry.position as usize)
+        if self.len == 0 {
+            return None;
+        }
+        let page = self.pages.page(self.page_of(hash));
+        let found =
+            page[probe(page, hash, |entry| entry.hash == hash && is(entry.position as usize))];
+        (found != EMPTY).then_some(found.position as usize)
     }
 
     /// Adds a position.
     pub(super) fn insert(&mut self, hash: u32, position: usize) {
-        if self.len == SINGLE_LEN_MAX && self.tables.len() == 1 {
-            self.redistribute(STRIPES);
+        let position = u32::try_from(position).ok().filter(|position| *position != EMPTY.position);
+        let position = position.expect("4,294,967,295 elements are 96 GiB without names");
+        if self.len >= self.pages.len() * PAGE_LEN_MAX {
+            self.split();
         }
-        let position =
-            u32::try_from(position).expect("4,294,967,296 elements are 64 GiB without names");
-        let table = &mut self.tables[self.stripe(hash)];
-        let rehash = |entry: &Entry| Entry::table_hash(entry.hash);
-        table.insert_unique(Entry::table_hash(hash), Entry { hash, position }, rehash);
+        let page = self.pages.page_mut(self.page_of(hash));
+        // At a load of 4/5, an unsuccessful search reads two cache lines.
+        if (page[0].position as usize + 1) * 5 > (page.len() - 1) * 4 {
+            *page = page_with(entries(page));
+        }
+        put(unshared(page), Bucket { hash, position });
         self.len += 1;
     }
 
     /// Removes a position, which must be there under this hash.
     pub(super) fn remove(&mut self, hash: u32, position: usize) {
-        let table = &mut self.tables[self.stripe(hash)];
-        let is = |entry: &Entry| entry.position as usize == position;
-        let entry = table.find_entry(Entry::table_hash(hash), is);
-        entry.expect("every element is in the index").remove();
-        if table.capacity() > SHRINK_CAPACITY_MIN && table.len() < table.capacity() / 8 {
-            table.shrink_to(table.len() * 2, |entry| Entry::table_hash(entry.hash));
+        let shared = self.pages.page_mut(self.page_of(hash));
+        let page = unshared(shared);
+        let mut gap = bucket_of(page, hash, position);
+        // Moves the following entries into the gap, unless that is before their home.
+        let mut bucket = next(page, gap);
+        while page[bucket] != EMPTY {
+            let behind =
+                |from| if bucket >= from { bucket - from } else { bucket + page.len() - from };
+            if behind(home(page, page[bucket].hash)) >= behind(gap) {
+                page[gap] = page[bucket];
+                gap = bucket;
+            }
+            bucket = next(page, bucket);
+        }
+        page[gap] = EMPTY;
+        page[0].position -= 1;
+        if (page[0].position as usize + 2) * 5 < page.len() {
+            *shared = page_with(entries(shared));
         }
         self.len -= 1;
-        if self.len < STRIPED_LEN_MIN && self.tables.len() > 1 {
-            self.redistribute(1);
+        if self.pages.len() > 1 && self.len < self.pages.len() * PAGE_LEN_MIN {
+            self.merge();
         }
     }
 
     /// Changes a position, which must be there under this hash.
     pub(super) fn move_to(&mut self, hash: u32, from: usize, to: usize) {
-        let table = &mut self.tables[self.stripe(hash)];
-        let is = |entry: &Entry| entry.position as usize == from;
-        let entry = table.find_mut(Entry::table_hash(hash), is);
-        entry.expect("every element is in the index").position = to as u32;
+        let page = unshared(self.pages.page_mut(self.page_of(hash)));
+        page[bucket_of(page, hash, from)].position = to as u32;
     }
 
     /// The estimated heap bytes of an index with `len` entries. The exact number depends on the
     /// hashes, which differ between replicas.
     pub(super) fn heap_bytes(len: usize) -> usize {
-        let tables = if len > SINGLE_LEN_MAX { STRIPES } else { 1 };
-        let table_len = len.div_ceil(tables);
-        let buckets = if table_len == 0 { 0 } else { (table_len * 8 / 7 + 1).next_power_of_two() };
-        tables * (size_of::<HashTable<Entry>>() + buckets * BUCKET_BYTES)
+        len * ENTRY_BYTES
     }
 
-    fn stripe(&self, hash: u32) -> usize {
-        (hash >> 24) as usize & (self.tables.len() - 1)
+    #[inline]
+    fn page_of(&self, hash: u32) -> usize {
+        let round = self.pages.len().next_power_of_two();
+        let page = hash as usize & (round - 1);
+        if page < self.pages.len() { page } else { page - round / 2 }
     }
 
-    /// Moves all entries to `tables` new tables.
-    fn redistribute(&mut self, tables: usize) {
-        // Twice the average, so that none has to grow at once.
-        let capacity = self.len / tables * 2;
-        let new = (0..tables).map(|_| HashTable::with_capacity(capacity)).collect();
-        let old = std::mem::replace(&mut self.tables, new);
-        // The order does not matter, since nothing depends on it.
-        for entry in old.into_iter().flatten() {
-            let rehash = |entry: &Entry| Entry::table_hash(entry.hash);
-            let table = &mut self.tables[self.stripe(entry.hash)];
-            table.insert_unique(Entry::table_hash(entry.hash), entry, rehash);
-        }
+    /// Adds a page, which takes its entries from the one whose number lacks its highest bit.
+    #[cold]
+    fn split(&mut self) {
+        let Some(highest) = self.pages.len().checked_ilog2() else {
+            return self.pages.push(page_with(std::iter::empty()));
+        };
+        let page = self.pages.page_mut(self.pages.len() - (1 << highest));
+        let half =
+            |bit| page_with(entries(page).filter(move |entry| entry.hash >> highest & 1 == bit));
+        let (stays, moves) = (half(0), half(1));
+        *page = stays;
+        self.pages.push(moves);
     }
 
-    /// Entries of the fullest table.
+    /// Undoes the last split.
+    #[cold]
+    fn merge(&mut self) {
+        let last = self.pages.pop().expect("there are at least two");
+        let page = self.pages.page_mut(self.pages.len() - (1 << self.pages.len().ilog2()));
+        *page = page_with(entries(page).chain(entries(&last)));
+    }
+
+    /// The bytes of each page.
     #[cfg(test)]
-    pub(super) fn table_len_max(&self) -> usize {
-        self.tables.iter().map(HashTable::len).max().unwrap_or(0)
+    pub(super) fn page_bytes(&self) -> impl Iterator<Item = usize> {
+        (0..self.pages.len()).map(|number| COUNT_BYTES + size_of_val(self.pages.page(number)))
     }
+}
 
-    /// The exact heap bytes.
-    #[cfg(test)]
-    pub(super) fn true_heap_bytes(&self) -> usize {
-        let tables: usize = self.tables.iter().map(HashTable::allocation_size).sum();
-        size_of_val(&*self.tables) + tables
+/// A page with these entries, at most 3/5 full.
+fn page_with(entries: impl Iterator<Item = Bucket> + Clone) -> Shared<[Bucket]> {
+    let buckets = entries.clone().count() * 5 / 3 + 4;
+    let bytes = size_class(COUNT_BYTES + buckets * size_of::<Bucket>()) - COUNT_BYTES;
+    let mut shared: Shared<[Bucket]> =
+        std::iter::repeat_n(EMPTY, bytes / size_of::<Bucket>()).collect();
+    let page = unshared(&mut shared);
+    page[0].position = 0;
+    entries.for_each(|entry| put(page, entry));
+    shared
+}
+
+fn entries(page: &[Bucket]) -> impl Iterator<Item = Bucket> + Clone {
+    page[1..].iter().copied().filter(|bucket| *bucket != EMPTY)
+}
+
+fn put(page: &mut [Bucket], entry: Bucket) {
+    page[probe(page, entry.hash, |_| false)] = entry;
+    page[0].position += 1;
+}
+
+fn bucket_of(page: &[Bucket], hash: u32, position: usize) -> usize {
+    let bucket = probe(page, hash, |entry| entry.position as usize == position);
+    assert!(page[bucket] != EMPTY, "every element is in the index");
+    bucket
+}
+
+/// The first bucket from the hash's home on that is empty, or whose entry `is` accepts.
+#[inline]
+fn probe(page: &[Bucket], hash: u32, mut is: impl FnMut(Bucket) -> bool) -> usize {
+    let mut bucket = home(page, hash);
+    while page[bucket].position != EMPTY.position && !is(page[bucket]) {
+        bucket = next(page, bucket);
     }
+    bucket
+}
+
+#[inline]
+fn home(page: &[Bucket], hash: u32) -> usize {
+    1 + ((u64::from(hash) * (page.len() as u64 - 1)) >> 32) as usize
+}
+
+#[inline]
+fn next(page: &[Bucket], bucket: usize) -> usize {
+    if bucket + 1 < page.len() { bucket + 1 } else { 1 }
 }

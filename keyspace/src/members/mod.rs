@@ -6,12 +6,10 @@
 //! that clients can see. The index may use another hash seed in each process, since nothing
 //! iterates over it.
 //!
-//! No operation takes long: elements are stored in chunks, so growing never copies more than one,
-//! and a large index is striped.
+//! Elements and index are in shared pages, so no operation takes long, and neither does a clone.
 //!
-//! Invariants: names are unique; every chunk but the last is full, and none is empty; the index has
-//! exactly the hash of each name with its position; `own_bytes` is the sum of the elements' heap
-//! bytes.
+//! Invariants: names are unique; the index has exactly the hash of each name with its position; `own_bytes` is the sum
+//! of the elements' heap bytes.
 //!
 //! Leaves out: any order by content.
 
@@ -26,18 +24,13 @@ use index::Index;
 pub(crate) use scans::ScanStep;
 use scans::Scans;
 
-/// Elements in a chunk: 8 KiB at 16 bytes each, which can be copied in less than a microsecond.
-const CHUNK_LEN: usize = 512;
-
-/// The initial capacity of the first chunk; it doubles from there.
-const CHUNK_LEN_MIN: usize = 4;
+use crate::pages::Paged;
 
 /// Elements by position and by name.
 #[derive(Clone, Debug)]
 pub(crate) struct Members<T> {
-    chunks: Vec<Vec<T>>,
+    elements: Paged<T>,
     index: Index,
-    len: usize,
     /// Heap bytes of the elements.
     own_bytes: usize,
     scans: Scans,
@@ -52,28 +45,28 @@ impl<T> Default for Members<T> {
 impl<T> Members<T> {
     /// An empty collection.
     pub(crate) fn new() -> Members<T> {
-        let (chunks, index, scans) = (Vec::new(), Index::new(), Scans::default());
-        Members { chunks, index, len: 0, own_bytes: 0, scans }
+        let (elements, index, scans) = (Paged::default(), Index::default(), Scans::default());
+        Members { elements, index, own_bytes: 0, scans }
     }
 
     /// Number of elements.
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.elements.len()
     }
 
     /// Whether there is no element.
     pub(crate) fn is_empty(&self) -> bool {
-        self.len == 0
+        self.elements.is_empty()
     }
 
     /// The element at a position, which must be below `len`.
     pub(crate) fn get(&self, position: usize) -> &T {
-        &self.chunks[position / CHUNK_LEN][position % CHUNK_LEN]
+        &self.elements[position]
     }
 
     /// All elements in the order of their positions.
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + Clone {
-        self.chunks.iter().flatten()
+        self.elements.iter()
     }
 
     /// One step of SSCAN and its like: visits `count` elements, at least one, and returns the
@@ -88,8 +81,8 @@ impl<T> Members<T> {
     /// visited. The cursor may exceed `len` by then; there are no elements there.
     pub(crate) fn scan<'m>(&'m self, step: ScanStep, mut visit: impl FnMut(&'m T)) -> u64 {
         let stop = match scans::left(step.cursor) {
-            0 => self.len,
-            unvisited => unvisited.min(self.len),
+            0 => self.len(),
+            unvisited => unvisited.min(self.len()),
         };
         let start = stop.saturating_sub(step.count.max(1));
         let visited = self.scans.take(step.cursor);
@@ -101,59 +94,19 @@ impl<T> Members<T> {
         if start == 0 { 0 } else { self.scans.put(start, visited, step.now_ms) }
     }
 
-    /// Heap bytes of the chunks, the index and the elements. Replicas may differ in spare capacity,
+    /// Heap bytes of the pages, the index and the elements. Replicas may differ in spare capacity,
     /// of which a copy has less, but not in the index, which is estimated.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let full = self.chunks.len().saturating_sub(1) * CHUNK_LEN;
-        let last = self.chunks.last().map_or(0, Vec::capacity);
-        (full + last) * size_of::<T>()
-            + self.chunks.capacity() * size_of::<Vec<T>>()
-            + Index::heap_bytes(self.len)
-            + self.own_bytes
-    }
-
-    /// The element at a position, which must be below `len`. Its name and its heap bytes must stay the same.
-    pub(crate) fn get_mut(&mut self, position: usize) -> &mut T {
-        &mut self.chunks[position / CHUNK_LEN][position % CHUNK_LEN]
-    }
-
-    fn push(&mut self, element: T) {
-        match self.chunks.last_mut() {
-            Some(chunk) if chunk.len() < CHUNK_LEN => {
-                if chunk.len() == chunk.capacity() {
-                    let capacity = (chunk.len() * 2).clamp(CHUNK_LEN_MIN, CHUNK_LEN);
-                    chunk.reserve_exact(capacity - chunk.len());
-                }
-                chunk.push(element);
-            }
-            last => {
-                // After a full chunk, the next one will probably fill up too.
-                let capacity = if last.is_some() { CHUNK_LEN } else { CHUNK_LEN_MIN };
-                let mut chunk = Vec::with_capacity(capacity);
-                chunk.push(element);
-                self.chunks.push(chunk);
-            }
-        }
-        self.len += 1;
-    }
-
-    fn pop(&mut self) -> Option<T> {
-        let chunk = self.chunks.last_mut()?;
-        let element = chunk.pop();
-        if chunk.is_empty() {
-            self.chunks.pop();
-        } else if chunk.len() < chunk.capacity() / 4 {
-            chunk.shrink_to((chunk.capacity() / 2).max(CHUNK_LEN_MIN));
-        }
-        if self.chunks.len() < self.chunks.capacity() / 4 {
-            self.chunks.shrink_to(self.chunks.capacity() / 2);
-        }
-        self.len -= 1;
-        element
+        self.elements.heap_bytes() + Index::heap_bytes(self.len()) + self.own_bytes
     }
 }
 
-impl<T: Named> Members<T> {
+impl<T: Named + Clone> Members<T> {
+    /// The element at a position, which must be below `len`. Its name and its heap bytes must stay the same.
+    pub(crate) fn get_mut(&mut self, position: usize) -> &mut T {
+        &mut self.elements[position]
+    }
+
     /// The position of the element with this name.
     pub(crate) fn find(&self, name: &[u8]) -> Option<usize> {
         self.index.find(index::hash(name), |position| self.get(position).name() == name)
@@ -165,10 +118,10 @@ impl<T: Named> Members<T> {
             self.find(element.name()).is_none(),
             "the caller must check that the name is new"
         );
-        let position = self.len;
+        let position = self.len();
         self.index.insert(index::hash(element.name()), position);
         self.own_bytes += element.heap_bytes();
-        self.push(element);
+        self.elements.push(element);
         position
     }
 
@@ -185,10 +138,10 @@ impl<T: Named> Members<T> {
 
     /// Removes the element at a position, which must be below `len`. The last element moves there.
     pub(crate) fn remove(&mut self, position: usize) -> T {
-        let last_position = self.len - 1;
+        let last_position = self.len() - 1;
         self.scans.removed(position, last_position);
         self.index.remove(index::hash(self.get(position).name()), position);
-        let last = self.pop().expect("the position is below len");
+        let last = self.elements.pop().expect("the position is below len");
         let removed = if position == last_position {
             last
         } else {

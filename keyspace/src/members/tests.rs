@@ -17,8 +17,7 @@ fn of(element: &Pair) -> (Vec<u8>, Vec<u8>) {
 
 /// Its heap bytes, recomputed.
 fn counted_bytes<T: Named>(members: &Members<T>) -> usize {
-    members.chunks.iter().map(|chunk| chunk.capacity() * size_of::<T>()).sum::<usize>()
-        + members.chunks.capacity() * size_of::<Vec<T>>()
+    members.elements.heap_bytes()
         + Index::heap_bytes(members.len())
         + members.iter().map(T::heap_bytes).sum::<usize>()
 }
@@ -118,7 +117,6 @@ proptest! {
             assert_eq!(of(&members.remove(0)), model.swap_remove(0));
         }
         assert_same(&members, &model);
-        prop_assert!(members.chunks.is_empty());
     }
 
     #[test]
@@ -256,10 +254,9 @@ fn lookups_and_removals_among_a_million_compare_few_names() {
     let asked = names_asked(&mut members, 0..1000, true);
     assert!((3_000..3_020).contains(&asked), "{asked}");
 
-    // The most entries that one insertion may move: the mean is 3,902, the standard deviation 62.
-    assert!(members.index.table_len_max() < 4_500);
-    assert!(members.chunks.iter().rev().skip(1).all(|chunk| chunk.capacity() == CHUNK_LEN));
-    let (told, real) = (Index::heap_bytes(members.len()), members.index.true_heap_bytes());
+    assert!(members.index.page_bytes().all(|bytes| bytes <= 6 << 10));
+    let (told, real) =
+        (Index::heap_bytes(members.len()), members.index.page_bytes().sum::<usize>());
     assert!(told.abs_diff(real) < real / 2, "{told} for {real}");
 
     let asked = names_asked(&mut members, 1000..LEN - 100, true);
@@ -267,13 +264,14 @@ fn lookups_and_removals_among_a_million_compare_few_names() {
     assert_eq!(members.len(), 100);
     let asked = names_asked(&mut members, LEN - 100..LEN, false);
     assert!(asked <= 102, "{asked}");
-    let bytes = members.heap_bytes() - Index::heap_bytes(100) + members.index.true_heap_bytes();
+    let bytes =
+        members.heap_bytes() - Index::heap_bytes(100) + members.index.page_bytes().sum::<usize>();
     assert!(bytes < 16 * 1024, "{bytes} bytes for a hundred elements");
 }
 
 #[test]
-fn the_index_keeps_all_entries_when_it_becomes_striped_and_back() {
-    let mut index = Index::new();
+fn the_index_keeps_all_entries_while_it_grows_and_shrinks() {
+    let mut index = Index::default();
     let hash = |position: usize| hash(&position.to_le_bytes());
     for position in 0..60_000 {
         index.insert(hash(position), position);
@@ -289,6 +287,5 @@ fn the_index_keeps_all_entries_when_it_becomes_striped_and_back() {
             }
         }
     }
-    assert_eq!(index.table_len_max(), 0);
-    assert!(index.true_heap_bytes() < 2048);
+    assert!(index.page_bytes().sum::<usize>() < 2048);
 }

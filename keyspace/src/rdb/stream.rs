@@ -26,7 +26,7 @@ pub(super) fn put(stream: &Stream, out: &mut Vec<u8>) {
         return put_for_redis(stream, RdbTarget::default(), out);
     }
     let mut bytes = Vec::new();
-    stream.encode(&mut bytes);
+    crate::wire::WireWriter::append_to(&mut bytes, |out| stream.encode(out));
     out.push(kind::STREAM_EXTENDED);
     put_length(out, bytes.len() as u64);
     out.extend_from_slice(&bytes);

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use resp::Reply;
 
-use super::copy_cache::CACHED_BYTES_MAX;
 use crate::access::{KeyRef, View};
 use crate::command::{Args, Coverage, DatabaseCommand, Flags, lookup};
 use crate::entry::Effects;
@@ -25,7 +24,6 @@ use crate::locks::{self, Locks};
 use crate::number::parse_i64;
 use crate::once::KEPT_REPLIES;
 use crate::packed::Packed;
-use crate::saved_slot::Scope;
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
 
@@ -45,8 +43,6 @@ pub(crate) struct Draft {
     kept_replies: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Their size.
     new_replies_bytes: usize,
-    /// Whether the last draft had effects.
-    had_effects: bool,
     now_ms: u64,
     effects: Effects,
     changed: ChangedKeys,
@@ -74,7 +70,6 @@ impl Draft {
             databases_changed: false,
             kept_replies: BTreeMap::new(),
             new_replies_bytes: 0,
-            had_effects: false,
             now_ms: 0,
             effects: Effects::default(),
             changed: ChangedKeys::default(),
@@ -84,11 +79,7 @@ impl Draft {
     /// Starts again from the base's current state, whatever happened to the previous draft. Until
     /// the effects are applied, nothing else may write to the base.
     pub(crate) fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
-        // If there are effects here, the previous draft was abandoned.
-        let unchanged = !self.had_effects && self.effects.is_empty();
-        let valid = self.base.copy_cache().take_effects_applied() || unchanged;
-        self.had_effects = false;
-        self.clear(valid);
+        self.clear();
         self.overlay.begin_like(&self.base, clock, room_bytes);
         self.now_ms = clock.now_ms.max(self.base.last_now_ms());
         self.effects = Effects::after(self.base.last_seed());
@@ -96,19 +87,15 @@ impl Draft {
 
     /// Ends the draft and returns its effects.
     pub(crate) fn finish(&mut self) -> Effects {
-        self.had_effects = !self.effects.is_empty();
-        // Large copies are freed now, since there may never be another draft.
-        if self.overlay.memory_bytes() > CACHED_BYTES_MAX {
-            self.clear(false);
-        }
+        // Apply can then change the values in place.
+        self.clear();
         std::mem::take(&mut self.effects)
     }
 
-    /// Empties the overlay. Its copies go back to the cache if they are `valid`.
-    fn clear(&mut self, valid: bool) {
+    /// Empties the overlay.
+    fn clear(&mut self) {
         if std::mem::take(&mut self.databases_changed) {
             self.overlay.clear();
-            self.base.copy_cache().clear();
             self.base_databases = (0..self.base.databases()).map(Some).collect();
             self.copied_keys.iter_mut().for_each(BTreeSet::clear);
         }
@@ -116,8 +103,7 @@ impl Draft {
         // than a script.
         for (db, keys) in (0..).zip(&mut self.copied_keys) {
             while let Some(key) = keys.pop_first() {
-                let packed = self.overlay.remove_packed(db, &key).filter(|_| valid);
-                self.base.copy_cache().check_in(db, key, packed);
+                self.overlay.remove_packed(db, &key);
             }
         }
         self.changed.0.clear();
@@ -252,9 +238,7 @@ impl Draft {
             return;
         }
         copied_keys.insert(key.to_vec());
-        let packed =
-            self.base.copy_cache().check_out(base_db, key).or_else(|| self.base.copy(base_db, key));
-        if let Some(packed) = packed {
+        if let Some(packed) = self.base.copy(base_db, key) {
             self.overlay.insert_packed(db, packed);
         }
     }
@@ -376,9 +360,7 @@ impl Keyspace {
     /// A copy of a stored key, expired or not.
     fn copy(&self, db: u8, key: &[u8]) -> Option<Packed> {
         let data = self.lock_slot(db, slot_of(key))?;
-        let packed = data.get(self.hashed(key))?.copied(key);
-        self.copy_cache().note_own_copy(db, &packed);
-        Some(packed)
+        data.get(self.hashed(key)).cloned()
     }
 
     /// Whether a key is stored, expired or not.
@@ -414,6 +396,6 @@ impl Keyspace {
         let slot = &self.stored(unit.stored()).slots_or_make()[usize::from(unit.slot())];
         let mut held = locks::Held { unit, data: slot.data.lock() };
         let hashed = self.hashed(place.key);
-        self.change(&mut writer, &mut held, Scope::Key(hashed.hash), |data| change(data, hashed))
+        self.change(&mut writer, &mut held, hashed.hash, |data| change(data, hashed))
     }
 }

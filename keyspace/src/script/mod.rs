@@ -9,7 +9,6 @@
 
 mod catalog;
 mod context;
-mod copy_cache;
 mod draft;
 mod engine;
 mod eval;
@@ -26,7 +25,6 @@ use crate::keyspace::Keyspace;
 pub(crate) use self::catalog::{CATALOG_COMMANDS, Catalog};
 pub(crate) use self::context::CurrentScript;
 pub use self::context::{KillFlag, ScriptHost};
-pub(crate) use self::copy_cache::CopyCache;
 pub use self::engine::{Engine, Published};
 pub use self::eval::evalsha_to_eval;
 use self::flags::ScriptFlags;

@@ -6,8 +6,6 @@ use std::sync::Arc;
 use resp::Reply;
 
 use super::context::ScriptHost;
-use super::copy_cache::CACHED_BYTES_MAX;
-use super::draft::ChangedKeys;
 use super::engine::Engine;
 use crate::command::{Args, lookup};
 use crate::keyspace::{Call, Clock, Keyspace};
@@ -148,19 +146,4 @@ fn a_script_killed_in_a_coroutine_ends() {
                 return 'went on'";
     let answer = run(&mut engine(), &[b"eval", text.as_bytes(), b"0"]);
     assert!(matches!(&answer, Reply::Error(text) if text.contains("killed by user")), "{answer:?}");
-}
-
-#[test]
-fn large_copies_are_freed_when_the_script_ends() {
-    let keyspace = Arc::new(Keyspace::new(1));
-    let last = CACHED_BYTES_MAX.to_string();
-    let long: [&[u8]; 4] = [b"setrange", b"k", last.as_bytes(), b"x"];
-    keyspace.write(&[call(&long)], CLOCK, &mut ChangedKeys::default(), &mut |_| {});
-    let mut engine = engine_over(keyspace);
-    let expire = b"return redis.call('expire', KEYS[1], 100)";
-    assert_eq!(run(&mut engine, &[b"eval", expire, b"1", b"k"]), Reply::Integer(1));
-    let copied = |engine: &Engine| engine.context.borrow().draft.overlay().memory_bytes();
-    assert!(copied(&engine) > CACHED_BYTES_MAX);
-    engine.finish();
-    assert!(copied(&engine) < CACHED_BYTES_MAX / 2);
 }

@@ -14,7 +14,7 @@ use crate::number::parse_i64;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::{Kind, StringValue};
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// A set of strings.
 #[derive(Clone, Debug)]
@@ -382,7 +382,7 @@ impl Data for Set {
         }
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         match self {
             Set::Ints(ints) => {
                 out.push(TAG_INTS);

@@ -13,7 +13,7 @@ use super::group::ConsumerNumber;
 use super::idempotency::Idempotency;
 use super::{Counters, Delivery, Group, Id, Log, Progress, Stream, Times};
 use crate::listpack::Listpack;
-use crate::wire::{Fault, WireReader, check_version, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, check_version, put_string, put_varint};
 
 /// In place of the number of groups: the extended form. Its version follows, then the idempotency ids if there are any,
 /// and the number of groups. Each group ends with its released entries.
@@ -21,7 +21,7 @@ const EXTENDED: u64 = u64::MAX;
 const EXTENSION_VERSION: u8 = 1;
 
 /// An optional number: 0 for `None`, else the number plus one.
-fn put_option(out: &mut Vec<u8>, number: Option<u64>) {
+fn put_option(out: &mut WireWriter<'_>, number: Option<u64>) {
     match number {
         None => put_varint(out, 0),
         // The greatest number becomes one less; no count gets there.
@@ -33,7 +33,7 @@ fn option(reader: &mut WireReader<'_>) -> Result<Option<u64>, Fault> {
     Ok(reader.varint()?.checked_sub(1))
 }
 
-pub(super) fn put_id(out: &mut Vec<u8>, id: Id) {
+pub(super) fn put_id(out: &mut WireWriter<'_>, id: Id) {
     put_varint(out, id.ms);
     put_varint(out, id.seq);
 }
@@ -43,7 +43,7 @@ pub(super) fn id(reader: &mut WireReader<'_>) -> Result<Id, Fault> {
 }
 
 /// Appends the serialized form of a stream.
-pub(super) fn encode(stream: &Stream, out: &mut Vec<u8>) {
+pub(super) fn encode(stream: &Stream, out: &mut WireWriter<'_>) {
     let Counters { last_id, max_deleted_id, entries_added } = *stream.log.counters();
     put_id(out, last_id);
     put_id(out, max_deleted_id);
@@ -70,7 +70,7 @@ pub(super) fn encode(stream: &Stream, out: &mut Vec<u8>) {
     }
 }
 
-fn encode_group(group: &Group, out: &mut Vec<u8>) {
+fn encode_group(group: &Group, out: &mut WireWriter<'_>) {
     let Progress { last_id, entries_read } = group.progress();
     put_id(out, last_id);
     put_option(out, entries_read);
@@ -93,7 +93,7 @@ fn encode_group(group: &Group, out: &mut Vec<u8>) {
 }
 
 /// The entries without a consumer, in the order in which they were released.
-fn encode_released(group: &Group, out: &mut Vec<u8>) {
+fn encode_released(group: &Group, out: &mut WireWriter<'_>) {
     put_varint(out, group.released().count() as u64);
     for id in group.released() {
         put_id(out, id);
@@ -120,7 +120,7 @@ pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Stream, Fault> {
         groups = reader.varint()?;
     }
     for _ in 0..groups {
-        let name = reader.string()?;
+        let name = &reader.string()?.to_vec();
         let mut group = decode_group(reader)?;
         if is_extended {
             for _ in 0..reader.varint()? {
@@ -140,7 +140,7 @@ fn decode_group(reader: &mut WireReader<'_>) -> Result<Group, Fault> {
     let mut group = Group::new(progress);
     let mut numbers: Vec<ConsumerNumber> = Vec::new();
     for _ in 0..reader.varint()? {
-        let name = reader.string()?;
+        let name = &reader.string()?.to_vec();
         let times = Times { seen_ms: reader.varint()?, active_ms: option(reader)? };
         numbers.push(group.push_consumer(name, times)?);
     }

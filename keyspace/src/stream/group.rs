@@ -600,9 +600,9 @@ mod tests {
 
     fn stored_and_loaded(stream: &Stream) -> Stream {
         let (mut bytes, mut again) = (Vec::new(), Vec::new());
-        codec::encode(stream, &mut bytes);
+        crate::wire::WireWriter::append_to(&mut bytes, |out| codec::encode(stream, out));
         let loaded = codec::decode(&mut WireReader::new(&bytes)).unwrap();
-        codec::encode(&loaded, &mut again);
+        crate::wire::WireWriter::append_to(&mut again, |out| codec::encode(&loaded, out));
         assert_eq!(bytes, again);
         loaded
     }

@@ -15,7 +15,7 @@ use ring::digest::{Context, SHA256};
 use super::codec::{id, put_id};
 use super::id::Id;
 use super::tree_bytes;
-use crate::wire::{Fault, WireReader, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The limits of XCFGSET, and its defaults, as in Redis.
 pub(super) const DURATION_SECONDS_MAX: u32 = 86_400;
@@ -262,7 +262,7 @@ impl Idempotency {
 
 /// The serialized form.
 impl Idempotency {
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         let Settings { duration_seconds, producer_messages_max } = self.settings;
         for number in
             [duration_seconds.into(), producer_messages_max.into(), self.added, self.duplicates]
@@ -381,9 +381,9 @@ mod tests {
                 }
                 if copy == 0 {
                     let (mut bytes, mut again) = (Vec::new(), Vec::new());
-                    known.encode(&mut bytes);
+                    crate::wire::WireWriter::append_to(&mut bytes, |out| known.encode(out));
                     known = Idempotency::decode(&mut WireReader::new(&bytes)).unwrap();
-                    known.encode(&mut again);
+                    crate::wire::WireWriter::append_to(&mut again, |out| known.encode(out));
                     prop_assert_eq!(bytes, again);
                 }
                 let producers = known.producers.values();

@@ -45,7 +45,7 @@ use crate::command::{Args, Command};
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// The family's rows; each is defined next to its handler.
 pub(crate) static COMMANDS: &[Command] = &[
@@ -157,7 +157,7 @@ impl Data for Stream {
         false
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         codec::encode(self, out);
     }
 

@@ -80,12 +80,12 @@ fn text(number: u8) -> Vec<u8> {
 
 fn stored_and_loaded(stream: &Stream) -> Stream {
     let mut bytes = Vec::new();
-    stream.encode(&mut bytes);
+    crate::wire::WireWriter::append_to(&mut bytes, |out| stream.encode(out));
     let mut reader = WireReader::new(&bytes);
     let loaded = Stream::decode(&mut reader).unwrap();
     assert!(reader.is_done());
     let mut again = Vec::new();
-    loaded.encode(&mut again);
+    crate::wire::WireWriter::append_to(&mut again, |out| loaded.encode(out));
     assert_eq!(bytes, again);
     loaded
 }
@@ -235,7 +235,7 @@ proptest! {
         let (mut stream, mut model) = (Stream::default(), Model::default());
         steps.into_iter().for_each(|step| model.step(&mut stream, step, limits));
         let mut bytes = Vec::new();
-        stream.encode(&mut bytes);
+        crate::wire::WireWriter::append_to(&mut bytes, |out| stream.encode(out));
         for (place, byte) in bent {
             let place = place.index(bytes.len());
             bytes[place] = byte;

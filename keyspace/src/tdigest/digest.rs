@@ -9,7 +9,7 @@ use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::sketch::SKETCH_BYTES_MAX;
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// Redis' default.
 pub(super) const COMPRESSION_DEFAULT: u64 = 100;
@@ -247,7 +247,7 @@ impl Data for Tdigest {
         16 * self.centroids.len()
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         for number in [self.compression, self.compressions, self.merged as u64] {
             put_varint(out, number);
         }

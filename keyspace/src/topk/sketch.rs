@@ -12,7 +12,7 @@ use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, row_steps};
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// The bits of a random number that fit a double, and how many such numbers there are.
 const RANDOM_BITS: u32 = f64::MANTISSA_DIGITS;
@@ -266,7 +266,7 @@ impl Data for TopK {
         8 * self.buckets.len() + 24 * self.list.entries().len() + self.list.item_bytes()
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         let Shape { k, width, depth, decay } = self.shape;
         [k, width, depth].into_iter().for_each(|number| put_varint(out, number));
         out.extend_from_slice(&decay.to_le_bytes());

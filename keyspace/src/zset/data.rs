@@ -13,7 +13,7 @@ use crate::members::ScanStep;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::{Kind, StringValue};
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// A sorted set.
 #[derive(Clone, Debug)]
@@ -283,7 +283,7 @@ impl Data for Zset {
         self.len() == 0
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut WireWriter<'_>) {
         match self {
             Zset::Small(small) => {
                 out.push(FORM_SMALL);

@@ -7,8 +7,9 @@ use std::ops::Range;
 
 use super::ranks::{Entries, Entry, Ranks};
 use crate::members::{Members, Named, ScanStep};
+use crate::pages::SharedBytes;
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// Members with their scores.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +22,7 @@ pub(crate) struct Large {
 #[derive(Clone, Debug)]
 struct Scored {
     score: f64,
-    name: Box<[u8]>,
+    name: SharedBytes,
 }
 
 impl Named for Scored {
@@ -30,7 +31,7 @@ impl Named for Scored {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.name.len()
+        self.name.heap_bytes()
     }
 }
 
@@ -134,7 +135,7 @@ impl Large {
     }
 
     /// In the order of positions, on which ZSCAN depends.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.members.len() as u64);
         for member in self.members.iter() {
             out.extend_from_slice(&member.score.to_bits().to_le_bytes());

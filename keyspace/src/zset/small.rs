@@ -11,7 +11,7 @@ use resp::DoubleText;
 use crate::listpack::{self, Element, Listpack, Position, ScanSize, encoded_bytes};
 use crate::number::parse_double;
 use crate::value::StringValue;
-use crate::wire::Fault;
+use crate::wire::{Fault, WireWriter};
 
 /// Members with their scores.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ impl Small {
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         self.0.encode(out);
     }
 

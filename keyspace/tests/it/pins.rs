@@ -220,8 +220,8 @@ fn invalid_units_are_rejected_and_change_nothing() {
 }
 
 /// The digests of a pin, without those of empty slots.
-fn digests(mut pin: DigestPin) -> BTreeMap<UnitId, Option<u64>> {
-    std::iter::from_fn(|| pin.next_unit()).filter(|(_, digest)| *digest != Some(0)).collect()
+fn digests(mut pin: DigestPin) -> BTreeMap<UnitId, u64> {
+    std::iter::from_fn(|| pin.next_unit()).filter(|(_, digest)| *digest != 0).collect()
 }
 
 #[test]
@@ -241,15 +241,14 @@ fn pinned_digests_ignore_later_writes_and_equal_those_of_a_restored_replica() {
 }
 
 #[test]
-fn a_large_slot_that_changes_before_it_is_digested_is_in_the_next_pin() {
+fn a_large_slot_that_changes_before_it_is_digested_keeps_its_digest() {
     let mut world = World::new(1);
     let large = vec![b'x'; 2 << 20];
     world.run(&[b"set", b"large", &large]);
     let unit = UnitId::from(keyspace::slot::slot_of(b"large")) + 1;
+    let before = world.keyspace.digest(0, unit as u16 - 1);
     let pin = world.keyspace.pin_digests(None);
     world.run(&[b"append", b"large", b"y"]);
-    let epoch = pin.epoch();
-    assert_eq!(digests(pin)[&unit], None);
-    let next = digests(world.keyspace.pin_digests(Some(epoch)));
-    assert_eq!(next[&unit], Some(world.keyspace.digest(0, unit as u16 - 1)));
+    assert_eq!(digests(pin)[&unit], before);
+    assert_ne!(world.keyspace.digest(0, unit as u16 - 1), before);
 }

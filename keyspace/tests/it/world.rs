@@ -142,9 +142,7 @@ impl World {
             let mut writer = EntryWriter::default();
             writer.effects(&effects);
             self.effects = writer.raw().to_vec();
-            self.keyspace.begin_effects();
             self.apply_effects(&self.effects.clone(), clock);
-            self.keyspace.end_effects(true);
         }
         self.engine = Some(engine);
         answers

@@ -60,6 +60,26 @@ impl Unit {
         Ok(())
     }
 
+    /// The unit's chunks, each of which `chunk` has checked. The last is an error if together they are not what this
+    /// describes.
+    pub(crate) fn checked_chunks(
+        self,
+        id: UnitId,
+        chunk: impl Fn(u32) -> StorageResult<Vec<u8>>,
+    ) -> impl Iterator<Item = StorageResult<Vec<u8>>> {
+        let (mut bytes, mut checksum) = (0, 0);
+        (0..self.chunks).map(move |number| {
+            let chunk = chunk(number)?;
+            (bytes, checksum) = (bytes + chunk.len() as u64, crc32c_append(checksum, &chunk));
+            match number + 1 < self.chunks || (bytes, checksum) == (self.bytes, self.checksum) {
+                true => Ok(chunk),
+                false => {
+                    Err(StorageError::Corrupt(format!("unit {id} of the checkpoint is corrupt")))
+                }
+            }
+        })
+    }
+
     /// Joins the unit from its chunks, each of which was checked; `None`: together they are not what this
     /// describes.
     pub(crate) fn join(

@@ -32,7 +32,7 @@ pub(crate) use self::stores::{NodeRecord, Stores};
 use crate::legacy::records::{self, Records};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};
-use crate::{GroupId, Level, StorageError, StorageResult, UnitId};
+use crate::{GroupId, Level, Pinned, StorageError, StorageResult, UnitId};
 
 /// Runs blocking work off the runtime's threads.
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -210,6 +210,11 @@ impl Checkpoint {
         self.manifest().units.iter().map(move |(id, unit)| Ok((*id, read(*id, unit)?)))
     }
 
+    /// The chunks of one of its units, checked one by one and as a whole.
+    pub(crate) fn chunks(&self, id: UnitId) -> impl Iterator<Item = StorageResult<Vec<u8>>> + '_ {
+        self.manifest().units[&id].checked_chunks(id, move |number| self.chunk(id, number))
+    }
+
     /// One chunk.
     pub(crate) fn chunk(&self, id: UnitId, number: u32) -> StorageResult<Vec<u8>> {
         let unit = self.manifest().units.get(&id).filter(|unit| number < unit.chunks);
@@ -259,6 +264,35 @@ impl Draft {
             Kind::Records(draft) => draft.put_unit(id, bytes),
             Kind::Packs(draft) => draft.put_unit(id, bytes),
         }
+    }
+
+    /// Writes the next unit of a pin, and returns its size; `None`: there is no other.
+    pub(crate) fn put_next_unit(
+        &mut self,
+        pinned: &mut dyn Pinned,
+    ) -> StorageResult<Option<usize>> {
+        let (mut chunk, mut chunks, mut written) = (Vec::new(), 0, Ok(()));
+        let unit = pinned.write_unit(&mut |id, mut piece| {
+            while written.is_ok() && chunk.len() + piece.len() >= CHUNK_BYTES {
+                let first;
+                (first, piece) = piece.split_at(CHUNK_BYTES - chunk.len());
+                chunk.extend_from_slice(first);
+                written = self.put_chunk(id, chunks, &chunk);
+                chunks += 1;
+                chunk.clear();
+            }
+            if written.is_ok() {
+                chunk.extend_from_slice(piece);
+            }
+        });
+        written?;
+        let Some(id) = unit else { return Ok(None) };
+        if chunks == 0 {
+            self.put_unit(id, &chunk)?;
+        } else if !chunk.is_empty() {
+            self.put_chunk(id, chunks, &chunk)?;
+        }
+        Ok(Some(chunks as usize * CHUNK_BYTES + chunk.len()))
     }
 
     /// Writes one chunk of a unit, whose chunks must come in order.

@@ -35,14 +35,11 @@ impl Machine for Numbers {
         Box::new(PinnedNumbers(Some(bytes)))
     }
 
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable> {
+    fn restore(&self, units: &mut crate::Units<'_>) -> Result<(), Unreadable> {
         let mut set = self.set.lock();
         set.clear();
         for unit in units {
-            for bytes in unit?.1.chunks(8) {
+            for bytes in unit?.1.join()?.chunks(8) {
                 set.insert(number(bytes)?);
             }
         }
@@ -57,8 +54,9 @@ impl Pinned for PinnedNumbers {
         0
     }
 
-    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        Some((0, self.0.take()?))
+    fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        write(0, &self.0.take()?);
+        Some(0)
     }
 }
 
@@ -162,10 +160,7 @@ async fn an_entry_of_a_newer_version_stops_the_replica_without_advice_to_replace
         fn pin(&self, since: Option<u64>) -> Box<dyn Pinned> {
             NoMachine.pin(since)
         }
-        fn restore(
-            &self,
-            _: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-        ) -> Result<(), Unreadable> {
+        fn restore(&self, _: &mut crate::Units<'_>) -> Result<(), Unreadable> {
             Ok(())
         }
     }

@@ -5,6 +5,7 @@
 //! that uses the checkpoint store, runs on a blocking thread. Invariant: `applied` and `membership` change
 //! only together with the machine.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -29,7 +30,8 @@ use crate::level::{self, GroupLevel};
 use crate::log::GroupLog;
 use crate::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
 use crate::{
-    Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, StorageError, StorageResult, Unreadable,
+    Committed, GroupId, LEVEL_MAX, Level, Machine, Pinned, StorageError, StorageResult, UnitBytes,
+    Unreadable,
 };
 
 /// openraft's description of a checkpoint.
@@ -317,17 +319,16 @@ fn fail(first: &OnceLock<String>, error: &StorageError) -> io::Error {
 
 /// Replaces the machine's state by a checkpoint's.
 fn restore(group: GroupId, machine: &dyn Machine, from: &Checkpoint) -> StorageResult<()> {
-    let mut corrupt = None;
-    let mut units = from.units().map(|unit| {
-        unit.map_err(|error| {
-            let message = error.to_string();
-            corrupt = Some(error);
-            message.into()
-        })
+    let corrupt = &Cell::new(None);
+    let mut units = from.manifest().units.iter().map(|(id, unit)| {
+        let pieces = from
+            .chunks(*id)
+            .map_while(|chunk| chunk.map_err(|error| corrupt.set(Some(error))).ok());
+        let len = usize::try_from(unit.bytes).unwrap_or(usize::MAX);
+        Ok((*id, UnitBytes { len, pieces: Box::new(pieces) }))
     });
     let restored = machine.restore(&mut units);
-    drop(units);
-    match (corrupt, restored) {
+    match (corrupt.take(), restored) {
         (Some(error), _) => Err(error),
         (None, Ok(())) => {
             machine.restored(from.manifest().last.map_or(0, |id| id.index()));
@@ -507,9 +508,8 @@ fn build(
 ) -> StorageResult<Checkpoint> {
     let mut draft = checkpoints.draft(base, level);
     let mut progress = MoveProgress::new(checkpoints, level);
-    while let Some((unit, bytes)) = pinned.next_unit() {
-        draft.put_unit(unit, &bytes)?;
-        progress.add(bytes.len());
+    while let Some(bytes) = draft.put_next_unit(&mut *pinned)? {
+        progress.add(bytes);
     }
     let built = draft.finish(applied, membership, level)?;
     if checkpoints.make_current(&built)? {

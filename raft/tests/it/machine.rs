@@ -81,15 +81,12 @@ impl Machine for KvMachine {
         Box::new(Pin { epoch, units: units.into_iter() })
     }
 
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable> {
+    fn restore(&self, units: &mut raft::Units<'_>) -> Result<(), Unreadable> {
         let mut state = self.state.lock();
         *state = State { restores: state.restores + 1, ..State::default() };
         for unit in units {
             let (id, bytes) = unit?;
-            for line in String::from_utf8(bytes).unwrap().lines() {
+            for line in String::from_utf8(bytes.join()?).unwrap().lines() {
                 let (key, value) = line.split_once('=').ok_or("a line without equals sign")?;
                 state.units[id as usize].insert(key.to_string(), value.to_string());
             }
@@ -108,7 +105,9 @@ impl Pinned for Pin {
         self.epoch
     }
 
-    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        self.units.next()
+    fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        let (unit, bytes) = self.units.next()?;
+        write(unit, &bytes);
+        Some(unit)
     }
 }

@@ -86,17 +86,15 @@ impl Machine for MetaMachine {
         Box::new(PinnedTopology { epoch, unit: news.map(|now| now.to_message().encode_to_vec()) })
     }
 
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable> {
+    fn restore(&self, units: &mut raft::Units<'_>) -> Result<(), Unreadable> {
         let mut restored = None;
         for unit in units {
             let (unit, bytes) = unit?;
             if unit != UNIT {
                 return Err(format!("unit {unit} is no topology").into());
             }
-            let message = proto::Topology::decode(&*bytes).map_err(|error| error.to_string())?;
+            let message =
+                proto::Topology::decode(&*bytes.join()?).map_err(|error| error.to_string())?;
             let topology = Topology::of_message(&message).map_err(unreadable)?;
             self.publish(&topology);
             restored = Some(topology);
@@ -123,8 +121,9 @@ impl Pinned for PinnedTopology {
         self.epoch
     }
 
-    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        Some((UNIT, self.unit.take()?))
+    fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        write(UNIT, &self.unit.take()?);
+        Some(UNIT)
     }
 }
 
@@ -182,10 +181,12 @@ mod tests {
         assert_eq!(units(&machine, Some(2)), []);
         let saved = units(&machine, Some(1));
         let restored = MetaMachine::new(self::known(vec![shard(0, 1)]), 1);
-        restored.restore(&mut saved.clone().into_iter().map(Ok)).unwrap();
+        restored
+            .restore(&mut saved.clone().into_iter().map(|(unit, bytes)| Ok((unit, bytes.into()))))
+            .unwrap();
         assert_eq!(units(&restored, None), saved);
         assert_eq!(restored.known.now().shards().len(), 2);
-        let garbled = restored.restore(&mut [Ok((UNIT, vec![9; 9]))].into_iter());
+        let garbled = restored.restore(&mut [Ok((UNIT, vec![9; 9].into()))].into_iter());
         assert!(garbled.is_err());
     }
 

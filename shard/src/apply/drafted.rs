@@ -24,11 +24,7 @@ impl<'a> Applying<'a> {
             [only] => only.request.client,
             _ => 0,
         };
-        // Only for this node's own drafts: apply treats another leader's effects like any other
-        // writes.
-        self.machine.keyspace.begin_effects();
         let ran = self.write_effects(after, &commands)?;
-        self.machine.keyspace.end_effects(ran);
         self.machine.batcher.note_effects(ran);
         self.serve(None)?;
         // If not, the data had changed since the scripts ran, and they run again.

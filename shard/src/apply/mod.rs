@@ -82,10 +82,7 @@ impl Machine for ShardMachine {
         Box::new(PinnedShard { keyspace: self.keyspace.pin(since), slots: self.slots.pin() })
     }
 
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable> {
+    fn restore(&self, units: &mut raft::Units<'_>) -> Result<(), Unreadable> {
         self.consistency.begin_replacing();
         self.slots.begin_restoring();
         self.watches.break_all();
@@ -96,14 +93,14 @@ impl Machine for ShardMachine {
         self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);
         let mut restoring = Restoring::default();
         for unit in units {
-            let (unit, bytes) = unit?;
+            let (unit, mut bytes) = unit?;
             count(&self.metrics.stats.units_loaded, 1);
             if unit >= SLOTS_UNIT {
                 let databases = self.keyspace.databases();
-                self.slots.restore_unit(&mut restoring, unit, bytes, databases)?;
+                self.slots.restore_unit(&mut restoring, unit, bytes.join()?, databases)?;
                 continue;
             }
-            self.keyspace.load_unit(unit, &bytes).map_err(of_unit)?;
+            self.keyspace.load_pieces(unit, bytes.len, &mut bytes.pieces).map_err(of_unit)?;
         }
         self.slots.restored(restoring)?;
         // The keys that changed in between are not known.
@@ -296,8 +293,8 @@ impl Pinned for PinnedShard {
         self.keyspace.epoch()
     }
 
-    fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        self.keyspace.next_unit().or_else(|| self.slots.next_unit())
+    fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        self.keyspace.write_unit(write).or_else(|| self.slots.write_unit(write))
     }
 }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use cluster::migration::Step;
 use keyspace::entry::{EntryReader, Record};
 use parking_lot::Mutex;
-use raft::{Committed, Level, Machine, Pinned, UnitId, Unreadable};
+use raft::{Committed, Level, Machine, Pinned, Unreadable};
 
 use base::atomic_file::{self, Readers};
 use base::unix_ms;
@@ -110,10 +110,7 @@ impl Machine for SkippingMachine {
         self.machine.pin(since)
     }
 
-    fn restore(
-        &self,
-        units: &mut dyn Iterator<Item = Result<(UnitId, Vec<u8>), Unreadable>>,
-    ) -> Result<(), Unreadable> {
+    fn restore(&self, units: &mut raft::Units<'_>) -> Result<(), Unreadable> {
         self.machine.restore(units)
     }
 

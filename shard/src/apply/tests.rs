@@ -214,7 +214,8 @@ fn a_restored_machine_has_the_pinned_state() {
     writes.clear();
     writes.command(0, &[b"set", b"a", b"2"]);
     follow(&first, TERM, &writes);
-    let mut units = std::iter::from_fn(|| pin.next_unit()).map(Ok);
+    let mut units =
+        std::iter::from_fn(|| pin.next_unit()).map(|(unit, bytes)| Ok((unit, bytes.into())));
     second.restore(&mut units).unwrap();
     assert_eq!(get(&second, b"a"), "$1\r\n1\r\n");
 }
@@ -225,7 +226,7 @@ fn a_machine_reports_that_it_is_being_restored() {
     let mut pin = machine.pin(None);
     let mut units = std::iter::from_fn(|| {
         assert!(machine.slots.is_restoring(), "a backup would be incomplete");
-        pin.next_unit().map(Ok)
+        pin.next_unit().map(|(unit, bytes)| Ok((unit, bytes.into())))
     });
     machine.restore(&mut units).unwrap();
     assert!(!machine.slots.is_restoring());

@@ -3,8 +3,7 @@
 //!
 //! The work is done in pieces on blocking threads. After each piece comes a pause of the same
 //! length, so that it takes at most half a CPU from the threads that serve clients and Raft. A
-//! longer pause would save nothing: a write to a slot that is not digested yet has to digest it
-//! first.
+//! longer pause would cost memory: a write ahead of the digest saves the old value of its key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -153,7 +152,7 @@ async fn digest_units(
             }
             digested.fetch_add(changed.len() as u64, Ordering::Relaxed);
             for (unit, digest) in changed {
-                previous.set(unit, digest);
+                previous.set(unit, Some(digest));
             }
             previous.epoch = Some(epoch);
             // An error means that the caller has given up.

@@ -59,7 +59,7 @@ fn restored(machine: &ShardMachine) -> ShardMachine {
     let mut units: Vec<(UnitId, Vec<u8>)> = std::iter::from_fn(|| pin.next_unit()).collect();
     units.retain(|(_, bytes)| !bytes.is_empty());
     let copy = shard(SlotSet::new());
-    copy.restore(&mut units.into_iter().map(Ok)).unwrap();
+    copy.restore(&mut units.into_iter().map(|(unit, bytes)| Ok((unit, bytes.into())))).unwrap();
     copy
 }
 
@@ -297,7 +297,7 @@ fn restore_refuses_invalid_units() {
     let target = pair().1;
     let restore = |unit: UnitId, bytes: &[u8]| {
         let copy = shard(SlotSet::new());
-        copy.restore(&mut std::iter::once(Ok((unit, bytes.to_vec()))))
+        copy.restore(&mut std::iter::once(Ok((unit, bytes.to_vec().into()))))
     };
     assert!(restore(SLOTS_UNIT, &[9]).is_err());
     assert!(restore(SLOTS_UNIT + 1, &[1]).is_err());

@@ -62,14 +62,16 @@ pub(crate) struct PinnedSlots {
 }
 
 impl PinnedSlots {
-    /// The next unit. Empty bytes: the unit does not exist any more. `None`: the end.
-    pub(crate) fn next_unit(&mut self) -> Option<(UnitId, Vec<u8>)> {
-        if let Some(unit) = self.ready.pop() {
+    /// See [`raft::Pinned::write_unit`].
+    pub(crate) fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        if let Some((unit, bytes)) = self.ready.pop() {
+            write(unit, &bytes);
             return Some(unit);
         }
         while let Some((index, pin)) = self.pins.last_mut() {
-            if let Some((unit, bytes)) = pin.next_unit() {
-                return Some((staged_unit(*index, unit), bytes));
+            let mut write = |unit, piece: &[u8]| write(staged_unit(*index, unit), piece);
+            if let Some(unit) = pin.write_unit(&mut write) {
+                return Some(staged_unit(*index, unit));
             }
             self.pins.pop();
         }

@@ -4,8 +4,9 @@
 use super::times::Times;
 use super::{DUPLICATE, EXPIRY_MS_MAX, Field, Pairs, is_live};
 use crate::members::{Members, Pair, ScanStep};
+use crate::pages::SharedBytes;
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// Fields with their values and expiries.
 #[derive(Clone, Debug, Default)]
@@ -108,7 +109,7 @@ impl Large {
     }
 
     /// In the order of positions, on which HSCAN and HRANDFIELD depend.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.len() as u64);
         for (position, pair) in self.members.iter().enumerate() {
             put_string(out, pair.field());
@@ -120,11 +121,12 @@ impl Large {
     pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Large, Fault> {
         let mut large = Large::default();
         for _ in 0..reader.varint()? {
-            let (name, value, time) = (reader.string()?, reader.string()?, reader.varint()?);
+            let name = SharedBytes::from(reader.string()?);
+            let (value, time) = (SharedBytes::from(reader.string()?), reader.varint()?);
             if time > EXPIRY_MS_MAX {
                 return Err("the expiry of a field is out of range");
             }
-            if !large.set(name, value, Some(time).filter(|time| *time > 0)) {
+            if !large.set(&name, &value, Some(time).filter(|time| *time > 0)) {
                 return Err(DUPLICATE);
             }
         }

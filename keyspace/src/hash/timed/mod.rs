@@ -15,7 +15,7 @@ use crate::limits::{Limit, Limits};
 use crate::listpack::Listpack;
 use crate::members::{Members, Pair, ScanStep};
 use crate::value::{StringValue, Ttl};
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// The latest time at which a field can expire, as in Redis: it has 46 bits.
 pub(crate) const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
@@ -143,7 +143,7 @@ impl<'h> TimedRef<'h> {
         }
     }
 
-    pub(super) fn encode(self, out: &mut Vec<u8>) {
+    pub(super) fn encode(self, out: &mut WireWriter<'_>) {
         match self {
             TimedRef::Small(small) => {
                 out.push(FORM_SMALL);

@@ -7,13 +7,14 @@
 //! Invariants: the entries are in strictly ascending order of time and name; `by_position` has the same times.
 
 use crate::members::{Members, Pair};
+use crate::pages::{Directory, unshared};
 use crate::zset::ranks::{Entry, Ranks};
 
 /// The most entries of the array. Searching it reads a kilobyte, less than a node of the tree.
 const FEW_MAX: usize = 64;
 
-/// Positions whose times are allocated together: a page of 4 KiB.
-const PAGE_LEN: usize = 512;
+/// Positions whose times are allocated together: with its reference count, a page of 4 KiB.
+const PAGE_LEN: usize = 511;
 
 /// Expiries, as positions with a time. Times have 46 bits, so a double holds them exactly.
 #[derive(Clone, Debug)]
@@ -175,40 +176,41 @@ fn name_at(members: &Members<Pair>, position: u32) -> &[u8] {
 /// Times by position, of which most may be missing. It grows by a page, so that no insertion takes long.
 #[derive(Clone, Debug, Default)]
 struct Pages {
-    /// 0: no time.
-    pages: Vec<Option<Box<[u64; PAGE_LEN]>>>,
+    /// 0: no time. A page that never had a time is empty.
+    pages: Directory<u64>,
     allocated: usize,
 }
 
 impl Pages {
     fn get(&self, position: usize) -> Option<u64> {
-        let page = self.pages.get(position / PAGE_LEN)?.as_ref()?;
-        Some(page[position % PAGE_LEN]).filter(|time| *time != 0)
+        let number = position / PAGE_LEN;
+        let page = (number < self.pages.len()).then(|| self.pages.page(number))?;
+        page.get(position % PAGE_LEN).copied().filter(|time| *time != 0)
     }
 
     fn set(&mut self, position: usize, time: Option<u64>) {
-        let index = position / PAGE_LEN;
-        if index >= self.pages.len() {
-            self.pages.resize(index + 1, None);
+        if self.get(position) == time {
+            return;
         }
-        let page = &mut self.pages[index];
-        if page.is_none() && time.is_some() {
-            *page = Some(Box::new([0; PAGE_LEN]));
+        while self.pages.len() <= position / PAGE_LEN {
+            self.pages.push(Vec::new().into());
+        }
+        let page = self.pages.page_mut(position / PAGE_LEN);
+        if page.is_empty() {
+            *page = vec![0; PAGE_LEN].into();
             self.allocated += 1;
         }
-        if let Some(page) = page {
-            page[position % PAGE_LEN] = time.unwrap_or(0);
-        }
+        unshared(page)[position % PAGE_LEN] = time.unwrap_or(0);
     }
 
     fn truncate(&mut self, len: usize) {
         while self.pages.len() > len.div_ceil(PAGE_LEN) {
             let page = self.pages.pop().expect("the loop's condition");
-            self.allocated -= usize::from(page.is_some());
+            self.allocated -= usize::from(!page.is_empty());
         }
     }
 
     fn heap_bytes(&self) -> usize {
-        self.pages.capacity() * size_of::<usize>() + self.allocated * size_of::<[u64; PAGE_LEN]>()
+        self.pages.heap_bytes() + self.allocated * size_of::<[u64; PAGE_LEN]>()
     }
 }

@@ -10,8 +10,9 @@ use super::super::{
 use super::{FileFault, name_of, opcode};
 use crate::access::Found;
 use crate::locks::Unit;
+use crate::packed::Packed;
 use crate::pin::Pin;
-use crate::unit::{Meta, each_key};
+use crate::unit::Meta;
 
 /// Writes a file of a pinned state, while writes go on.
 pub struct RdbWriter {
@@ -66,10 +67,12 @@ impl RdbWriter {
             return Ok(false);
         }
         let start = out.len();
-        match self.pin.next_unit() {
-            Some((0, meta)) => self.begin(&meta, out)?,
-            Some((unit, bytes)) => self.unit(Unit(unit - 1), &bytes, out)?,
-            None => out.push(opcode::END),
+        if let Some(meta) = self.pin.take_meta() {
+            self.begin(&meta, out)?;
+        } else if let Some(unit) = self.pin.next_slot() {
+            self.unit(unit, out);
+        } else {
+            out.push(opcode::END);
         }
         self.checksum = crc64_after(self.checksum, &out[start..]);
         if out[start..] == [opcode::END] {
@@ -117,14 +120,14 @@ impl RdbWriter {
         }
     }
 
-    fn unit(&mut self, unit: Unit, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), FileFault> {
+    fn unit(&mut self, unit: Unit, out: &mut Vec<u8>) {
         if !self.slots[usize::from(unit.slot())] || unit.is_of_kept_replies() {
-            return Ok(());
+            return self.pin.visit_slot(unit, &mut |_: &Packed| {});
         }
         let database = self.stored_as[usize::from(unit.stored())];
         let now_ms = self.now_ms;
         let mut value = Vec::new();
-        each_key(bytes, |packed| {
+        self.pin.visit_slot(unit, &mut |packed: &Packed| {
             let expires_at_ms = packed.expires_at_ms();
             if expires_at_ms.is_some_and(|at| at <= now_ms) {
                 return;
@@ -148,6 +151,6 @@ impl RdbWriter {
             writer::put_string(out, packed.key());
             out.extend_from_slice(&value[1..]);
             self.keys += 1;
-        })
+        });
     }
 }

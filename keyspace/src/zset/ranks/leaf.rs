@@ -3,8 +3,10 @@
 
 use std::ops::Range;
 
-/// Entries in a leaf. They make it 1,528 bytes, just below an allocator's size class of 1,536.
-pub(super) const ENTRIES_MAX: usize = 127;
+use crate::pages::Shared;
+
+/// Entries in a leaf. With its reference count they make it 1,528 bytes, just below an allocator's size class of 1,536.
+pub(super) const ENTRIES_MAX: usize = 126;
 
 /// A member in the order.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -24,8 +26,8 @@ pub(super) struct Leaf {
 }
 
 impl Leaf {
-    pub(super) fn new() -> Box<Leaf> {
-        Box::new(Leaf { scores: [0.0; ENTRIES_MAX], positions: [0; ENTRIES_MAX], len: 0 })
+    pub(super) fn new() -> Shared<Leaf> {
+        Shared::new(Leaf { scores: [0.0; ENTRIES_MAX], positions: [0; ENTRIES_MAX], len: 0 })
     }
 
     pub(super) fn len(&self) -> usize {

@@ -24,7 +24,9 @@ pub(crate) use leaf::Entry;
 use leaf::{ENTRIES_MAX, Leaf};
 use node::{Child, Edge, INNER_BYTES, LEAF_BYTES, Node};
 
-/// The tree.
+use crate::pages::Shared;
+
+/// The tree. A clone shares its nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Ranks {
     root: Node,
@@ -44,14 +46,14 @@ impl Ranks {
     pub(crate) fn from_sorted(entries: impl ExactSizeIterator<Item = Entry>) -> Ranks {
         // Leave some space free, so that the first insertions do not split every leaf.
         const LEAF_LEN: usize = ENTRIES_MAX * 7 / 8;
-        const INNER_LEN: usize = 56;
+        const INNER_LEN: usize = 28;
         let len = entries.len();
         let mut leaves = Vec::with_capacity(len.div_ceil(LEAF_LEN).max(1));
         let mut entries = entries;
         for share in shares(len, LEAF_LEN) {
             let mut leaf = Leaf::new();
             for (index, entry) in entries.by_ref().take(share).enumerate() {
-                leaf.insert(index, entry);
+                Shared::make_mut(&mut leaf).insert(index, entry);
             }
             leaves.push(Node::Leaf(leaf));
         }
@@ -148,10 +150,11 @@ impl Ranks {
             match node {
                 Node::Leaf(leaf) => {
                     let index = leaf.partition_point(before);
-                    leaf.insert(index, entry);
+                    Shared::make_mut(leaf).insert(index, entry);
                     break;
                 }
                 Node::Inner(children) => {
+                    let children = Shared::make_mut(children);
                     let mut index = child_for(children, before);
                     if children[index].node.is_full() {
                         let edge = if rightmost && index + 1 == children.len() {
@@ -190,8 +193,9 @@ impl Ranks {
         let (mut node, mut rank) = (&mut self.root, rank);
         loop {
             match node {
-                Node::Leaf(leaf) => return leaf.set_position(rank, position),
+                Node::Leaf(leaf) => return Shared::make_mut(leaf).set_position(rank, position),
                 Node::Inner(children) => {
+                    let children = Shared::make_mut(children);
                     let child = child_at(children, &mut rank);
                     let child = &mut children[child];
                     if rank == 0 {
@@ -231,7 +235,7 @@ impl Ranks {
         while let Node::Inner(children) = &mut self.root
             && children.len() == 1
         {
-            self.root = children.pop().expect("it has one").node;
+            self.root = children[0].node.clone();
             self.inners -= 1;
         }
     }
@@ -271,10 +275,11 @@ fn remove_from(
         Node::Leaf(leaf) => {
             let indexes = rank..leaf.len().min(rank + rest);
             indexes.clone().for_each(|index| removed(leaf.entry(index)));
-            leaf.remove(indexes.clone());
+            Shared::make_mut(leaf).remove(indexes.clone());
             indexes.len()
         }
         Node::Inner(children) => {
+            let children = Shared::make_mut(children);
             let index = child_at(children, &mut rank);
             let child = &mut children[index];
             let count = remove_from(&mut child.node, rank, rest, removed, merged);

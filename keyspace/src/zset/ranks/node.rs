@@ -1,16 +1,17 @@
 //! The nodes of the tree, and how they are split, merged and balanced.
 
 use super::leaf::{ENTRIES_MAX, Entry, Leaf};
+use crate::pages::Shared;
 
-/// Children of an inner node. An estimate, not measured: a search sums half of their counts at each
-/// level, and a million entries need three levels above the leaves.
-const CHILDREN_MAX: usize = 64;
+/// Children of an inner node. A search sums half of their counts at each level, and a copy clones all of them. Three
+/// levels above the leaves hold two million entries.
+const CHILDREN_MAX: usize = 32;
 
 /// A leaf, or children in order: at least two, except during a change.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
-    Leaf(Box<Leaf>),
-    Inner(Vec<Child>),
+    Leaf(Shared<Leaf>),
+    Inner(Shared<Vec<Child>>),
 }
 
 /// A node with its parent's data about it. Invariant: `first` and `count` are exact, so that a
@@ -32,7 +33,7 @@ impl Node {
     fn empty_like(&self) -> Node {
         match self {
             Node::Leaf(_) => Node::Leaf(Leaf::new()),
-            Node::Inner(_) => Node::Inner(Vec::with_capacity(CHILDREN_MAX)),
+            Node::Inner(_) => Node::Inner(Shared::new(Vec::with_capacity(CHILDREN_MAX))),
         }
     }
 
@@ -41,7 +42,7 @@ impl Node {
         let mut children = Vec::with_capacity(CHILDREN_MAX);
         children.extend(nodes.into_iter().map(Child::new));
         debug_assert!(children.len() <= CHILDREN_MAX);
-        Node::Inner(children)
+        Node::Inner(Shared::new(children))
     }
 
     /// The number of entries or children directly in it.
@@ -80,8 +81,11 @@ impl Node {
 
     fn balance(left: &mut Node, right: &mut Node, left_len: usize) {
         match (left, right) {
-            (Node::Leaf(left), Node::Leaf(right)) => Leaf::balance(left, right, left_len),
+            (Node::Leaf(left), Node::Leaf(right)) => {
+                Leaf::balance(Shared::make_mut(left), Shared::make_mut(right), left_len);
+            }
             (Node::Inner(left), Node::Inner(right)) => {
+                let (left, right) = (Shared::make_mut(left), Shared::make_mut(right));
                 if left_len < left.len() {
                     right.splice(0..0, left.drain(left_len..));
                 } else {

@@ -316,7 +316,8 @@ impl Draft {
             let disk = &*self.packs.disk;
             disk.sync_dir().map_err(|error| cannot("sync", disk, "", error))?;
             for (id, unit) in units.iter().filter(|(_, unit)| unit.generation == self.number) {
-                pack.unit(*id, unit)?;
+                let mut chunks = unit.checked_chunks(*id, |number| pack.chunk(*id, unit, number));
+                chunks.try_for_each(|chunk| chunk.map(drop))?;
             }
             packs.insert(self.number, pack);
         }

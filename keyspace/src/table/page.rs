@@ -1,4 +1,4 @@
-//! One slot's keys: an ordered hash table (Amble and Knuth, "Ordered Hash Tables", 1974).
+//! A page of a slot's keys: an ordered hash table (Amble and Knuth, "Ordered Hash Tables", 1974).
 //!
 //! Open addressing with linear probing, with the entries sorted by hash. The home bucket of a key
 //! is its hash scaled to the table's size, so iterating over the table yields keys in the order of
@@ -16,7 +16,7 @@
 use crate::packed::Packed;
 
 /// Marks an empty bucket; greater than every hash.
-const EMPTY: u32 = u32::MAX;
+pub(super) const EMPTY: u32 = u32::MAX;
 
 /// Home buckets of the smallest table.
 const HOMES_MIN: usize = 4;
@@ -32,15 +32,16 @@ const TAIL_MIN: usize = 2;
 /// Buckets in a cache line: five hashes of 4 bytes and five pointers of 8, and 4 bytes unused.
 const LINE_BUCKETS: usize = 5;
 
-/// Keys of a slot, sorted by hash.
-#[derive(Default)]
-pub(crate) struct Table {
+/// Keys, sorted by hash.
+#[derive(Clone, Default)]
+pub(super) struct Page {
     lines: Box<[Line]>,
     homes: u32,
     len: u32,
 }
 
 /// The buckets that share a cache line.
+#[derive(Clone)]
 #[repr(align(64))]
 struct Line {
     /// For each bucket the hash of its entry, or `EMPTY`.
@@ -50,7 +51,7 @@ struct Line {
 
 /// The index of a bucket, valid until the table changes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bucket(usize);
+pub(super) struct Bucket(usize);
 
 /// The number of home buckets for `len` keys and a quarter more: 8/7 for the load limit in
 /// `insert`, times 5/4.
@@ -63,19 +64,25 @@ fn home(hash: u32, homes: usize) -> usize {
     ((u64::from(hash) * homes as u64) >> 32) as usize
 }
 
-/// The part of a key's hash that the table uses.
-pub(crate) fn truncate_hash(hash: u64) -> u32 {
-    ((hash >> 32) as u32).min(EMPTY - 1)
-}
+impl Page {
+    /// A page with the first `len` entries, which are in the order of their hashes.
+    pub(super) fn from_sorted(len: usize, entries: impl Iterator<Item = (u32, Packed)>) -> Page {
+        let mut page = Page::default();
+        page.reserve(len);
+        for (hash, packed) in entries.take(len) {
+            let bucket = page.find(hash, packed.key()).expect_err("keys are unique");
+            page.insert(bucket, hash, packed);
+        }
+        page
+    }
 
-impl Table {
     /// Number of keys.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.len as usize
     }
 
     /// The bucket of `key`; `Err`: the bucket in which to insert it.
-    pub(crate) fn find(&self, hash: u32, key: &[u8]) -> Result<Bucket, Bucket> {
+    pub(super) fn find(&self, hash: u32, key: &[u8]) -> Result<Bucket, Bucket> {
         if self.homes == 0 {
             return Err(Bucket(0));
         }
@@ -90,42 +97,42 @@ impl Table {
     }
 
     /// The cache line in which the search for a hash starts, for prefetching.
-    pub(crate) fn first_line(&self, hash: u32) -> Option<&impl Sized> {
+    pub(super) fn first_line(&self, hash: u32) -> Option<&impl Sized> {
         self.lines.get(self.home(hash) / LINE_BUCKETS)
     }
 
     /// An entry with that hash, if the line in which the search starts has one, for prefetching.
-    pub(crate) fn find_in_first_line(&self, hash: u32) -> Option<&Packed> {
+    pub(super) fn find_in_first_line(&self, hash: u32) -> Option<&Packed> {
         let line = self.lines.get(self.home(hash) / LINE_BUCKETS)?;
         let index = line.hashes.iter().position(|other| *other == hash)?;
         line.entries[index].as_ref()
     }
 
     /// The entry in a bucket that `find` returned.
-    pub(crate) fn at(&self, bucket: Bucket) -> &Packed {
+    pub(super) fn at(&self, bucket: Bucket) -> &Packed {
         self.entry(bucket.0).expect("the table has not changed since find")
     }
 
     /// The entry in a bucket that `find` returned, mutable; its key must stay the same.
-    pub(crate) fn at_mut(&mut self, bucket: Bucket) -> &mut Packed {
+    pub(super) fn at_mut(&mut self, bucket: Bucket) -> &mut Packed {
         let entry = self.entry_mut(bucket.0).as_mut();
         entry.expect("the table has not changed since find")
     }
 
     /// Replaces the entry by another one with the same key.
-    pub(crate) fn replace(&mut self, bucket: Bucket, packed: Packed) -> Packed {
+    pub(super) fn replace(&mut self, bucket: Bucket, packed: Packed) -> Packed {
         std::mem::replace(self.at_mut(bucket), packed)
     }
 
     /// Replaces the entry by what `change` returns; the key must stay the same.
-    pub(crate) fn replace_with(&mut self, bucket: Bucket, change: impl FnOnce(Packed) -> Packed) {
+    pub(super) fn replace_with(&mut self, bucket: Bucket, change: impl FnOnce(Packed) -> Packed) {
         let entry = self.entry_mut(bucket.0);
         let packed = entry.take().expect("the table has not changed since find");
         *entry = Some(change(packed));
     }
 
     /// Inserts a key at the bucket that `find` returned as an error.
-    pub(crate) fn insert(&mut self, bucket: Bucket, hash: u32, packed: Packed) {
+    pub(super) fn insert(&mut self, bucket: Bucket, hash: u32, packed: Packed) {
         let mut index = bucket.0;
         // The load limit is 7/8: then an unsuccessful lookup reads 32 hashes on average, a handful
         // of cache lines.
@@ -150,7 +157,7 @@ impl Table {
     }
 
     /// Removes the entry, and moves the following ones back until one is in its home bucket.
-    pub(crate) fn remove(&mut self, bucket: Bucket) -> Packed {
+    pub(super) fn remove(&mut self, bucket: Bucket) -> Packed {
         let mut index = bucket.0;
         let hash = self.hash(index);
         let packed = self.entry_mut(index).take().expect("the table has not changed since find");
@@ -172,28 +179,25 @@ impl Table {
 
     /// Reserves capacity for this many more keys. Needed before inserting keys in the order of
     /// their hashes: in a table that grew with them, each would end up far from home.
-    pub(crate) fn reserve(&mut self, more: usize) {
+    pub(super) fn reserve(&mut self, more: usize) {
         self.resize(self.len() + more);
     }
 
     /// The entries whose hash is at least `from`, in the order of hashes.
-    pub(crate) fn iter_from(&self, from: u32) -> impl Iterator<Item = (u32, &Packed)> {
+    pub(super) fn iter_from(&self, from: u32) -> impl Iterator<Item = (u32, &Packed)> {
         let start = if self.len == 0 { 0 } else { self.lower_bound(from) };
         (start..self.buckets()).filter_map(|index| Some((self.hash(index), self.entry(index)?)))
     }
 
-    /// All entries, in the order of hashes.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Packed> {
-        self.lines.iter().flat_map(|line| &line.entries).flatten()
-    }
-
-    /// All entries, taken out.
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = Packed> {
-        self.lines.into_iter().flat_map(|line| line.entries).flatten()
+    /// All entries with their hashes, taken out.
+    pub(super) fn into_entries(self) -> impl Iterator<Item = (u32, Packed)> {
+        let buckets =
+            self.lines.into_iter().flat_map(|line| line.hashes.into_iter().zip(line.entries));
+        buckets.filter_map(|(hash, entry)| Some((hash, entry?)))
     }
 
     /// Bytes of the table itself, without what its entries point to.
-    pub(crate) fn heap_bytes(&self) -> usize {
+    pub(super) fn heap_bytes(&self) -> usize {
         size_of_val(&self.lines[..])
     }
 
@@ -250,7 +254,7 @@ impl Table {
     /// Resizes the table for `len` entries and a quarter more.
     fn resize(&mut self, len: usize) {
         if len == 0 {
-            *self = Table::default();
+            *self = Page::default();
             return;
         }
         let homes = homes_for(len);
@@ -324,7 +328,7 @@ mod tests {
         (u32::from(key) / 3).wrapping_mul(spread).min(EMPTY - 1)
     }
 
-    fn check(table: &Table, spread: u32) {
+    fn check(table: &Page, spread: u32) {
         assert!(table.buckets() == 0 || table.hash(table.buckets() - 1) == EMPTY);
         let mut last = 0;
         for index in 0..table.buckets() {
@@ -338,7 +342,7 @@ mod tests {
             assert!(home <= index);
             assert!((home..index).all(|index| table.entry(index).is_some()));
         }
-        assert_eq!(table.iter().count(), table.len());
+        assert_eq!(table.iter_from(0).count(), table.len());
     }
 
     proptest! {
@@ -351,7 +355,7 @@ mod tests {
             spread in prop_oneof![Just(0), Just(u32::MAX), Just(1), Just(1 << 23), any::<u32>()],
             from: u32,
         ) {
-            let mut table = Table::default();
+            let mut table = Page::default();
             let mut model = BTreeSet::new();
             for (insert, name) in steps {
                 let hash = hash(name, spread);
@@ -374,7 +378,7 @@ mod tests {
                 }
                 check(&table, spread);
             }
-            let all: BTreeSet<u16> = table.iter().map(key).collect();
+            let all: BTreeSet<u16> = table.iter_from(0).map(|(_, packed)| key(packed)).collect();
             prop_assert_eq!(&all, &model);
             let tail: BTreeSet<u16> = table.iter_from(from).map(|(_, packed)| key(packed)).collect();
             let expected: BTreeSet<u16> =
@@ -390,14 +394,14 @@ mod tests {
 
     #[test]
     fn keys_stay_near_home_when_inserted_or_removed_in_hash_order() {
-        let farthest = |table: &Table| {
+        let farthest = |table: &Page| {
             let buckets = (0..table.buckets()).filter(|index| table.hash(*index) != EMPTY);
             buckets.map(|index| index - table.home(table.hash(index))).max().unwrap_or(0)
         };
         let mut hashes: Vec<u32> =
             (0..50_000_u32).map(|name| name.wrapping_mul(2_654_435_769).min(EMPTY - 1)).collect();
         hashes.sort_unstable();
-        let mut table = Table::default();
+        let mut table = Page::default();
         table.reserve(hashes.len());
         for (name, hash) in (0..).zip(&hashes) {
             let bucket = table.find(*hash, &u16::to_be_bytes(name)).unwrap_err();
@@ -416,7 +420,7 @@ mod tests {
 
     #[test]
     fn an_emptied_table_takes_no_memory() {
-        let mut table = Table::default();
+        let mut table = Page::default();
         for name in 0..100 {
             let bucket = table.find(hash(name, 1 << 20), &name.to_be_bytes()).unwrap_err();
             table.insert(bucket, hash(name, 1 << 20), packed(name));
