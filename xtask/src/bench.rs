@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::shell::{TaskResult, cargo, run as run_program, server, target};
 use crate::tools::{self, Tool};
-use crate::{redis, verify};
+use crate::{clients, redis, verify};
 
 const OTHER_SERVERS: [Tool; 4] =
     [tools::REDIS_SERVER, tools::REDIS_CLI, tools::REDIS_BENCHMARK, tools::ETCD];
@@ -12,10 +12,8 @@ const OTHER_SERVERS: [Tool; 4] =
 /// The scenarios that need [`tools::PROFILERS`].
 const PROFILES: [&str; 3] = ["instructions", "system-calls", "flames"];
 
-/// The scenario that needs Redis 8.8, Valkey and kevy.
-const SINGLE: &str = "single";
-/// The scenario that needs Redis 8.8 and Valkey.
-const SUMMARY: &str = "summary";
+/// The scenarios that run BullMQ and Sidekiq.
+const QUEUES: [&str; 2] = ["queues", "summary"];
 
 /// Runs the scenarios named in `arguments`, or all.
 pub(crate) fn run(arguments: &[String]) -> TaskResult {
@@ -33,16 +31,14 @@ pub(crate) fn run(arguments: &[String]) -> TaskResult {
         let folders = folders.chain(std::env::split_paths(&path));
         path = std::env::join_paths(folders).map_err(|error| error.to_string())?;
     }
+    redis::install()?;
+    if QUEUES.into_iter().any(is_wanted) {
+        clients::install_named(&["BullMQ", "Sidekiq"])?;
+    }
     verify::build_programs()?;
     let mut bench = cargo();
     bench.args(["run", "--release", "--quiet", "--package", "compat-tests"]);
     bench.args(["--bin", "bench", "--"]).args(arguments);
-    if is_wanted(SINGLE) || is_wanted(SUMMARY) {
-        redis::install()?;
-    }
-    if is_wanted(SINGLE) {
-        bench.env("KEVY_BIN", installed("kevy", "3.17.3", "kevy")?);
-    }
     run_program(bench.env("RINGFORT_BIN", server()).env("PATH", path))
 }
 

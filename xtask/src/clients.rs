@@ -130,6 +130,15 @@ pub(crate) fn install() -> TaskResult<Vec<String>> {
     Ok(missing)
 }
 
+/// Installs only the languages of these clients.
+pub(crate) fn install_named(names: &[&str]) -> TaskResult {
+    let is_named = |language: &&Language| names.iter().any(|name| language.clients.contains(name));
+    LANGUAGES.iter().filter(is_named).try_for_each(|language| {
+        (language.tools)()?;
+        language.install()
+    })
+}
+
 impl Language {
     fn install(&self) -> TaskResult {
         let mut made_from = String::new();

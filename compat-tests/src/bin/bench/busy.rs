@@ -56,7 +56,7 @@ fn beside<T>(threads: usize, work: impl FnOnce() -> T) -> T {
 /// Writes for a round, at whichever member leads. A failed write costs the time until the next one succeeds.
 fn write(
     runtime: &tokio::runtime::Runtime,
-    mut leader: impl FnMut() -> Target<'static>,
+    mut leader: impl FnMut() -> Target,
 ) -> BenchResult<Sample> {
     let begun = Instant::now();
     let (mut connection, mut last, mut pause, mut writes) = (None, begun, Duration::ZERO, 0_u32);

@@ -6,6 +6,14 @@ use std::fmt;
 /// Errors are text, since this program only prints them and exits.
 pub(crate) type BenchResult<T = ()> = Result<T, String>;
 
+/// The variable with a text that selects rows by their names.
+pub(crate) const ROWS_VARIABLE: &str = "BENCH_ROWS";
+
+/// Whether the row with this name is to be measured.
+pub(crate) fn is_wanted(name: &str) -> bool {
+    name.contains(&std::env::var(ROWS_VARIABLE).unwrap_or_default())
+}
+
 /// What is measured, in the order of the table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Measure {
@@ -24,11 +32,11 @@ pub(crate) enum Measure {
     BytesPerKey,
     /// MEMORY USAGE of a key, per element.
     UsagePerKey,
-    /// Resident memory per key, at its peak.
-    PeakBytesPerKey,
     BytesPerConnection,
     /// The server's resident memory.
     ResidentMib,
+    /// The same without data.
+    EmptyMib,
     /// Additional memory during a job.
     ExtraMib,
     /// Duration of a job.
@@ -52,13 +60,13 @@ impl Measure {
             Measure::BothUs => "server and client CPU us/command",
             Measure::TracerUs => "tracer CPU us/command",
             Measure::TracerMib => "tracer memory MiB",
-            Measure::PerSecond => "commands/s",
+            Measure::PerSecond => "per second",
             Measure::P50Ms => "p50 ms",
             Measure::P99Ms => "p99 ms",
             Measure::PauseMs => "longest pause ms",
             Measure::BytesPerKey => "bytes/key",
             Measure::UsagePerKey => "MEMORY USAGE/key",
-            Measure::PeakBytesPerKey => "bytes/key at peak",
+            Measure::EmptyMib => "empty MiB",
             Measure::BytesPerConnection => "bytes/connection",
             Measure::ResidentMib => "resident MiB",
             Measure::ExtraMib => "extra MiB",
@@ -80,21 +88,10 @@ impl Measure {
     pub(crate) fn is_compared(self) -> bool {
         !matches!(self, Measure::OthersPercent | Measure::TracerUs | Measure::TracerMib)
     }
-
-    /// Whether only the complete tables show it.
-    fn is_detail(self) -> bool {
-        matches!(self, Measure::P50Ms | Measure::PeakBytesPerKey)
-    }
 }
 
 /// The measurements of one load in one round.
 pub(crate) type Sample = BTreeMap<Measure, f64>;
-
-/// A case's position on a curve, such as 100 connections.
-pub(crate) struct Point {
-    pub(crate) of: &'static str,
-    pub(crate) count: usize,
-}
 
 /// A goal for a ratio: a minimum or a maximum.
 pub(crate) struct Goal {
@@ -112,8 +109,6 @@ impl fmt::Display for Goal {
 /// A comparison and its rounds.
 pub(crate) struct Case {
     pub(crate) name: String,
-    /// Set if the cases of the same name form a curve.
-    pub(crate) point: Option<Point>,
     /// The two sides' names, ours first.
     pub(crate) sides: [String; 2],
     /// Goals for the ratio ours/theirs: a minimum where higher is better, else a maximum.
@@ -133,7 +128,6 @@ impl Case {
     ) -> BenchResult<Case> {
         let mut case = Case {
             name,
-            point: None,
             sides: sides.map(str::to_owned),
             goals: goals.to_vec(),
             rounds: Vec::with_capacity(rounds),
@@ -145,19 +139,6 @@ impl Case {
         Ok(case)
     }
 
-    /// The same case as a point of a curve.
-    pub(crate) fn at(self, count: usize, of: &'static str) -> Case {
-        Case { point: Some(Point { of, count }), ..self }
-    }
-
-    /// Its name, and its position on the curve.
-    pub(crate) fn title(&self) -> String {
-        match &self.point {
-            Some(Point { of, count }) => format!("{}, {count} {of}", self.name),
-            None => self.name.clone(),
-        }
-    }
-
     /// The measures of every round, in the table's order.
     pub(crate) fn measures(&self) -> Vec<Measure> {
         self.rounds.first().map_or_else(Vec::new, |[ours, _]| ours.keys().copied().collect())
@@ -167,7 +148,7 @@ impl Case {
     pub(crate) fn main_measures(&self) -> Vec<Measure> {
         let mut measures = self.measures();
         measures.retain(|measure| {
-            let detail = measure.is_detail() && self.goal(*measure).is_none();
+            let detail = *measure == Measure::P50Ms && self.goal(*measure).is_none();
             measure.is_compared() && !detail
         });
         measures

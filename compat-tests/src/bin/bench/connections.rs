@@ -37,7 +37,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// No fsync, and a limit on clients that is high enough.
-pub(crate) const MANY_CLIENTS: ServerOptions =
+const MANY_CLIENTS: ServerOptions =
     ServerOptions { ours: &["fsync=no", "maxclients=12000"], theirs: &["--maxclients", "12000"] };
 
 /// Starts a new server for every round of every case, since memory of closed connections is not freed at once.

@@ -34,7 +34,7 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
     for (pipeline, requests) in DEPTHS {
         for command in ["GET", "SET"] {
             let load = Load { range: KEYS, ..Load::new(command, CLIENTS, pipeline, requests) };
-            let sides = ["ringfort", "redis"];
+            let sides = ["ringfort", "Debian's redis"];
             cases.push(Case::measure(load.to_string(), sides, &[], rounds, |side| {
                 count(&instructions, &servers[side], &load)
             })?);

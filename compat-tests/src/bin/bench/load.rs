@@ -64,7 +64,7 @@ impl fmt::Display for Load {
 
 impl Load {
     /// Runs it for a round; `servers` are the processes whose CPU time is measured.
-    pub(crate) fn run(&self, target: Target<'_>, servers: &[u32]) -> BenchResult<Sample> {
+    pub(crate) fn run(&self, target: Target, servers: &[u32]) -> BenchResult<Sample> {
         let round = || {
             std::thread::sleep(ROUND);
             Ok(())
@@ -75,7 +75,7 @@ impl Load {
     /// Runs it for as long as `work` takes; also returns the result of `work`.
     pub(crate) fn run_during<T: Send>(
         &self,
-        target: Target<'_>,
+        target: Target,
         servers: &[u32],
         work: impl FnOnce() -> BenchResult<T> + Send,
     ) -> BenchResult<(Sample, T)> {
@@ -96,16 +96,16 @@ impl Load {
     }
 
     /// Writes every key once.
-    pub(crate) fn fill(&self, target: Target<'_>) -> BenchResult {
+    pub(crate) fn fill(&self, target: Target) -> BenchResult {
         self.request_every_key(target, true)
     }
 
     /// Reads every key back, and checks its value.
-    pub(crate) fn check(&self, target: Target<'_>) -> BenchResult {
+    pub(crate) fn check(&self, target: Target) -> BenchResult {
         self.request_every_key(target, false)
     }
 
-    fn request_every_key(&self, target: Target<'_>, writes: bool) -> BenchResult {
+    fn request_every_key(&self, target: Target, writes: bool) -> BenchResult {
         let value_bytes = self.value_bytes;
         let every = (0..self.keys).map(|number| Request { key: key(number), writes, value_bytes });
         let every: Vec<Request> = every.collect();
@@ -134,13 +134,9 @@ impl Load {
         while let Some(client) = clients.join_next().await {
             latencies.extend(client.map_err(|error| error.to_string())??);
         }
-        let seconds = started.elapsed().as_secs_f64();
-        let commands = latencies.len() * self.pipeline;
-        let mut sample = Sample::from(cpu_time.stop(commands as u64)?);
-        latencies.sort_unstable();
-        sample.insert(Measure::PerSecond, commands as f64 / seconds);
-        sample.insert(Measure::P50Ms, percentile_ms(&latencies, 50));
-        sample.insert(Measure::P99Ms, percentile_ms(&latencies, 99));
+        let elapsed = started.elapsed();
+        let mut sample = Sample::from(cpu_time.stop((latencies.len() * self.pipeline) as u64)?);
+        add_latencies(&mut sample, latencies, self.pipeline, elapsed);
         Ok(sample)
     }
 
@@ -178,6 +174,19 @@ impl Load {
 pub(crate) fn runtime() -> BenchResult<Runtime> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| error.to_string())
+}
+
+/// Adds throughput and percentiles, from the latencies of batches of `pipeline` commands.
+pub(crate) fn add_latencies(
+    sample: &mut Sample,
+    mut latencies: Vec<Duration>,
+    pipeline: usize,
+    elapsed: Duration,
+) {
+    latencies.sort_unstable();
+    sample.insert(Measure::PerSecond, (latencies.len() * pipeline) as f64 / elapsed.as_secs_f64());
+    sample.insert(Measure::P50Ms, percentile_ms(&latencies, 50));
+    sample.insert(Measure::P99Ms, percentile_ms(&latencies, 99));
 }
 
 /// The latency that `percent` of the sorted ones do not exceed.

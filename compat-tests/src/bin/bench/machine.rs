@@ -5,6 +5,7 @@ use std::io::Write;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use compat_tests::redis::newer;
 use compat_tests::standalone::program;
 
 use crate::case::BenchResult;
@@ -41,7 +42,8 @@ pub(crate) fn describe() -> BenchResult<Machine> {
         sync_median: sync_median().map_err(|error| format!("timing fdatasync: {error}"))?,
         versions: vec![
             first_line(Command::new(program()).arg("--version"))?,
-            first_line(Command::new("redis-server").arg("--version"))?,
+            first_line(Command::new(newer("redis-server")).arg("--version"))?,
+            first_line(Command::new(newer("valkey-server")).arg("--version"))?,
             first_line(Command::new("etcd").arg("--version"))?,
         ],
     })

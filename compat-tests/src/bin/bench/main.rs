@@ -5,34 +5,34 @@
 //! time, no reply may be an error, and written values are read back. Does not test correctness, and does not
 //! build the server: `cargo xtask bench` does, and passes it in `RINGFORT_BIN`.
 //!
-//! Each scenario is a file. They share: `case`, a comparison; `server` and `replicas`, the compared servers;
-//! `redis_benchmark` and `load`, the load generators; `cpu_time` and `machine`, the measurements. `report`,
-//! `chart` and `page` write the results.
+//! Each scenario is a file. They share: `case` and `rivals`, comparisons; `server` and `replicas`, the compared
+//! servers; `patterns`, `redis_benchmark` and `load`, the load generators; `cpu_time` and `machine`, the
+//! measurements. `report`, `chart` and `page` write the results.
 
 mod busy;
 mod case;
 mod chart;
 mod checkpoint;
 mod connections;
-mod cores;
 mod cpu_time;
 mod flames;
 mod follower;
-mod growth;
 mod instructions;
 mod keys;
 mod load;
 mod machine;
 mod memory;
-mod metrics;
 mod moving;
 mod page;
+mod patterns;
+mod programs;
+mod queues;
 mod redis_benchmark;
 mod replicas;
 mod replicated;
-mod replication;
 mod report;
 mod restart;
+mod rivals;
 mod server;
 mod single;
 mod summary;
@@ -41,11 +41,11 @@ mod target;
 mod tracing;
 mod type_memory;
 mod types;
-mod waiting;
+mod zones;
 
 use std::process::ExitCode;
 
-use case::{BenchResult, Case};
+use case::{BenchResult, Case, ROWS_VARIABLE};
 use compat_tests::section::is_blessing;
 
 /// A scenario, with a description of what it compares.
@@ -55,41 +55,41 @@ struct Scenario {
     run: fn(usize) -> BenchResult<Vec<Case>>,
 }
 
-const SCENARIOS: [Scenario; 28] = [
+const SCENARIOS: [Scenario; 21] = [
     Scenario {
         name: summary::NAME,
         about: "the page about performance: against Redis 8.8, Valkey 9.1 and etcd",
         run: summary::run,
     },
     Scenario {
-        name: "single",
-        about: "one replica, fsync no, against Redis, Valkey and kevy without persistence",
-        run: single::without_fsync,
+        name: "programs",
+        about: "what programs send, fsync always: one node and three replicas, against Redis and Valkey",
+        run: programs::run,
     },
     Scenario {
-        name: "single-fsync",
-        about: "one replica, fsync always, against redis-server with appendfsync always",
-        run: single::with_fsync,
+        name: "zones",
+        about: "three replicas 2 ms apart: a hundred independent clients, against one alone",
+        run: zones::run,
+    },
+    Scenario {
+        name: "queues",
+        about: "BullMQ and Sidekiq, fsync always, against a single Redis and Valkey",
+        run: queues::run,
+    },
+    Scenario {
+        name: "single",
+        about: "one replica, fsync no, against Redis and Valkey without persistence",
+        run: single::run,
     },
     Scenario {
         name: "types",
-        about: "the families' commands, one replica, fsync no, against redis-server",
+        about: "the families' commands, one replica, fsync no, against Redis and Valkey",
         run: types::run,
     },
     Scenario {
         name: "replicated",
         about: "three replicas, fsync always, against etcd with three members",
         run: replicated::run,
-    },
-    Scenario {
-        name: "waiting",
-        about: "three replicas against redis-server with two, appendfsync always, and WAIT 1",
-        run: waiting::run,
-    },
-    Scenario {
-        name: "replication",
-        about: "the leader of three replicas against one replica, fsync always",
-        run: replication::run,
     },
     Scenario {
         name: "busy",
@@ -103,22 +103,22 @@ const SCENARIOS: [Scenario; 28] = [
     },
     Scenario {
         name: "memory",
-        about: "memory per key of 1,000,000 keys, against redis-server",
+        about: "memory without keys and with 1,000,000, against Redis and Valkey",
         run: memory::run,
     },
     Scenario {
         name: "type-memory",
-        about: "memory per element of small and of large collections, against redis-server",
+        about: "memory per element of small and of large collections, against Redis",
         run: type_memory::run,
     },
     Scenario {
         name: "connections",
-        about: "many connections: idle, active, subscribed, slow readers; against redis-server",
+        about: "many connections: idle, active, subscribed, slow readers; against Redis",
         run: connections::run,
     },
     Scenario {
         name: "checkpoint",
-        about: "a checkpoint of 1,000,000 keys under load, against redis-server's BGSAVE",
+        about: "a checkpoint of 1,000,000 keys under load, against Redis's BGSAVE",
         run: checkpoint::million,
     },
     Scenario {
@@ -128,7 +128,7 @@ const SCENARIOS: [Scenario; 28] = [
     },
     Scenario {
         name: "restart",
-        about: "from kill -9 to serving 1,000,000 keys, against redis-server",
+        about: "from kill -9 to serving 1,000,000 keys, against Redis",
         run: restart::million,
     },
     Scenario {
@@ -142,48 +142,13 @@ const SCENARIOS: [Scenario; 28] = [
         run: moving::run,
     },
     Scenario {
-        name: "metrics",
-        about: "one replica, fsync no: with latency metrics and frequent scrapes, against without",
-        run: metrics::run,
-    },
-    Scenario {
         name: "tracing",
         about: "one replica, fsync no: with ringfort-trace beside it, against without",
         run: tracing::run,
     },
     Scenario {
-        name: "cores",
-        about: "servers and load on two cores, against on one",
-        run: cores::run,
-    },
-    Scenario {
-        name: "by-keys",
-        about: "how cost grows with keys, against redis-server",
-        run: growth::by_keys,
-    },
-    Scenario {
-        name: "by-value",
-        about: "how cost grows with the size of values, against redis-server",
-        run: growth::by_value,
-    },
-    Scenario {
-        name: "by-connections",
-        about: "how cost grows with connections, against redis-server",
-        run: growth::by_connections,
-    },
-    Scenario {
-        name: "by-replicas",
-        about: "how cost grows with replicas, against etcd with as many members",
-        run: growth::by_replicas,
-    },
-    Scenario {
-        name: "by-shards",
-        about: "how cost grows with shards of three replicas, for cluster clients",
-        run: growth::by_shards,
-    },
-    Scenario {
         name: "instructions",
-        about: "instructions for each command, counted by valgrind, against redis-server",
+        about: "instructions for each command, counted by valgrind, against Debian's Redis",
         run: instructions::run,
     },
     Scenario {
@@ -227,10 +192,14 @@ fn run(arguments: &[String]) -> BenchResult {
     if chosen.is_empty() {
         chosen.extend(&SCENARIOS);
     }
+    if is_blessing() && std::env::var_os(ROWS_VARIABLE).is_some() {
+        return Err(format!("the page needs all rows: unset {ROWS_VARIABLE}"));
+    }
     let machine = machine::describe()?;
     println!("{}", machine.line());
     for scenario in chosen {
-        let cases = (scenario.run)(rounds)?;
+        let mut cases = (scenario.run)(rounds)?;
+        cases.retain(|case| !case.rounds.is_empty());
         if cases.is_empty() {
             continue;
         }

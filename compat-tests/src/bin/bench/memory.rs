@@ -1,32 +1,42 @@
-//! Memory per small key.
+//! Resident memory of an empty node, and of one with a million small keys.
 
 use compat_tests::process::Process;
 
 use crate::case::{BenchResult, Case, Measure, Sample};
 use crate::cpu_time::read;
 use crate::keys;
+use crate::rivals::Rivals;
 use crate::server::{Server, WITHOUT_FSYNC};
 
 const KEYS: usize = 1_000_000;
 const VALUE_BYTES: usize = 32;
-const GOALS: [(Measure, f64); 1] = [(Measure::BytesPerKey, 0.75)];
+const MIB: f64 = (1 << 20) as f64;
 
-/// Fills a new pair of servers in each round.
+/// Starts new servers in each round.
 pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
-    let name = format!("{KEYS} keys, 16 B + {VALUE_BYTES} B");
-    let case = Case::measure(name, ["ringfort", "redis"], &GOALS, rounds, |side| {
+    let mut rivals = Rivals::new(rounds)?;
+    let table = "Resident memory, less is better";
+    let rounds: Vec<[Sample; 3]> = rivals.interleave(table, |side| {
         let server = Server::start(side, WITHOUT_FSYNC);
         let before = server.process().resident_bytes();
         keys::fill(server.port(), KEYS, VALUE_BYTES)?;
+        let grown = grown(server.process(), before);
         Ok(Sample::from([
-            (Measure::BytesPerKey, grown(server.process(), before) / KEYS as f64),
-            (
-                Measure::PeakBytesPerKey,
-                peak_bytes(server.process().id())?.saturating_sub(before) as f64 / KEYS as f64,
-            ),
+            (Measure::ResidentMib, (before as f64 + grown) / MIB),
+            (Measure::BytesPerKey, grown / KEYS as f64),
+            (Measure::EmptyMib, before as f64 / MIB),
         ]))
     })?;
-    Ok(vec![case])
+    for (row, measure) in [
+        ("MiB with a million keys (16-byte names, 32-byte values)", Measure::ResidentMib),
+        ("bytes per key", Measure::BytesPerKey),
+        ("MiB of an empty node", Measure::EmptyMib),
+    ] {
+        let only = |sample: &Sample| Sample::from([(measure, sample[&measure])]);
+        let rounds: Vec<_> = rounds.iter().map(|round| round.each_ref().map(only)).collect();
+        rivals.add(&format!("{table}: {row}"), &[(Measure::ResidentMib, 1.0)], &rounds);
+    }
+    Ok(rivals.cases)
 }
 
 /// How much a process' memory has grown since it was `before`.

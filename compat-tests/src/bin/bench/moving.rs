@@ -61,7 +61,7 @@ fn during_migration(cluster: &Cluster) -> BenchResult<Sample> {
 }
 
 /// The first shard's leader, and all processes.
-fn load_target(cluster: &Cluster) -> (Target<'static>, Vec<u32>) {
+fn load_target(cluster: &Cluster) -> (Target, Vec<u32>) {
     let servers = (0..cluster.nodes.len()).map(|index| process(cluster, index).id()).collect();
     (Target::Node(cluster.nodes[cluster.leader(0)].port), servers)
 }

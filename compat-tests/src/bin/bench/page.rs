@@ -6,6 +6,7 @@ use compat_tests::section::Section;
 
 use crate::case::{BenchResult, Case, Measure};
 use crate::machine::Machine;
+use crate::report::number;
 
 const PAGE: &str = "concepts/performance.md";
 const CHART: &str = "../docs/concepts/performance.svg";
@@ -47,7 +48,8 @@ pub(crate) fn write(rounds: usize, machine: &Machine, cases: &[Case]) -> BenchRe
 
 fn markdown(table: &Table<'_>) -> String {
     let rivals: Vec<&str> = table.rows[0].iter().map(|case| case.sides[1].as_str()).collect();
-    let mut text = format!("| {} | Ringfort | {} |\n", table.title, rivals.join(" | "));
+    let mut text =
+        format!("| {} | {} | {} |\n", table.title, table.rows[0][0].sides[0], rivals.join(" | "));
     text.push_str(&format!("|---|{}\n", "--:|".repeat(1 + rivals.len())));
     for row in &table.rows {
         text.push_str(&format!("| {} | {} |", names(&row[0]).1, rounded(medians(&row[0])[0])));
@@ -110,7 +112,7 @@ fn names(case: &Case) -> (&str, &str) {
     case.name.split_once(": ").expect("the summary names its cases `table: row`")
 }
 
-/// What the page shows of a case: its throughput, or else its only measure.
+/// What the page shows of a case: its throughput, or else its first measure.
 fn measure(case: &Case) -> Measure {
     let measures = case.measures();
     if measures.contains(&Measure::PerSecond) { Measure::PerSecond } else { measures[0] }
@@ -121,8 +123,11 @@ fn medians(case: &Case) -> [f64; 2] {
 }
 
 /// Three significant digits, with commas between thousands.
-fn rounded(value: f64) -> String {
-    let unit = 10_f64.powf((value.log10().floor() - 2.0).max(0.0));
+pub(crate) fn rounded(value: f64) -> String {
+    if value < 100.0 {
+        return number(value);
+    }
+    let unit = 10_f64.powf(value.log10().floor() - 2.0);
     let mut text = format!("{:.0}", (value / unit).round() * unit);
     for at in (1..text.len()).rev().skip(2).step_by(3) {
         text.insert(at, ',');

@@ -32,9 +32,9 @@ pub(crate) fn print(name: &str, about: &str, rounds: usize, cases: &[Case]) {
 
 fn row(case: &Case, measure: Measure) -> [String; 7] {
     let sides = if measure == case.measures()[0] {
-        format!("{} ({} / {})", case.title(), case.sides[0], case.sides[1])
+        format!("{} ({} / {})", case.name, case.sides[0], case.sides[1])
     } else {
-        case.title()
+        case.name.clone()
     };
     let [ours, theirs] = [0, 1].map(|side| number(case.median(measure, side)));
     let mut row = [sides, measure.name().into(), ours, theirs, "".into(), "".into(), "".into()];
@@ -103,7 +103,6 @@ fn case_json(case: &Case) -> Value {
     let rounds = case.rounds.iter().map(|sides| sides.each_ref().map(sample_json));
     json!({
         "case": case.name,
-        "point": case.point.as_ref().map(|point| json!({ point.of: point.count })),
         "sides": case.sides,
         "measures": measures.collect::<Vec<Value>>(),
         "rounds": rounds.collect::<Vec<_>>(),

@@ -1,8 +1,5 @@
 //! The targets of `load`: servers with different protocols.
 
-use std::sync::Arc;
-
-use compat_tests::cluster_client::{ClusterClient, SLOTS, slot};
 use compat_tests::etcd::EtcdClient;
 use compat_tests::resp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,30 +17,21 @@ pub(crate) struct Request {
 
 /// The destination of a load's commands.
 #[derive(Clone, Copy)]
-pub(crate) enum Target<'a> {
+pub(crate) enum Target {
     /// A server that speaks RESP.
     Node(u16),
-    /// A redis-server with replicas. Each batch ends with WAIT, until a replica has received its writes, too.
-    NodeAndReplica(u16),
-    /// A cluster with these nodes; each command goes to the leader of its key's shard.
-    Cluster(&'a [u16]),
     /// A member of etcd.
     Etcd(u16),
 }
 
-impl Target<'_> {
+impl Target {
     /// Connects `count` clients.
     pub(crate) async fn connect(self, count: usize) -> BenchResult<Vec<Connection>> {
         match self {
             Target::Node(port) => {
-                let clients = Resp::connect(port, false, count).await?;
+                let clients = Resp::connect(port, count).await?;
                 Ok(clients.into_iter().map(Connection::Node).collect())
             }
-            Target::NodeAndReplica(port) => {
-                let clients = Resp::connect(port, true, count).await?;
-                Ok(clients.into_iter().map(Connection::Node).collect())
-            }
-            Target::Cluster(seeds) => Sharded::connect(seeds, count).await,
             Target::Etcd(port) => {
                 let clients = EtcdClient::connect(port, count).await?;
                 Ok(clients.into_iter().map(Connection::Etcd).collect())
@@ -55,22 +43,15 @@ impl Target<'_> {
 /// One client's connection.
 pub(crate) enum Connection {
     Node(Resp),
-    Cluster(Sharded),
     Etcd(EtcdClient),
 }
 
 impl Connection {
-    /// Sends a batch of requests, and checks the replies. Only a connection to a single RESP node sends the
+    /// Sends a batch of requests, and checks the replies. Only a connection to a RESP node sends the
     /// batch as a pipeline.
     pub(crate) async fn ask(&mut self, batch: &[Request]) -> BenchResult {
         match self {
             Connection::Node(node) => node.ask(batch).await,
-            Connection::Cluster(cluster) => {
-                for request in batch {
-                    cluster.leader(&request.key).ask(std::slice::from_ref(request)).await?;
-                }
-                Ok(())
-            }
             Connection::Etcd(client) => {
                 for request in batch {
                     ask_etcd(client, request).await?;
@@ -96,8 +77,6 @@ async fn ask_etcd(client: &mut EtcdClient, request: &Request) -> BenchResult {
 /// A RESP connection.
 pub(crate) struct Resp {
     stream: TcpStream,
-    /// Whether a batch ends with WAIT.
-    appends_wait: bool,
     requests: Vec<u8>,
     /// The expected replies.
     expected: Vec<u8>,
@@ -105,14 +84,14 @@ pub(crate) struct Resp {
 }
 
 impl Resp {
-    async fn connect(port: u16, appends_wait: bool, count: usize) -> BenchResult<Vec<Resp>> {
+    async fn connect(port: u16, count: usize) -> BenchResult<Vec<Resp>> {
         let mut connections = Vec::with_capacity(count);
         for _ in 0..count {
             let stream = TcpStream::connect(("127.0.0.1", port)).await;
             let stream = stream.map_err(|error| format!("port {port}: {error}"))?;
             stream.set_nodelay(true).map_err(|error| error.to_string())?;
             let [requests, expected, replies] = [const { Vec::new() }; 3];
-            connections.push(Resp { stream, appends_wait, requests, expected, replies });
+            connections.push(Resp { stream, requests, expected, replies });
         }
         Ok(connections)
     }
@@ -131,13 +110,9 @@ impl Resp {
                     .extend_from_slice(format!("${value_bytes}\r\n{value}\r\n").as_bytes());
             }
         }
-        if self.appends_wait {
-            resp::request(&["WAIT", "1", "0"], &mut self.requests);
-        }
         let sent = self.stream.write_all(&self.requests).await;
         sent.map_err(|error| format!("sending commands: {error}"))?;
-        self.read_expected().await?;
-        if self.appends_wait { self.read_replicas().await } else { Ok(()) }
+        self.read_expected().await
     }
 
     /// Reads the replies, and fails at the first byte that is not as expected.
@@ -156,51 +131,5 @@ impl Resp {
         }
         replies.drain(..expected.len());
         Ok(())
-    }
-
-    /// Reads WAIT's reply, the number of replicas that have the writes: one or two.
-    async fn read_replicas(&mut self) -> BenchResult {
-        while !self.replies.ends_with(b"\r\n") {
-            let read = self.stream.read_buf(&mut self.replies).await;
-            if read.map_err(|error| format!("waiting for WAIT: {error}"))? == 0 {
-                return Err("the server closed a connection".to_owned());
-            }
-        }
-        let reply = std::mem::take(&mut self.replies);
-        match reply.as_slice() {
-            b":1\r\n" | b":2\r\n" => Ok(()),
-            other => Err(format!("WAIT: {}", other.escape_ascii())),
-        }
-    }
-}
-
-/// A client of a cluster: a connection to each shard's leader.
-pub(crate) struct Sharded {
-    leaders: Vec<Resp>,
-    /// For each slot, the index of its shard's leader in `leaders`.
-    of_slot: Arc<[usize]>,
-}
-
-impl Sharded {
-    async fn connect(seeds: &[u16], count: usize) -> BenchResult<Vec<Connection>> {
-        let mut cluster = ClusterClient::new(seeds, super::load::REPLY_TIMEOUT);
-        let leaders: Vec<u16> = cluster.leaders().into_iter().collect();
-        let of_slot = (0..SLOTS).map(|slot| {
-            let leader = cluster.ports_of(slot).first();
-            let found = leaders.iter().position(|port| Some(port) == leader);
-            found.ok_or(format!("slot {slot} has no leader"))
-        });
-        let of_slot: Arc<[usize]> = of_slot.collect::<BenchResult<Vec<_>>>()?.into();
-        let mut clients: Vec<Sharded> =
-            (0..count).map(|_| Sharded { leaders: Vec::new(), of_slot: of_slot.clone() }).collect();
-        for port in leaders {
-            let connections = Resp::connect(port, false, count).await?;
-            clients.iter_mut().zip(connections).for_each(|(client, c)| client.leaders.push(c));
-        }
-        Ok(clients.into_iter().map(Connection::Cluster).collect())
-    }
-
-    fn leader(&mut self, key: &str) -> &mut Resp {
-        &mut self.leaders[self.of_slot[usize::from(slot(key.as_bytes()))]]
     }
 }

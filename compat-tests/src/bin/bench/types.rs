@@ -1,10 +1,11 @@
-//! Commands of all data types, one replica against one redis-server.
+//! Commands of all data types, on one node, against Redis and Valkey.
 
 use compat_tests::client::Client;
 
 use crate::case::{BenchResult, Case, Measure};
 use crate::redis_benchmark::Load;
-use crate::server::{Pair, Rival, WITHOUT_FSYNC};
+use crate::rivals::Rivals;
+use crate::server::{Server, WITHOUT_FSYNC};
 
 /// The default of redis-benchmark.
 const CLIENTS: usize = 50;
@@ -56,20 +57,21 @@ const KINDS: [Kind; 12] = [
 
 /// `fsync no` against no persistence.
 pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
-    let pair = Pair::empty(&Rival::redis(), WITHOUT_FSYNC);
-    let mut cases = Vec::new();
+    let mut rivals = Rivals::new(rounds)?;
+    let servers = Server::start_all(WITHOUT_FSYNC);
     for Kind { command, requests, range, fill } in KINDS {
         let load =
             |command, requests| Load { range, ..Load::new(command, CLIENTS, PIPELINE, requests) };
         let goals = [(Measure::ServerUs, GOAL)];
-        cases.push(pair.measure(&load(command, requests), &goals, rounds, |server| {
-            let mut client = Client::connect(server.port()).map_err(|error| error.to_string())?;
-            client.call(&["FLUSHALL"]);
-            match fill {
-                Some(command) => server.measure(&load(command, FILL_REQUESTS)).map(|_| ()),
-                None => Ok(()),
+        let measured = load(command, requests);
+        rivals.measure(&measured.to_string(), &goals, |side| {
+            let server = &servers[side];
+            Client::connect(server.port()).map_err(|error| error.to_string())?.call(&["FLUSHALL"]);
+            if let Some(command) = fill {
+                server.measure(&load(command, FILL_REQUESTS))?;
             }
-        })?);
+            server.measure(&measured)
+        })?;
     }
-    Ok(cases)
+    Ok(rivals.cases)
 }
