@@ -5,6 +5,7 @@ use super::element::{ElementMatcher, End, PoppedElement};
 use super::listpack_ops;
 use crate::limits::{Limit, Limits};
 use crate::listpack::{self, Listpack};
+use crate::pages::{COUNT_BYTES, Shared};
 use crate::value::StringValue;
 use crate::wire::{Fault, WireReader, WireWriter, put_string};
 
@@ -76,12 +77,12 @@ impl NodeLimit {
     }
 }
 
-/// One or more elements of a list.
+/// One or more elements of a list. A clone shares them until one of the two changes.
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     /// Stored outside the content, so that skipping a node does not read its memory.
     len: u32,
-    content: Content,
+    content: Shared<Content>,
 }
 
 #[derive(Clone, Debug)]
@@ -100,7 +101,7 @@ impl Node {
     /// A node of one element.
     pub(super) fn of(value: &[u8], limit: NodeLimit) -> Node {
         if limit.excludes(value) {
-            return Node { len: 1, content: Content::Plain(value.into()) };
+            return Node::plain(value);
         }
         let mut pack = Listpack::new();
         pack.push_back(value);
@@ -109,9 +110,13 @@ impl Node {
 
     /// A node of a listpack's elements.
     pub(super) fn packed(pack: Listpack) -> Node {
-        let mut node = Node { len: 0, content: Content::Packed(pack) };
+        let mut node = Node { len: 0, content: Shared::new(Content::Packed(pack)) };
         node.count();
         node
+    }
+
+    fn plain(value: &[u8]) -> Node {
+        Node { len: 1, content: Shared::new(Content::Plain(value.into())) }
     }
 
     /// The number of elements.
@@ -126,15 +131,16 @@ impl Node {
 
     /// Bytes on the heap.
     pub(super) fn heap_bytes(&self) -> usize {
-        match &self.content {
+        let elements = match &*self.content {
             Content::Packed(pack) => pack.heap_bytes(),
             Content::Plain(bytes) => bytes.len(),
-        }
+        };
+        COUNT_BYTES + size_of::<Content>() + elements
     }
 
     /// Whether it is a single large element; and that element's bytes, or else the listpack's.
     pub(super) fn stored(&self) -> (bool, &[u8]) {
-        match &self.content {
+        match &*self.content {
             Content::Packed(pack) => (false, pack.as_bytes()),
             Content::Plain(bytes) => (true, bytes),
         }
@@ -142,7 +148,7 @@ impl Node {
 
     /// Whether the limit allows another element.
     pub(super) fn admits(&self, value: &[u8], limit: NodeLimit) -> bool {
-        match &self.content {
+        match &*self.content {
             Content::Packed(pack) => {
                 let bytes = pack.bytes() + OVERHEAD_BYTES + value.len();
                 limit.allows(bytes, self.len() + 1)
@@ -153,7 +159,7 @@ impl Node {
 
     /// Whether the limit allows joining this node with the next one.
     pub(super) fn may_join(&self, next: &Node, limit: NodeLimit) -> bool {
-        match (&self.content, &next.content) {
+        match (&*self.content, &*next.content) {
             (Content::Packed(pack), Content::Packed(other)) => {
                 let bytes = pack.bytes() + other.bytes() - EMPTY_BYTES;
                 limit.allows(bytes, self.len() + next.len())
@@ -164,7 +170,7 @@ impl Node {
 
     /// The element at an index of the node.
     pub(super) fn get(&self, index: usize) -> Option<StringValue<'_>> {
-        match &self.content {
+        match &*self.content {
             Content::Packed(pack) => pack.seek(index).map(|pos| pack.at(pos)),
             Content::Plain(bytes) => (index == 0).then_some(StringValue::Bytes(bytes)),
         }
@@ -172,7 +178,7 @@ impl Node {
 
     /// All elements.
     pub(super) fn iter(&self) -> Elements<'_> {
-        match &self.content {
+        match &*self.content {
             Content::Packed(pack) => Elements::Packed(pack.iter()),
             Content::Plain(bytes) => Elements::Plain(Some(bytes)),
         }
@@ -180,7 +186,7 @@ impl Node {
 
     /// The elements from `index` on.
     pub(super) fn iter_from(&self, index: usize) -> Elements<'_> {
-        match &self.content {
+        match &*self.content {
             Content::Packed(pack) => Elements::from(pack, index),
             Content::Plain(bytes) => Elements::Plain((index == 0).then_some(bytes)),
         }
@@ -188,7 +194,7 @@ impl Node {
 
     /// Appends its serialized form.
     pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
-        let (kind, bytes) = match &self.content {
+        let (kind, bytes) = match &*self.content {
             Content::Packed(pack) => (PACKED, pack.as_bytes()),
             Content::Plain(bytes) => (PLAIN, &bytes[..]),
         };
@@ -204,7 +210,7 @@ impl Node {
                 let node = Node::packed(Listpack::from_bytes(bytes)?);
                 if node.is_empty() { Err("a list's empty node") } else { Ok(node) }
             }
-            PLAIN => Ok(Node { len: 1, content: Content::Plain(bytes.into()) }),
+            PLAIN => Ok(Node::plain(bytes)),
             _ => Err("a list's node of an unknown kind"),
         }
     }
@@ -220,7 +226,7 @@ impl Node {
 
     /// Removes and returns the element at an end.
     pub(super) fn pop(&mut self, end: End) -> Option<PoppedElement> {
-        let taken = match &mut self.content {
+        let taken = match Shared::make_mut(&mut self.content) {
             Content::Packed(pack) => listpack_ops::pop(pack, end),
             Content::Plain(bytes) => {
                 (self.len > 0).then(|| PoppedElement::Bytes(std::mem::take(bytes).into_vec()))
@@ -239,17 +245,17 @@ impl Node {
     /// Replaces the element at `index`, if the limit allows. Returns whether it did.
     pub(super) fn replace(&mut self, index: usize, value: &[u8], limit: NodeLimit) -> bool {
         let Some(before) = self.get(index).map(|value| value.len()) else { return false };
-        match &mut self.content {
+        match &*self.content {
             Content::Packed(pack) => {
                 // Saturating, since the text of an integer may be longer than the whole listpack.
                 let bytes = (pack.bytes() + value.len() + OVERHEAD_BYTES).saturating_sub(before);
                 let fits = value.len() <= before || limit.allows(bytes, self.len as usize);
-                fits && listpack_ops::replace(pack, index, value)
+                fits && listpack_ops::replace(self.pack_mut(), index, value)
             }
-            Content::Plain(bytes) => {
+            Content::Plain(_) => {
                 let fits = limit.excludes(value);
                 if fits {
-                    *bytes = value.into();
+                    *self = Node::plain(value);
                 }
                 fits
             }
@@ -258,9 +264,9 @@ impl Node {
 
     /// Removes up to `count` elements from `index` on.
     pub(super) fn remove_range(&mut self, index: usize, count: usize) {
-        match &mut self.content {
-            Content::Packed(pack) => {
-                pack.remove_range(index, count);
+        match &*self.content {
+            Content::Packed(_) => {
+                self.pack_mut().remove_range(index, count);
                 self.count();
             }
             Content::Plain(_) => self.len -= u32::from(index == 0 && count > 0),
@@ -274,8 +280,10 @@ impl Node {
         count_max: usize,
         from: End,
     ) -> usize {
-        let removed = match &mut self.content {
-            Content::Packed(pack) => listpack_ops::remove_equal(pack, matcher, count_max, from),
+        let removed = match &*self.content {
+            Content::Packed(_) => {
+                listpack_ops::remove_equal(self.pack_mut(), matcher, count_max, from)
+            }
             Content::Plain(bytes) => {
                 usize::from(count_max > 0 && matcher.matches(StringValue::Bytes(bytes)))
             }
@@ -290,9 +298,9 @@ impl Node {
             let empty = Node::packed(Listpack::new());
             return std::mem::replace(self, empty);
         }
-        match &mut self.content {
-            Content::Packed(pack) => {
-                let behind = Node::packed(pack.split_off(index));
+        match &*self.content {
+            Content::Packed(_) => {
+                let behind = Node::packed(self.pack_mut().split_off(index));
                 self.count();
                 behind
             }
@@ -302,7 +310,7 @@ impl Node {
 
     /// Appends the elements of the next node, if the two [may join](Node::may_join).
     pub(super) fn append(&mut self, next: &Node) {
-        if let Content::Packed(pack) = &next.content {
+        if let Content::Packed(pack) = &*next.content {
             self.pack_mut().append(pack);
             self.len += next.len;
         }
@@ -310,24 +318,24 @@ impl Node {
 
     /// Takes its listpack out, if that is within the limit.
     pub(super) fn take_listpack(&mut self, limit: NodeLimit) -> Option<Listpack> {
-        match &mut self.content {
+        match &*self.content {
             Content::Packed(pack) if limit.allows(pack.bytes(), self.len as usize) => {
                 self.len = 0;
-                Some(std::mem::replace(pack, Listpack::new()))
+                Some(std::mem::replace(self.pack_mut(), Listpack::new()))
             }
             _ => None,
         }
     }
 
     fn pack_mut(&mut self) -> &mut Listpack {
-        match &mut self.content {
+        match Shared::make_mut(&mut self.content) {
             Content::Packed(pack) => pack,
             Content::Plain(_) => unreachable!("callers check `admits` first"),
         }
     }
 
     fn count(&mut self) {
-        if let Content::Packed(pack) = &self.content {
+        if let Content::Packed(pack) = &*self.content {
             self.len = u32::try_from(pack.len()).expect("each takes two bytes of at most 1 GiB");
         }
     }

@@ -1,45 +1,33 @@
 //! A large list: a sequence of nodes, each a listpack of limited size or a single huge element.
 //!
-//! Access by index skips whole nodes, from the nearer end, and searches only one node.
+//! Access by index skips whole nodes, from the nearer end, and searches only one node. A clone shares
+//! the nodes, so only those that really change may be passed to a method that changes them.
 //!
 //! Invariants: no node is empty; `len` is the sum of the nodes' elements, `node_bytes` of their
 //! heap bytes. The division into nodes is part of the replicated state, since it determines when
 //! the list becomes a listpack again. So it is encoded, and every replica splits and joins nodes in
 //! the same way.
 
-use std::collections::{VecDeque, vec_deque};
-
 use super::element::{ElementMatcher, End, PoppedElement};
 use super::node::{Elements, Node, NodeLimit};
 use crate::listpack::Listpack;
+use crate::pages::{Items, Sequence};
 use crate::value::StringValue;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
-/// A sequence with a smaller capacity is not worth shrinking.
-const PLACES_MIN: usize = 8;
-
 /// A list of nodes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Quicklist {
-    nodes: VecDeque<Node>,
+    nodes: Sequence<Node>,
     len: usize,
     node_bytes: usize,
-}
-
-impl Clone for Quicklist {
-    fn clone(&self) -> Quicklist {
-        let nodes = self.nodes.clone();
-        // A copy has no spare capacity.
-        let node_bytes = nodes.iter().map(Node::heap_bytes).sum();
-        Quicklist { nodes, len: self.len, node_bytes }
-    }
 }
 
 /// Reading.
 impl Quicklist {
     /// A list of a listpack's elements; the listpack may be empty.
     pub(super) fn new(pack: Listpack) -> Quicklist {
-        let mut list = Quicklist { nodes: VecDeque::new(), len: 0, node_bytes: 0 };
+        let mut list = Quicklist { nodes: Sequence::default(), len: 0, node_bytes: 0 };
         if !pack.is_empty() {
             list.insert_node(0, Node::packed(pack));
         }
@@ -53,13 +41,13 @@ impl Quicklist {
 
     /// Heap bytes, including its own, since it is boxed.
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Quicklist>() + self.nodes.capacity() * size_of::<Node>() + self.node_bytes
+        size_of::<Quicklist>() + self.nodes.heap_bytes() + self.node_bytes
     }
 
     /// The element at an index.
     pub(super) fn get(&self, index: usize) -> Option<StringValue<'_>> {
         let (at, inside) = self.locate(index)?;
-        self.nodes[at].get(inside)
+        self.node(at).get(inside)
     }
 
     /// The nodes in the format of DUMP.
@@ -79,13 +67,13 @@ impl Quicklist {
         let none = Elements::Plain(None);
         let front = self.nodes.get(at).map_or(none.clone(), |node| node.iter_from(inside));
         let behind = (at + 1).min(self.nodes.len());
-        Iter { front, nodes: self.nodes.range(behind..), back: none }
+        Iter { front, nodes: self.nodes.range(behind..self.nodes.len()), back: none }
     }
 
     /// Appends its serialized form.
     pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.nodes.len() as u64);
-        for node in &self.nodes {
+        for node in self.nodes.iter() {
             node.encode(out);
         }
     }
@@ -97,6 +85,10 @@ impl Quicklist {
             list.insert_node(at as usize, Node::decode(reader)?);
         }
         if list.nodes.is_empty() { Err("a list without nodes") } else { Ok(list) }
+    }
+
+    fn node(&self, at: usize) -> &Node {
+        self.nodes.get(at).expect("the caller passes an existing node")
     }
 
     /// The node that contains the element at `index`, and the element's index in it.
@@ -133,8 +125,9 @@ impl Quicklist {
             End::Left => 0,
             End::Right => count.saturating_sub(1),
         };
-        if self.nodes.get(at).is_some_and(|node| node.admits(value, limit)) {
-            return self.change(at, |node| node.push(end, value));
+        let push = |node: &mut Node| node.admits(value, limit).then(|| node.push(end, value));
+        if count > 0 && self.change(at, push).is_some() {
+            return;
         }
         let at = if end == End::Left { 0 } else { count };
         self.insert_node(at, Node::of(value, limit));
@@ -144,8 +137,8 @@ impl Quicklist {
     pub(super) fn pop(&mut self, end: End) -> Option<PoppedElement> {
         let last = self.nodes.len().checked_sub(1)?;
         let at = if end == End::Left { 0 } else { last };
-        let taken = self.change(at, |node| node.pop(end));
-        if self.nodes[at].is_empty() {
+        let (taken, is_empty) = self.change(at, |node| (node.pop(end), node.is_empty()));
+        if is_empty {
             self.remove_node(at);
         }
         taken
@@ -157,7 +150,7 @@ impl Quicklist {
             && let Some(last) = self.nodes.len().checked_sub(1)
         {
             let at = if end == End::Left { 0 } else { last };
-            let len = self.nodes[at].len();
+            let len = self.node(at).len();
             if len <= count {
                 self.remove_node(at);
                 count -= len;
@@ -183,7 +176,7 @@ impl Quicklist {
             let end = if index == 0 { End::Left } else { End::Right };
             return self.push(end, value, limit);
         };
-        let admits = |at: usize| self.nodes[at].admits(value, limit);
+        let admits = |at: usize| self.node(at).admits(value, limit);
         if admits(at) {
             self.change(at, |node| node.insert(inside, value));
         } else if inside == 0 && admits(at - 1) {
@@ -209,18 +202,18 @@ impl Quicklist {
                 break;
             }
             let at = if from == End::Left { step } else { count - 1 - step };
-            let here =
-                self.change(at, |node| node.remove_equal(matcher, count_max - removed, from));
-            if here > 0 {
-                removed += here;
-                let (first, last) = touched.unwrap_or((at, at));
-                touched = Some((at.min(first), at.max(last)));
+            if !self.node(at).iter().any(|element| matcher.matches(element)) {
+                continue;
             }
+            removed +=
+                self.change(at, |node| node.remove_equal(matcher, count_max - removed, from));
+            let (first, last) = touched.unwrap_or((at, at));
+            touched = Some((at.min(first), at.max(last)));
         }
         match touched {
             None => {}
             Some((first, last)) if first == last => {
-                if self.nodes[first].is_empty() {
+                if self.node(first).is_empty() {
                     self.remove_node(first);
                 }
                 self.join(first.saturating_sub(1)..first + 2, limit);
@@ -250,7 +243,7 @@ impl Quicklist {
         let mut behind = self.change(at, |node| node.split_off(inside));
         behind.remove_range(0, removed);
         let mut end = at + 1;
-        if self.nodes[at].admits(value, limit) {
+        if self.node(at).admits(value, limit) {
             self.change(at, |node| node.push(End::Right, value));
         } else {
             self.insert_node(end, Node::of(value, limit));
@@ -260,7 +253,7 @@ impl Quicklist {
             self.insert_node(end, behind);
             end += 1;
         }
-        if self.nodes[at].is_empty() {
+        if self.node(at).is_empty() {
             self.remove_node(at);
             end -= 1;
         }
@@ -271,7 +264,7 @@ impl Quicklist {
     fn join(&mut self, range: std::ops::Range<usize>, limit: NodeLimit) {
         let (mut at, mut end) = (range.start, range.end.min(self.nodes.len()));
         while at + 1 < end {
-            if self.nodes[at].may_join(&self.nodes[at + 1], limit) {
+            if self.node(at).may_join(self.node(at + 1), limit) {
                 let next = self.remove_node(at + 1);
                 self.change(at, |node| node.append(&next));
                 end -= 1;
@@ -283,21 +276,22 @@ impl Quicklist {
 
     /// Drops empty nodes and joins adjacent ones, from `first` to the last, in a single pass.
     fn compact(&mut self, first: usize, limit: NodeLimit) {
-        for node in self.nodes.split_off(first) {
+        let mut at = first;
+        while let Some(node) = self.nodes.get(at) {
             if node.is_empty() {
-                continue;
-            }
-            match self.nodes.back_mut() {
-                Some(last) if last.may_join(&node, limit) => last.append(&node),
-                _ => self.nodes.push_back(node),
+                self.remove_node(at);
+            } else if at > 0 && self.node(at - 1).may_join(node, limit) {
+                let node = self.remove_node(at);
+                self.change(at - 1, |last| last.append(&node));
+            } else {
+                at += 1;
             }
         }
-        self.node_bytes = self.nodes.iter().map(Node::heap_bytes).sum();
     }
 
     /// Changes a node, and updates the sums.
     fn change<R>(&mut self, at: usize, change: impl FnOnce(&mut Node) -> R) -> R {
-        let node = &mut self.nodes[at];
+        let node = self.nodes.get_mut(at).expect("the caller passes an existing node");
         let (len, bytes) = (node.len(), node.heap_bytes());
         let result = change(node);
         self.len = self.len + node.len() - len;
@@ -321,12 +315,9 @@ impl Quicklist {
     }
 
     fn remove_node(&mut self, at: usize) -> Node {
-        let node = self.nodes.remove(at).expect("the caller passes an existing node");
+        let node = self.nodes.remove(at);
         self.len -= node.len();
         self.node_bytes -= node.heap_bytes();
-        if self.nodes.capacity() > PLACES_MIN && self.nodes.len() < self.nodes.capacity() / 4 {
-            self.nodes.shrink_to(self.nodes.len() * 2);
-        }
         node
     }
 }
@@ -335,7 +326,7 @@ impl Quicklist {
 #[derive(Clone)]
 pub(crate) struct Iter<'l> {
     front: Elements<'l>,
-    nodes: vec_deque::Iter<'l, Node>,
+    nodes: Items<'l, Node>,
     back: Elements<'l>,
 }
 

@@ -347,3 +347,22 @@ fn operations_at_the_tail_do_not_scan_a_long_list() {
     let (short, long) = (time(&mut long(200)), time(&mut long(400_000)));
     assert!(long < short * 20, "{long:?} against {short:?}");
 }
+
+#[test]
+fn a_clone_shares_all_nodes_that_do_not_change() {
+    let limit = limit(4);
+    let mut list = List::default();
+    let words: Model = (0..1_000).map(|n| format!("word {n}").into_bytes()).collect();
+    push(&mut list, End::Right, &words, limit);
+    let mut clone = list.clone();
+    let copied = |clone: &List| {
+        let places: Vec<_> = list.nodes().map(|(_, bytes)| bytes.as_ptr()).collect();
+        clone.nodes().filter(|(_, bytes)| !places.contains(&bytes.as_ptr())).count()
+    };
+    assert_eq!(copied(&clone), 0);
+    clone.push(End::Left, b"new", limit);
+    clone.pop(End::Right);
+    clone.remove_equal(ElementMatcher::new(b"word 500"), usize::MAX, End::Left, limit);
+    assert_eq!(copied(&clone), 3);
+    assert_eq!(contents(&list), words);
+}

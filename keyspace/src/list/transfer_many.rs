@@ -12,6 +12,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::events::Events;
+use crate::psync::{self, Executed, Repeat};
 use crate::timeout::timeout_ms;
 use crate::txn::Edit;
 
@@ -49,6 +50,7 @@ pub(super) const LMOVEM: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
         needs_level: NEW,
+        repeat: Repeat::By(repeat),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmovem(txn, args))),
@@ -73,6 +75,7 @@ pub(super) const BLMOVEM: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
         needs_level: NEW,
+        repeat: Repeat::By(repeat),
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -88,6 +91,29 @@ fn blmovem(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let request = MoveRequest::read(args, &args[6..])?;
     timeout_ms(args[5], txn.now_ms())?;
     Ok(request.attempt(txn)?.map_or(Reply::NullArray, Reply::Array))
+}
+
+/// A push and a pop of the elements that were moved, since older followers lack both commands. The push is first, so
+/// that a list that is also the destination never becomes empty and loses its TTL.
+fn repeat(executed: &Executed<'_>) -> Option<psync::Commands> {
+    let Reply::Array(moved) = executed.reply else { return Some(Vec::new()) };
+    let MoveRequest { source, destination, from, to, .. } =
+        MoveRequest::read(executed.args, &[]).ok()?;
+    let push_at = |end| if end == End::Left { b"LPUSH" } else { b"RPUSH" };
+    let pop_at = |end| if end == End::Left { b"LPOP" } else { b"RPOP" };
+    let mut push = psync::command(&[push_at(to), destination]);
+    push.extend(moved.iter().map(psync::text).collect::<Option<Vec<_>>>()?);
+    if to == End::Left {
+        push[2..].reverse();
+    }
+    let pop = psync::command(&[pop_at(from), source, moved.len().to_string().as_bytes()]);
+    if source != destination || from != to {
+        return Some(vec![push, pop]);
+    }
+    // At the same end the pop has to be first. An element at the other end keeps the list meanwhile.
+    let other = if from == End::Left { End::Right } else { End::Left };
+    let keep = psync::command(&[push_at(other), source, b""]);
+    Some(vec![keep, pop, push, psync::command(&[pop_at(other), source])])
 }
 
 /// What to move.

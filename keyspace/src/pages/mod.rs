@@ -8,6 +8,7 @@
 //! |---|---|---|
 //! | [`Paged`] | `Vec` | access by position; growth at the end |
 //! | [`Sequence`] | `VecDeque` | insertions and removals anywhere |
+//! | [`OrderedMap`] | `BTreeMap` | access by key, and ranges of keys |
 //! | [`Directory`] | `Vec<Box<[T]>>` | pages of any length, by number |
 //! | [`SharedBytes`] | `Box<[u8]>` | the elements of a page, since copying it clones each of them |
 //!
@@ -15,6 +16,7 @@
 
 mod bytes;
 mod directory;
+mod ordered;
 mod paged;
 mod sequence;
 
@@ -22,8 +24,9 @@ pub(crate) use triomphe::Arc as Shared;
 
 pub(crate) use self::bytes::SharedBytes;
 pub(crate) use self::directory::Directory;
+pub(crate) use self::ordered::OrderedMap;
 pub(crate) use self::paged::Paged;
-pub(crate) use self::sequence::Sequence;
+pub(crate) use self::sequence::{Items, Sequence};
 
 /// What a [`Shared`] allocates before its content.
 pub(crate) const COUNT_BYTES: usize = size_of::<usize>();

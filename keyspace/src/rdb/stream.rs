@@ -15,7 +15,7 @@ use crate::object::Data;
 use crate::stream::{
     Counters, Delivery, Group, Id, Idempotency, Log, Message, Progress, Stream, Times,
 };
-use crate::wire::{Fault, WireReader};
+use crate::wire::{Fault, WireReader, WireWriter};
 
 /// Redis' value for an unknown number, and for a time that never was.
 const UNKNOWN: u64 = u64::MAX;
@@ -25,11 +25,10 @@ pub(super) fn put(stream: &Stream, out: &mut Vec<u8>) {
     if !stream.is_extended() {
         return put_for_redis(stream, RdbTarget::default(), out);
     }
-    let mut bytes = Vec::new();
-    crate::wire::WireWriter::append_to(&mut bytes, |out| stream.encode(out));
     out.push(kind::STREAM_EXTENDED);
-    put_length(out, bytes.len() as u64);
-    out.extend_from_slice(&bytes);
+    // Encoded twice, so that it is not in memory twice.
+    put_length(out, WireWriter::count(|out| stream.encode(out)) as u64);
+    WireWriter::append_to(out, |out| stream.encode(out));
 }
 
 /// Appends the type and the stream as Redis reads them. That leaves out what producers have added, and gives released
@@ -69,17 +68,17 @@ fn put_group(group: &Group, has_counters: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(&delivery.at_ms.to_le_bytes());
         put_length(out, delivery.count);
     }
-    let released: Vec<Id> = group.released().collect();
+    let released = group.released().count();
     let has_nameless = group.consumers().next().is_some_and(|first| first.name().is_empty());
-    let adds_nameless = !released.is_empty() && !has_nameless;
+    let adds_nameless = released > 0 && !has_nameless;
     put_length(out, (group.consumers().len() + usize::from(adds_nameless)) as u64);
     if adds_nameless {
-        put_consumer(b"", 0, &mut released.iter().copied(), released.len(), out);
+        put_consumer(b"", 0, &mut group.released(), released, out);
     }
     for consumer in group.consumers() {
-        let released = if consumer.name().is_empty() { &released[..] } else { &[] };
-        let mut ids = consumer.pending().chain(released.iter().copied());
-        let len = consumer.len() + released.len();
+        let released = if consumer.name().is_empty() { released } else { 0 };
+        let mut ids = consumer.pending().chain(group.released().take(released));
+        let len = consumer.len() + released;
         put_consumer(consumer.name(), consumer.times().seen_ms, &mut ids, len, out);
     }
 }

@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use resp::Reply;
 
-use super::Stream;
 use super::id::{self, Id, NewId};
 use super::idempotency::{DURATION_SECONDS_MAX, Message, PRODUCER_MESSAGES_MAX};
 use super::node::{Field, NodeLimits};
 use super::references::{REFERENCES, References};
 use super::trim::{LIMIT, OPERATOR, Options, STRATEGY, Trim, spend_on_trim};
+use super::{Stream, Unreported, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
@@ -216,6 +216,7 @@ fn xadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let add = |stream: &mut Edit<'_, Stream>| {
         if let Some(known) = addition.find(stream) {
             stream.unchanged();
+            stream.unreported = Unreported::Duplicate;
             return Ok(known);
         }
         let added = addition.apply(stream);
@@ -238,25 +239,13 @@ fn xadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(id.reply())
 }
 
-/// XADD with the id that was chosen, and an exact trim: nodes have other sizes elsewhere.
 fn repeat_xadd(executed: &Executed<'_>) -> Option<psync::Commands> {
     if executed.reply.is_null() {
         return Some(Vec::new());
     }
     let (mut options, mut rest) = (AddOptions::default(), &executed.args[2..]);
     while options.read(&mut rest).ok()? {}
-    if options.references.is_some() || options.message.is_some() {
-        return None;
-    }
-    let (_, fields) = rest.split_first()?;
-    let (key, id) = (executed.args[1], psync::text(executed.reply)?);
-    let mut add = psync::command(&[b"XADD", key, &id]);
-    add.extend(fields.iter().map(|field| field.to_vec()));
-    let mut commands = vec![add];
-    if rest.len() < executed.args.len() - 2 {
-        commands.extend(super::trim::to_same_length(executed)?);
-    }
-    Some(commands)
+    repeat::add(executed, rest.get(1..)?, options.trim.is_given())
 }
 
 fn node_limits(limits: Limits) -> NodeLimits {
@@ -289,6 +278,7 @@ impl Addition<'_> {
             return Err(TOO_LARGE);
         }
         log.append(id, self.fields, self.limits);
+        stream.unreported = Unreported::Nothing;
         if let Some(message) = &self.message {
             stream.idempotency.get_or_insert_default().add(message, id, self.now_ms);
         }
@@ -329,6 +319,7 @@ pub(super) const XSETID: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xsetid"))
         }),
+        repeat: Repeat::After(repeat::set_id),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xsetid(txn, args))),
@@ -408,6 +399,7 @@ pub(super) const XCFGSET: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Updates),
         needs_level: level::NEW,
+        repeat: Repeat::NOTHING,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xcfgset(txn, args))),

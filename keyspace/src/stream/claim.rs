@@ -11,7 +11,7 @@ use super::cost::{self, Reading};
 use super::group::{ConsumerNumber, Delivery, Group as ConsumerGroup};
 use super::id::{self, Id};
 use super::log::Log;
-use super::{Stream, no_key_or_group, range};
+use super::{Stream, no_key_or_group, range, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::{Budget, BudgetExceeded};
@@ -20,6 +20,7 @@ use crate::command::{
     Spec,
 };
 use crate::events::Events;
+use crate::psync::Repeat;
 
 const GROUP: Arg = Arg::new("group", ArgKind::String);
 const CONSUMER: Arg = Arg::new("consumer", ArgKind::String);
@@ -53,6 +54,7 @@ pub(super) const XCLAIM: Command = Command {
         events: Events::always(|notifier, reply| notifier.notify_consumers(reply)),
         misses: Misses::First,
         tips: &["nondeterministic_output"],
+        repeat: Repeat::After(repeat::claim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xclaim(txn, args))),
@@ -283,6 +285,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         events: Events::always(|notifier, reply| notifier.notify_consumers(reply)),
         misses: Misses::First,
         tips: &["nondeterministic_output"],
+        repeat: Repeat::After(repeat::auto_claim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xautoclaim(txn, args))),

@@ -3,15 +3,13 @@
 //!
 //! It takes as much memory as the pending entries themselves, so a group has it only after a client needed it.
 
-use std::collections::BTreeSet;
-
 use super::group::Pending;
 use super::id::Id;
-use super::tree_bytes;
+use crate::pages::OrderedMap;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ClaimOrder(BTreeSet<Place>);
+pub(super) struct ClaimOrder(OrderedMap<Place, ()>);
 
 /// The place of an entry. The order of the fields matters: places are compared by them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,27 +28,33 @@ impl Place {
 
 impl ClaimOrder {
     pub(super) fn of<'p>(pending: impl Iterator<Item = (Id, &'p Pending)>) -> ClaimOrder {
-        ClaimOrder(pending.map(|(id, pending)| Place::of(id, pending)).collect())
+        let mut places: Vec<Place> = pending.map(|(id, pending)| Place::of(id, pending)).collect();
+        // In ascending order they fill the map's leaves.
+        places.sort_unstable();
+        let mut order = ClaimOrder::default();
+        for place in places {
+            order.0.insert(place, ());
+        }
+        order
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        tree_bytes::<Place, ()>(self.0.len())
+        self.0.heap_bytes()
     }
 
     /// The ids of all entries, in order.
     pub(super) fn ids(&self) -> impl Iterator<Item = Id> {
-        self.0.iter().map(|place| place.id)
+        self.0.iter().map(|(place, ())| place.id)
     }
 
     /// The ids of the released entries, in order.
     pub(super) fn released(&self) -> impl Iterator<Item = Id> {
-        self.0.iter().take_while(|place| !place.has_consumer).map(|place| place.id)
+        self.0.iter().take_while(|(place, ())| !place.has_consumer).map(|(place, ())| place.id)
     }
 
     /// The place of the next entry to release.
     pub(super) fn next_release(&self) -> u64 {
-        let first_with_consumer = Place { has_consumer: true, at: 0, id: Id::MIN };
-        self.0.range(..first_with_consumer).next_back().map_or(0, |last| last.at + 1)
+        self.0.last_of(|place| !place.has_consumer).map_or(0, |(last, ())| last.at + 1)
     }
 
     /// Notes how a pending entry was before, and how it is now.
@@ -59,7 +63,7 @@ impl ClaimOrder {
             self.0.remove(&Place::of(id, before));
         }
         if let Some(now) = now {
-            self.0.insert(Place::of(id, now));
+            self.0.insert(Place::of(id, now), ());
         }
     }
 }

@@ -7,8 +7,6 @@
 //! State that commands since Redis 8.6 make has an extended form, which older versions cannot read. Streams without
 //! such state keep the old one.
 
-use std::collections::BTreeMap;
-
 use super::group::ConsumerNumber;
 use super::idempotency::Idempotency;
 use super::{Counters, Delivery, Group, Id, Log, Progress, Stream, Times};
@@ -75,18 +73,17 @@ fn encode_group(group: &Group, out: &mut WireWriter<'_>) {
     put_id(out, last_id);
     put_option(out, entries_read);
     put_varint(out, group.consumers().len() as u64);
-    let mut indexes = BTreeMap::new();
-    for (index, consumer) in group.consumers().enumerate() {
-        indexes.insert(consumer.name(), index as u64);
+    for consumer in group.consumers() {
         put_string(out, consumer.name());
         put_varint(out, consumer.times().seen_ms);
         put_option(out, consumer.times().active_ms);
     }
     put_varint(out, (group.len() - group.released().count()) as u64);
+    let index_of = group.consumer_indexes();
     for (id, pending) in group.pending_from(Id::MIN) {
         let Some(consumer) = pending.consumer else { continue };
         put_id(out, id);
-        put_varint(out, indexes[group.consumer(consumer).name()]);
+        put_varint(out, index_of(consumer).into());
         put_varint(out, pending.delivery.at_ms);
         put_varint(out, pending.delivery.count);
     }

@@ -6,7 +6,7 @@ use resp::Reply;
 use super::id::Id;
 use super::id_list::{self, IDS};
 use super::references::{Deletion, REFERENCES, References};
-use super::{Stream, cost};
+use super::{Stream, cost, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::{
@@ -76,6 +76,10 @@ pub(super) const XDELEX: Command = Command {
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::change(Class::Stream, |_| "xdel"),
         needs_level: level::NEW,
+        repeat: Repeat::After(|executed| {
+            let Options { ids, references } = Options::read(&executed.args[2..]).ok()?;
+            repeat::delete(executed, None, ids, references)
+        }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xdelex(txn, args))),
@@ -106,6 +110,10 @@ pub(super) const XACKDEL: Command = Command {
         events: Events::change(Class::Stream, |_| "xdel"),
         misses: Misses::First,
         needs_level: level::NEW,
+        repeat: Repeat::After(|executed| {
+            let Options { ids, references } = Options::read(&executed.args[3..]).ok()?;
+            repeat::delete(executed, Some(executed.args[2]), ids, references)
+        }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xackdel(txn, args))),

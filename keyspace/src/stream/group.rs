@@ -2,43 +2,38 @@
 //!
 //! Invariants: a group's pending entries are the union of those of its consumers, and each belongs
 //! to one consumer; groups and consumers are sorted by name.
-//!
-//! Groups and consumers are few and seldom created, so they are stored in sorted vectors, which
-//! waste less memory than trees.
 
 use std::borrow::Cow;
 
 use super::claim_order::ClaimOrder;
 use super::id::Id;
 use super::log::Log;
-use super::pending::IdMap;
 use crate::command::{Level, level};
+use crate::pages::{COUNT_BYTES, OrderedMap, Sequence, Shared, SharedBytes};
 use crate::wire::Fault;
 
 /// The groups of a stream.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Groups {
-    sorted: Vec<Group>,
-    /// Heap bytes of the groups.
+    by_name: OrderedMap<SharedBytes, Shared<Group>>,
+    /// Heap bytes of the groups and their names.
     bytes: usize,
 }
 
 /// A consumer group.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
-    /// Its name, set when it is inserted into [`Groups`].
-    name: Box<[u8]>,
     pub(super) progress: Progress,
-    pending: IdMap<Pending>,
+    pending: OrderedMap<Id, Pending>,
     /// The pending entries as readers claim them; `None` before one has done so, or an entry was released.
     claim_order: Option<ClaimOrder>,
-    /// The consumers' numbers, sorted by name.
-    sorted: Vec<ConsumerNumber>,
+    /// The consumers' numbers by their names, whose bytes they share with the consumers.
+    numbers: OrderedMap<SharedBytes, ConsumerNumber>,
     /// The consumers by their numbers.
-    consumers: Vec<Option<Consumer>>,
+    consumers: Sequence<Option<Shared<Consumer>>>,
     /// Numbers of deleted consumers, for reuse. They may differ between replicas, so nothing
     /// visible may depend on them.
-    free: Vec<ConsumerNumber>,
+    free: Sequence<ConsumerNumber>,
     /// Heap bytes of the consumers.
     consumer_bytes: usize,
 }
@@ -109,9 +104,9 @@ impl ConsumerNumber {
 /// A consumer.
 #[derive(Clone, Debug)]
 pub(crate) struct Consumer {
-    name: Box<[u8]>,
+    name: SharedBytes,
     pub(super) times: Times,
-    pending: IdMap<()>,
+    pending: OrderedMap<Id, ()>,
 }
 
 /// When a consumer was last seen and active, in Unix milliseconds.
@@ -141,75 +136,77 @@ impl Consumer {
 
     /// The ids of its pending entries.
     pub(crate) fn pending(&self) -> impl Iterator<Item = Id> {
-        self.pending.iter_from(Id::MIN).map(|(id, ())| id)
+        self.pending.iter().map(|(id, ())| *id)
     }
 
     fn heap_bytes(&self) -> usize {
-        self.name.len() + self.pending.heap_bytes()
-    }
-}
-
-/// Reserves space for one more element and little else, since there may never be others.
-fn make_room<T>(all: &mut Vec<T>) {
-    if all.len() == all.capacity() {
-        all.reserve_exact(all.len() / 8 + 1);
+        COUNT_BYTES + size_of::<Consumer>() + self.name.heap_bytes() + self.pending.heap_bytes()
     }
 }
 
 impl Groups {
     /// Number of groups.
     pub(crate) fn len(&self) -> usize {
-        self.sorted.len()
+        self.by_name.len()
     }
 
     /// The groups with their names, sorted by name.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
-        self.sorted.iter().map(|group| (&*group.name, group))
+        self.by_name.iter().map(|(name, group)| (&**name, &**group))
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<&Group> {
-        self.find(name).ok().map(|at| &self.sorted[at])
+        self.by_name.get(name).map(|group| &**group)
     }
 
     /// Adds a group. Returns `false` if there is one with this name.
-    pub(crate) fn insert(&mut self, name: &[u8], mut group: Group) -> bool {
-        let Err(at) = self.find(name) else { return false };
-        group.name = name.into();
-        self.bytes += group.heap_bytes();
-        make_room(&mut self.sorted);
-        self.sorted.insert(at, group);
+    pub(crate) fn insert(&mut self, name: &[u8], group: Group) -> bool {
+        if self.get(name).is_some() {
+            return false;
+        }
+        let name = SharedBytes::from(name);
+        self.bytes += name.heap_bytes() + group.heap_bytes();
+        self.by_name.insert(name, Shared::new(group));
         true
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) -> bool {
-        let Ok(at) = self.find(name) else { return false };
-        self.bytes -= self.sorted.remove(at).heap_bytes();
+        let Some(group) = self.by_name.remove(name) else { return false };
+        self.bytes -= SharedBytes::from(name).heap_bytes() + group.heap_bytes();
         true
     }
 
     /// Changes a group, if it exists.
     pub(super) fn edit<R>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group) -> R) -> Option<R> {
-        let at = self.find(name).ok()?;
-        let group = &mut self.sorted[at];
+        let group = self.by_name.get_mut(name)?;
         let before = group.heap_bytes();
-        let result = edit(group);
+        let result = edit(Shared::make_mut(group));
         self.bytes = self.bytes + group.heap_bytes() - before;
         Some(result)
     }
 
-    /// Changes every group.
-    pub(super) fn edit_all(&mut self, edit: impl Fn(&mut Group)) {
-        self.sorted.iter_mut().for_each(edit);
-        self.bytes = self.sorted.iter().map(Group::heap_bytes).sum();
+    /// Removes entries, whose ids are ascending, from the pending ones of every group. Returns those that any group
+    /// had. A group takes no longer than it has pending entries, however many ids there are.
+    pub(super) fn acknowledge(&mut self, ids: &[Id]) -> Vec<Id> {
+        let concerned =
+            self.by_name.iter().filter(|(_, group)| group.first_pending_of(ids).is_some());
+        let names: Vec<SharedBytes> = concerned.map(|(name, _)| name.clone()).collect();
+        let mut were_pending = vec![false; ids.len()];
+        for name in names {
+            self.edit(&name, |group| {
+                let mut at = 0;
+                while let Some(skipped) = group.first_pending_of(&ids[at..]) {
+                    at += skipped;
+                    were_pending[at] = group.acknowledge(ids[at]);
+                }
+            });
+        }
+        ids.iter().zip(were_pending).filter_map(|(id, was)| was.then_some(*id)).collect()
     }
 
     /// Bytes on the heap.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes + self.sorted.capacity() * size_of::<Group>()
-    }
-
-    fn find(&self, name: &[u8]) -> Result<usize, usize> {
-        self.sorted.binary_search_by(|group| (*group.name).cmp(name))
+        self.bytes + self.by_name.heap_bytes()
     }
 }
 
@@ -232,16 +229,28 @@ impl Group {
 
     /// The ids of the first and the last pending entry.
     pub(super) fn ends(&self) -> Option<(Id, Id)> {
-        self.pending.first().zip(self.pending.last())
+        Some((self.pending.first()?.0, self.pending.last()?.0))
     }
 
     pub(super) fn pending(&self, id: Id) -> Option<&Pending> {
-        self.pending.get(id)
+        self.pending.get(&id)
     }
 
     /// The pending entries from an id on.
     pub(super) fn pending_from(&self, start: Id) -> impl Iterator<Item = (Id, &Pending)> {
-        self.pending.iter_from(start)
+        self.pending.iter_after(move |id| *id < start).map(|(id, pending)| (*id, pending))
+    }
+
+    /// The index of the first of some ascending ids that is pending.
+    fn first_pending_of(&self, ids: &[Id]) -> Option<usize> {
+        let mut at = 0;
+        loop {
+            let (next, _) = self.pending_from(*ids.get(at)?).next()?;
+            if next == ids[at] {
+                return Some(at);
+            }
+            at += ids[at..].partition_point(|id| *id < next);
+        }
     }
 
     /// The same for a single consumer.
@@ -250,8 +259,8 @@ impl Group {
         consumer: &'g Consumer,
         start: Id,
     ) -> impl Iterator<Item = (Id, &'g Pending)> {
-        consumer.pending.iter_from(start).map(|(id, ())| {
-            (id, self.pending.get(id).expect("a consumer's pending entry is in its group"))
+        consumer.pending.iter_after(move |id| *id < start).map(|&(id, ())| {
+            (id, self.pending.get(&id).expect("a consumer's pending entry is in its group"))
         })
     }
 
@@ -270,7 +279,7 @@ impl Group {
     /// The pending entries as readers claim them, after [`Group::order_claims`].
     pub(super) fn claimable(&self) -> impl Iterator<Item = (Id, &Pending)> {
         let ids = self.claim_order.iter().flat_map(ClaimOrder::ids);
-        ids.map(|id| (id, self.pending.get(id).expect("the order has only pending entries")))
+        ids.map(|id| (id, self.pending.get(&id).expect("the order has only pending entries")))
     }
 
     /// The order in which readers claim the pending entries, also before [`Group::order_claims`].
@@ -286,15 +295,27 @@ impl Group {
 
     /// The consumers, sorted by name.
     pub(crate) fn consumers(&self) -> impl ExactSizeIterator<Item = &Consumer> {
-        self.sorted.iter().map(|number| self.consumer(*number))
+        self.numbers.iter().map(|(_, number)| self.consumer(*number))
+    }
+
+    /// A function that tells the index of a consumer in [`Group::consumers`].
+    pub(super) fn consumer_indexes(&self) -> impl Fn(ConsumerNumber) -> u32 {
+        let mut indexes = vec![0; self.consumers.len()];
+        for (index, (_, number)) in (0..).zip(self.numbers.iter()) {
+            indexes[number.index()] = index;
+        }
+        move |number| indexes[number.index()]
     }
 
     pub(super) fn number(&self, name: &[u8]) -> Option<ConsumerNumber> {
-        self.find(name).ok().map(|at| self.sorted[at])
+        self.numbers.get(name).copied()
     }
 
     pub(super) fn consumer(&self, number: ConsumerNumber) -> &Consumer {
-        self.consumers[number.index()].as_ref().expect("a consumer keeps its number")
+        self.consumers
+            .get(number.index())
+            .and_then(Option::as_deref)
+            .expect("a consumer keeps its number")
     }
 
     /// The number of entries that are not delivered yet, if it is known without counting them.
@@ -315,17 +336,14 @@ impl Group {
     }
 
     fn heap_bytes(&self) -> usize {
-        self.name.len()
+        COUNT_BYTES
+            + size_of::<Group>()
             + self.pending.heap_bytes()
             + self.claim_order.as_ref().map_or(0, ClaimOrder::heap_bytes)
-            + self.sorted.capacity() * size_of::<ConsumerNumber>()
-            + self.consumers.capacity() * size_of::<Option<Consumer>>()
-            + self.free.capacity() * size_of::<ConsumerNumber>()
+            + self.numbers.heap_bytes()
+            + self.consumers.heap_bytes()
+            + self.free.heap_bytes()
             + self.consumer_bytes
-    }
-
-    fn find(&self, name: &[u8]) -> Result<usize, usize> {
-        self.sorted.binary_search_by(|number| self.consumer(*number).name().cmp(name))
     }
 }
 
@@ -352,13 +370,13 @@ impl Group {
     /// Updates when a consumer was seen, and creates it if necessary. Returns its number.
     pub(super) fn touch_consumer(&mut self, name: &[u8], now_ms: u64) -> ConsumerNumber {
         let number = self.create(name, now_ms).unwrap_or_else(|number| number);
-        self.consumer_mut(number).times.seen_ms = now_ms;
+        self.edit_consumer(number, |consumer| consumer.times.seen_ms = now_ms);
         number
     }
 
     /// Notes that a consumer got entries.
     pub(super) fn mark_active(&mut self, consumer: ConsumerNumber, now_ms: u64) {
-        self.consumer_mut(consumer).times.active_ms = Some(now_ms);
+        self.edit_consumer(consumer, |consumer| consumer.times.active_ms = Some(now_ms));
     }
 
     /// Creates a consumer; `Err` with its number if there is one with this name.
@@ -371,31 +389,30 @@ impl Group {
     }
 
     fn add(&mut self, name: &[u8], times: Times) -> Result<ConsumerNumber, ConsumerNumber> {
-        let at = match self.find(name) {
-            Ok(at) => return Err(self.sorted[at]),
-            Err(at) => at,
+        if let Some(number) = self.number(name) {
+            return Err(number);
+        }
+        let number = match self.free.len().checked_sub(1) {
+            Some(last) => self.free.remove(last),
+            None => {
+                let index = u32::try_from(self.consumers.len());
+                self.consumers.push(None);
+                ConsumerNumber(index.expect("memory ends before four billion consumers"))
+            }
         };
-        let number = self.free.pop().unwrap_or_else(|| {
-            make_room(&mut self.consumers);
-            self.consumers.push(None);
-            let index = u32::try_from(self.consumers.len() - 1);
-            ConsumerNumber(index.expect("memory ends before four billion consumers"))
-        });
-        let consumer = Consumer { name: name.into(), times, pending: IdMap::default() };
+        let consumer = Consumer { name: name.into(), times, pending: OrderedMap::default() };
         self.consumer_bytes += consumer.heap_bytes();
-        self.consumers[number.index()] = Some(consumer);
-        make_room(&mut self.sorted);
-        self.sorted.insert(at, number);
+        self.numbers.insert(consumer.name.clone(), number);
+        *self.place_of(number) = Some(Shared::new(consumer));
         Ok(number)
     }
 
     /// Deletes a consumer with its pending entries. Returns how many there were.
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<usize> {
-        let number = self.sorted.remove(self.find(name).ok()?);
-        let consumer = self.consumers[number.index()].take();
-        let consumer = consumer.expect("a consumer keeps its number");
+        let number = self.numbers.remove(name)?;
+        let consumer = self.place_of(number).take().expect("a consumer keeps its number");
         self.consumer_bytes -= consumer.heap_bytes();
-        for (id, ()) in consumer.pending.iter_from(Id::MIN) {
+        for id in consumer.pending() {
             self.remove_pending(id);
         }
         self.free.push(number);
@@ -410,9 +427,9 @@ impl Group {
             return;
         }
         if let Some(before) = before {
-            self.edit_pending(before, |pending| pending.remove(id));
+            self.edit_consumer(before, |owner| owner.pending.remove(&id));
         }
-        self.edit_pending(consumer, |pending| pending.insert(id, ()));
+        self.edit_consumer(consumer, |owner| owner.pending.insert(id, ()));
     }
 
     /// Makes an entry pending without a consumer, as the last of those that were released.
@@ -421,13 +438,13 @@ impl Group {
         let released = Pending { delivery: Delivery { at_ms, count }, consumer: None };
         let before = self.set_pending(id, released);
         if let Some(before) = before.and_then(|pending| pending.consumer) {
-            self.edit_pending(before, |pending| pending.remove(id));
+            self.edit_consumer(before, |owner| owner.pending.remove(&id));
         }
     }
 
     /// Notes that a pending entry was delivered to its consumer again.
     pub(super) fn redeliver(&mut self, id: Id, now_ms: u64, level: Level) {
-        let Some(pending) = self.pending.get_mut(id).filter(|pending| pending.consumer.is_some())
+        let Some(pending) = self.pending.get_mut(&id).filter(|pending| pending.consumer.is_some())
         else {
             return;
         };
@@ -443,15 +460,15 @@ impl Group {
     pub(super) fn acknowledge(&mut self, id: Id) -> bool {
         let Some(pending) = self.remove_pending(id) else { return false };
         if let Some(consumer) = pending.consumer {
-            self.edit_pending(consumer, |pending| pending.remove(id));
+            self.edit_consumer(consumer, |owner| owner.pending.remove(&id));
         }
         true
     }
 
     /// Sorts the pending entries as readers claim them, and keeps them sorted from now on.
     pub(super) fn order_claims(&mut self) -> &mut ClaimOrder {
-        let pending = &self.pending;
-        self.claim_order.get_or_insert_with(|| ClaimOrder::of(pending.iter_from(Id::MIN)))
+        let pending = self.pending.iter().map(|(id, pending)| (*id, pending));
+        self.claim_order.get_or_insert_with(|| ClaimOrder::of(pending))
     }
 
     fn set_pending(&mut self, id: Id, pending: Pending) -> Option<Pending> {
@@ -463,49 +480,23 @@ impl Group {
     }
 
     fn remove_pending(&mut self, id: Id) -> Option<Pending> {
-        let before = self.pending.remove(id);
+        let before = self.pending.remove(&id);
         if let Some(order) = &mut self.claim_order {
             order.replace(id, before.as_ref(), None);
         }
         before
     }
 
-    fn consumer_mut(&mut self, number: ConsumerNumber) -> &mut Consumer {
-        self.consumers[number.index()].as_mut().expect("a consumer keeps its number")
+    fn place_of(&mut self, number: ConsumerNumber) -> &mut Option<Shared<Consumer>> {
+        self.consumers.get_mut(number.index()).expect("every number has a place")
     }
 
-    fn edit_pending<R>(&mut self, number: ConsumerNumber, edit: impl FnOnce(&mut IdMap<()>) -> R) {
-        let pending = &mut self.consumer_mut(number).pending;
-        let before = pending.heap_bytes();
-        edit(pending);
-        let after = pending.heap_bytes();
+    fn edit_consumer<R>(&mut self, number: ConsumerNumber, edit: impl FnOnce(&mut Consumer) -> R) {
+        let consumer = self.place_of(number).as_mut().expect("a consumer keeps its number");
+        let before = consumer.heap_bytes();
+        edit(Shared::make_mut(consumer));
+        let after = consumer.heap_bytes();
         self.consumer_bytes = self.consumer_bytes + after - before;
-    }
-}
-
-// Copies have no spare capacity, so their bytes are recomputed.
-
-impl Clone for Groups {
-    fn clone(&self) -> Groups {
-        let sorted = self.sorted.clone();
-        let bytes = sorted.iter().map(Group::heap_bytes).sum();
-        Groups { sorted, bytes }
-    }
-}
-
-impl Clone for Group {
-    fn clone(&self) -> Group {
-        let consumers = self.consumers.clone();
-        Group {
-            name: self.name.clone(),
-            progress: self.progress,
-            pending: self.pending.clone(),
-            claim_order: self.claim_order.clone(),
-            sorted: self.sorted.clone(),
-            consumer_bytes: consumers.iter().flatten().map(Consumer::heap_bytes).sum(),
-            consumers,
-            free: self.free.clone(),
-        }
     }
 }
 
@@ -527,7 +518,7 @@ impl Group {
         consumer: ConsumerNumber,
         delivery: Delivery,
     ) -> Result<(), Fault> {
-        if self.pending.get(id).is_some() {
+        if self.pending.get(&id).is_some() {
             return Err("a group with a duplicate pending entry");
         }
         self.assign(id, consumer, delivery);
@@ -536,7 +527,7 @@ impl Group {
 
     /// Adds a pending entry that was released after the others; it must be new.
     pub(crate) fn push_released(&mut self, id: Id, count: u64) -> Result<(), Fault> {
-        if self.pending.get(id).is_some() {
+        if self.pending.get(&id).is_some() {
             return Err("a group with a duplicate pending entry");
         }
         self.release(id, count);
@@ -698,10 +689,10 @@ mod tests {
                 assert_eq!(consumer.len(), expected.len());
             }
             self.check_claim_order(group);
-            let consumers = group.consumers.iter().flatten();
+            let consumers = group.consumers();
             let bytes: usize = consumers.map(Consumer::heap_bytes).sum();
             assert_eq!(group.consumer_bytes, bytes);
-            let bytes: usize = groups.sorted.iter().map(Group::heap_bytes).sum();
+            let bytes: usize = groups.iter().map(|(_, group)| group.heap_bytes()).sum();
             assert_eq!(groups.bytes, bytes);
         }
 
@@ -731,6 +722,8 @@ mod tests {
                 prop_assert!(!stream.groups.insert(name, Group::new(Progress::default())));
             }
             for (now_ms, step) in steps.iter().enumerate() {
+                // Every other step finds all parts shared.
+                let _clone = (now_ms % 2 == 0).then(|| stream.clone());
                 model.step(&mut stream, step, now_ms as u64);
                 model.check(&stream.groups);
             }

@@ -7,13 +7,14 @@ use resp::Reply;
 use super::group::{Group as ConsumerGroup, Progress};
 use super::id::{self, Id};
 use super::log::Log;
-use super::{Stream, bad_subcommand, no_group};
+use super::{Stream, bad_subcommand, no_group, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, integer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Level, Run, Spec, level,
 };
 use crate::events::Events;
+use crate::psync::Repeat;
 
 pub(super) const XGROUP: Command = Command {
     spec: Spec {
@@ -59,6 +60,7 @@ const CREATE: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xgroup-create"));
         }),
+        repeat: Repeat::After(repeat::create_group),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(create(txn, args))),
@@ -172,6 +174,7 @@ const SETID: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xgroup-setid"));
         }),
+        repeat: Repeat::After(repeat::move_group),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(setid(txn, args))),
@@ -215,6 +218,7 @@ const DESTROY: Command = Command {
         events: Events::changed(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xgroup-destroy"));
         }),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(destroy(txn, args))),
@@ -246,6 +250,7 @@ const CREATECONSUMER: Command = Command {
         args: &[Arg::key("key"), GROUP, CONSUMER],
         access: AccessRule::All(KeyAccess::Inserts),
         events: Events::always(|notifier, reply| notifier.notify_consumers(reply)),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| {
@@ -273,6 +278,7 @@ const DELCONSUMER: Command = Command {
                 (now.consumers < key.before.consumers).then_some("xgroup-delconsumer")
             });
         }),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| {

@@ -8,13 +8,11 @@
 //!
 //! Leaves out: expiry in the background. Old messages go with the next XADD.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
 use ring::digest::{Context, SHA256};
 
 use super::codec::{id, put_id};
 use super::id::Id;
-use super::tree_bytes;
+use crate::pages::{COUNT_BYTES, OrderedMap, Sequence, Shared};
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The limits of XCFGSET, and its defaults, as in Redis.
@@ -74,9 +72,9 @@ pub(crate) struct Idempotency {
     /// Messages that were ever added, and that were not added again.
     added: u64,
     duplicates: u64,
-    producers: BTreeMap<Digest, Producer>,
+    producers: OrderedMap<Digest, Shared<Producer>>,
     /// The producers by the time of their last message.
-    by_last_message: BTreeSet<(u64, Digest)>,
+    by_last_message: OrderedMap<(u64, Digest), ()>,
     /// Messages of all producers.
     messages: usize,
     /// Heap bytes of the producers.
@@ -86,19 +84,18 @@ pub(crate) struct Idempotency {
 /// The messages of a producer.
 #[derive(Clone, Debug, Default)]
 struct Producer {
-    entries: BTreeMap<Digest, Id>,
+    entries: OrderedMap<Digest, Id>,
     /// The same messages, each with its Unix time in milliseconds.
-    by_time: VecDeque<(u64, Digest)>,
+    by_time: Sequence<(u64, Digest)>,
 }
 
 impl Producer {
     fn heap_bytes(&self) -> usize {
-        tree_bytes::<Digest, Id>(self.entries.len())
-            + self.by_time.len() * size_of::<(u64, Digest)>()
+        COUNT_BYTES + size_of::<Producer>() + self.entries.heap_bytes() + self.by_time.heap_bytes()
     }
 
     fn last_ms(&self) -> Option<u64> {
-        self.by_time.back().map(|(at_ms, _)| *at_ms)
+        self.by_time.iter().next_back().map(|(at_ms, _)| *at_ms)
     }
 }
 
@@ -131,8 +128,8 @@ impl Idempotency {
     pub(super) fn heap_bytes(&self) -> usize {
         size_of::<Idempotency>()
             + self.producer_bytes
-            + tree_bytes::<Digest, Producer>(self.producers.len())
-            + tree_bytes::<(u64, Digest), ()>(self.producers.len())
+            + self.producers.heap_bytes()
+            + self.by_last_message.heap_bytes()
     }
 }
 
@@ -159,13 +156,13 @@ impl Idempotency {
             // The clock may be behind that of the shard from which the stream has come.
             let at_ms = producer.last_ms().unwrap_or(0).max(now_ms);
             producer.entries.insert(message.message, entry);
-            producer.by_time.push_back((at_ms, message.message));
+            producer.by_time.push((at_ms, message.message));
             producer.drop_first_while(|producer, _| producer.by_time.len() > messages_max);
         });
         while self.messages > MESSAGES_MAX
-            && let Some((_, longest_silent)) = self.by_last_message.first().copied()
+            && let Some(((_, longest_silent), ())) = self.by_last_message.first().copied()
         {
-            self.edit(longest_silent, |producer| *producer = Producer::default());
+            self.take(longest_silent);
         }
     }
 
@@ -174,44 +171,49 @@ impl Idempotency {
         let duration_ms = u64::from(self.settings.duration_seconds) * 1000;
         let is_over = |at_ms: u64| now_ms.saturating_sub(at_ms) >= duration_ms;
         if let Some(message) = message
-            && self.producers.contains_key(&message.producer)
+            && self.producers.get(&message.producer).is_some()
         {
             self.edit(message.producer, |producer| {
                 producer.drop_first_while(|_, at_ms| is_over(at_ms));
             });
         }
-        while let Some((at_ms, producer)) = self.by_last_message.first().copied()
+        while let Some(((at_ms, producer), ())) = self.by_last_message.first().copied()
             && is_over(at_ms)
         {
-            self.edit(producer, |producer| *producer = Producer::default());
+            self.take(producer);
         }
     }
 
     /// Changes a producer, and deletes it if it has no messages then.
     fn edit(&mut self, name: Digest, edit: impl FnOnce(&mut Producer)) {
-        let mut producer = self.producers.remove(&name).unwrap_or_default();
+        let mut producer = self.take(name).unwrap_or_default();
+        edit(Shared::make_mut(&mut producer));
         if let Some(last_ms) = producer.last_ms() {
-            self.by_last_message.remove(&(last_ms, name));
-        }
-        self.messages -= producer.by_time.len();
-        self.producer_bytes -= producer.heap_bytes();
-        edit(&mut producer);
-        self.messages += producer.by_time.len();
-        self.producer_bytes += producer.heap_bytes();
-        if let Some(last_ms) = producer.last_ms() {
-            self.by_last_message.insert((last_ms, name));
+            self.messages += producer.by_time.len();
+            self.producer_bytes += producer.heap_bytes();
+            self.by_last_message.insert((last_ms, name), ());
             self.producers.insert(name, producer);
         }
+    }
+
+    /// Removes a producer.
+    fn take(&mut self, name: Digest) -> Option<Shared<Producer>> {
+        let producer = self.producers.remove(&name)?;
+        let last_ms = producer.last_ms().expect("no producer is without messages");
+        self.by_last_message.remove(&(last_ms, name));
+        self.messages -= producer.by_time.len();
+        self.producer_bytes -= producer.heap_bytes();
+        Some(producer)
     }
 }
 
 impl Producer {
     /// Forgets the oldest messages while `is_old` returns `true` for their times.
     fn drop_first_while(&mut self, is_old: impl Fn(&Producer, u64) -> bool) {
-        while let Some((at_ms, message)) = self.by_time.front().copied()
+        while let Some((at_ms, message)) = self.by_time.get(0).copied()
             && is_old(self, at_ms)
         {
-            self.by_time.pop_front();
+            self.by_time.remove(0);
             self.entries.remove(&message);
         }
     }
@@ -223,8 +225,8 @@ impl Default for Idempotency {
             settings: DEFAULT_SETTINGS,
             added: 0,
             duplicates: 0,
-            producers: BTreeMap::new(),
-            by_last_message: BTreeSet::new(),
+            producers: OrderedMap::default(),
+            by_last_message: OrderedMap::default(),
             messages: 0,
             producer_bytes: 0,
         }
@@ -270,13 +272,13 @@ impl Idempotency {
             put_varint(out, number);
         }
         put_varint(out, self.producers.len() as u64);
-        for (name, producer) in &self.producers {
+        for (name, producer) in self.producers.iter() {
             out.extend_from_slice(&name.to_le_bytes());
             put_varint(out, producer.by_time.len() as u64);
-            for (at_ms, message) in &producer.by_time {
+            for (at_ms, message) in producer.by_time.iter() {
                 put_varint(out, *at_ms);
                 out.extend_from_slice(&message.to_le_bytes());
-                put_id(out, producer.entries[message]);
+                put_id(out, *producer.entries.get(message).expect("both have the same messages"));
             }
         }
     }
@@ -296,7 +298,7 @@ impl Idempotency {
             if len == 0 || len > settings.producer_messages_max as usize {
                 return Err("a producer with an impossible number of messages");
             }
-            if decoded.producers.contains_key(&name) || decoded.messages + len > MESSAGES_MAX {
+            if decoded.producers.get(&name).is_some() || decoded.messages + len > MESSAGES_MAX {
                 return Err("a stream with too many producers, or one of them twice");
             }
             decoded.edit(name, |new| *new = producer);
@@ -316,7 +318,7 @@ impl Producer {
             if producer.entries.insert(message, id(reader)?).is_some() {
                 return Err("a producer with the same message twice");
             }
-            producer.by_time.push_back((at_ms, message));
+            producer.by_time.push((at_ms, message));
         }
         Ok(producer)
     }
@@ -386,9 +388,9 @@ mod tests {
                     crate::wire::WireWriter::append_to(&mut again, |out| known.encode(out));
                     prop_assert_eq!(bytes, again);
                 }
-                let producers = known.producers.values();
-                let messages: usize = producers.clone().map(|one| one.by_time.len()).sum();
-                let bytes: usize = producers.map(Producer::heap_bytes).sum();
+                let producers = || known.producers.iter().map(|(_, producer)| &**producer);
+                let messages: usize = producers().map(|one| one.by_time.len()).sum();
+                let bytes: usize = producers().map(Producer::heap_bytes).sum();
                 prop_assert_eq!((known.messages, known.producer_bytes), (messages, bytes));
                 prop_assert_eq!(known.by_last_message.len(), known.producers.len());
             }

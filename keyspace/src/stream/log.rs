@@ -4,23 +4,22 @@
 //! id is at most that of its first entry; `len` is the number of live entries, `first_id` the id of
 //! the first one (0-0 if there is none), and `last_id` is at least the id of the last one.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use super::cost::NODE_ELEMENTS_FREE;
 use super::id::Id;
 use super::node::{Entry, Field, Node, NodeLimits};
-use super::tree_bytes;
 use crate::listpack::Listpack;
+use crate::pages::{COUNT_BYTES, OrderedMap, Shared};
 use crate::wire::Fault;
 
 /// Passing a node without live entries takes about as long as passing so many elements.
 const DEAD_NODE_ELEMENTS: usize = 8;
 
 /// Entries and counters.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
-    nodes: BTreeMap<Id, Node>,
+    nodes: OrderedMap<Id, Shared<Node>>,
     len: u64,
     first_id: Id,
     counters: Counters,
@@ -32,7 +31,7 @@ pub(crate) struct Log {
     /// The same for a node with [`Node::rewriting_steps`].
     has_had_padded_node: bool,
     /// The nodes without live entries. Only RESTORE makes such nodes.
-    dead_nodes: BTreeSet<Id>,
+    dead_nodes: OrderedMap<Id, ()>,
 }
 
 /// Data about all entries ever added, including deleted ones.
@@ -106,22 +105,23 @@ impl Log {
 
     /// The nodes with their ids.
     pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = (Id, &Node)> {
-        self.nodes.iter().map(|(first, node)| (*first, node))
+        self.nodes.iter().map(|(first, node)| (*first, &**node))
     }
 
     /// Bytes on the heap.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.node_bytes + tree_bytes::<Id, Node>(self.nodes.len())
+        let shared_bytes = self.nodes.len() * (COUNT_BYTES + size_of::<Node>());
+        self.node_bytes + shared_bytes + self.nodes.heap_bytes() + self.dead_nodes.heap_bytes()
     }
 
     /// The entries within a range of ids.
     pub(super) fn range(&self, ids: RangeInclusive<Id>) -> impl Iterator<Item = Entry<'_>> {
         let (start, end) = ids.into_inner();
         // The last node that starts before the range may extend into it.
-        let before = self.nodes.range(..=start).next_back();
-        let from = before.map_or(start, |(first, _)| *first);
-        let nodes = self.nodes.range(from..).take_while(move |(first, _)| **first <= end);
-        let nodes = nodes.filter(|(first, _)| !self.dead_nodes.contains(first));
+        let from = self.node_around(start).map_or(start, |(first, _)| *first);
+        let nodes = self.nodes.iter_after(move |first| *first < from);
+        let nodes = nodes.take_while(move |(first, _)| *first <= end);
+        let nodes = nodes.filter(|(first, _)| self.dead_nodes.get(first).is_none());
         let entries = nodes.flat_map(|(first, node)| node.entries(*first));
         let entries = entries.take_while(move |entry| entry.id <= end);
         entries.filter(move |entry| entry.id >= start && !entry.is_deleted)
@@ -130,8 +130,9 @@ impl Log {
     /// The entries within a range of ids, in descending order.
     pub(super) fn range_back(&self, ids: RangeInclusive<Id>) -> impl Iterator<Item = Entry<'_>> {
         let (start, end) = ids.into_inner();
-        let nodes = self.nodes.range(..=end).rev();
-        let nodes = nodes.filter(|(first, _)| !self.dead_nodes.contains(first));
+        let previous = |(next, _): &&(Id, _)| self.nodes.last_of(|first| first < next);
+        let nodes = std::iter::successors(self.node_around(end), previous);
+        let nodes = nodes.filter(|(first, _)| self.dead_nodes.get(first).is_none());
         let entries = nodes.flat_map(|(first, node)| node.entries_back(*first));
         let entries = entries.filter(move |entry| entry.id <= end && !entry.is_deleted);
         entries.take_while(move |entry| entry.id >= start)
@@ -144,14 +145,14 @@ impl Log {
 
     /// The elements of the node in which a search for an id begins, and the like for the dead nodes that it may pass.
     pub(super) fn elements_around(&self, id: Id) -> usize {
-        let node = self.nodes.range(..=id).next_back().or_else(|| self.nodes.first_key_value());
+        let node = self.node_around(id).or_else(|| self.nodes.first());
         node.map_or(0, |(_, node)| node.elements()) + DEAD_NODE_ELEMENTS * self.dead_nodes.len()
     }
 
     /// What is charged for deleting any number of entries one by one.
     pub(super) fn rewriting_steps(&self) -> u64 {
         if self.has_had_padded_node {
-            self.nodes.values().map(Node::rewriting_steps).sum()
+            self.nodes().map(|(_, node)| node.rewriting_steps()).sum()
         } else {
             0
         }
@@ -165,6 +166,11 @@ impl Log {
     /// The id of the last live entry.
     pub(super) fn last_live_id(&self) -> Option<Id> {
         self.range_back(Id::MIN..=Id::MAX).next().map(|entry| entry.id)
+    }
+
+    /// The last node that starts at or before an id.
+    fn node_around(&self, id: Id) -> Option<&(Id, Shared<Node>)> {
+        self.nodes.last_of(|first| *first <= id)
     }
 }
 
@@ -206,18 +212,14 @@ impl Log {
         assert!(id > self.counters.last_id, "a new id is greater than the last");
         self.drop_deleted_from(id);
         let mut has_room = false;
-        if let Some(mut last) = self.nodes.last_entry() {
-            let first = *last.key();
-            let distance = id.distance(first);
-            let node = last.get_mut();
+        if let Some((first, node)) = self.nodes.last_mut() {
             let before = node.heap_bytes();
             has_room = node.has_room(fields, limits);
-            match has_room {
-                true => node.push(distance, fields),
-                false => node.shrink_to_fit(),
-            }
             if has_room {
-                self.dead_nodes.remove(&first);
+                Shared::make_mut(node).push(id.distance(*first), fields);
+                self.dead_nodes.remove(first);
+            } else if let Some(node) = Shared::get_mut(node) {
+                node.shrink_to_fit();
             }
             // The elements of a very large node have to be counted.
             self.has_had_costly_node =
@@ -228,7 +230,7 @@ impl Log {
             let node = Node::new(fields);
             self.has_had_costly_node |= !node.is_plain();
             self.node_bytes += node.heap_bytes();
-            self.nodes.insert(id, node);
+            self.nodes.insert(id, Shared::new(node));
         }
         self.counters.entries_added = self.counters.entries_added.wrapping_add(1);
         self.counters.last_id = id;
@@ -240,14 +242,17 @@ impl Log {
 
     /// Deletes an entry (XDEL). Returns whether it was there.
     pub(super) fn delete(&mut self, id: Id) -> bool {
-        let Some((first, node)) = self.nodes.range_mut(..=id).next_back() else { return false };
-        let (first, before) = (*first, node.heap_bytes());
-        if !node.delete(first, id) {
-            return false;
-        }
-        self.node_bytes = self.node_bytes + node.heap_bytes() - before;
-        if node.counts().0 == 0 {
+        let Some((first, node)) = self.node_around(id) else { return false };
+        let first = *first;
+        if node.counts().0 > 1 {
+            if !self.edit_node(first, |node| node.delete(first, id)) {
+                return false;
+            }
+        } else if self.get(id).is_some() {
+            // A single entry may be huge, so its node is not copied first.
             self.remove_node(first);
+        } else {
+            return false;
         }
         self.len -= 1;
         self.counters.max_deleted_id = self.counters.max_deleted_id.max(id);
@@ -260,30 +265,29 @@ impl Log {
     /// Deletes the oldest entries. Returns how many.
     pub(super) fn trim(&mut self, trim: Trim) -> u64 {
         let mut trimmed = 0;
-        while let Some(mut node) = self.nodes.first_entry() {
-            let (first, (live, _)) = (*node.key(), node.get().counts());
+        while let Some((first, node)) = self.nodes.first() {
+            let (first, (live, _)) = (*first, node.counts());
             if matches!(trim.strategy, Strategy::MaxLen(len_max) if self.len <= len_max)
                 || trim.limit > 0 && trimmed + live > trim.limit
             {
                 break;
             }
-            if trim.strategy.takes_whole(self.len, first, node.get()) {
+            if trim.strategy.takes_whole(self.len, first, node) {
                 self.remove_node(first);
                 self.len -= live;
                 trimmed += live;
                 continue;
             }
             if !trim.is_approximate {
-                let before = node.get().heap_bytes();
                 let mut len = self.len;
-                let deleted = node.get_mut().delete_while(first, |id| match trim.strategy {
+                let is_old = |id| match trim.strategy {
                     Strategy::MinId(min_id) => id < min_id,
                     Strategy::MaxLen(len_max) => {
                         len -= 1;
                         len >= len_max
                     }
-                });
-                self.node_bytes = self.node_bytes + node.get().heap_bytes() - before;
+                };
+                let deleted = self.edit_node(first, |node| node.delete_while(first, is_old));
                 self.len -= deleted;
                 trimmed += deleted;
             }
@@ -305,10 +309,12 @@ impl Log {
         mut may_delete: impl FnMut(Id) -> bool,
     ) -> u64 {
         let (mut examined, mut trimmed) = (0, 0);
-        let mut from = Bound::Unbounded;
-        while let Some((first, node)) = self.nodes.range_mut((from, Bound::Included(last))).next() {
-            let (first, live, before) = (*first, node.counts().0, node.heap_bytes());
-            from = Bound::Excluded(first);
+        let mut done = None;
+        while let Some((first, node)) = self.nodes.iter_after(|first| Some(*first) <= done).next()
+            && *first <= last
+        {
+            let (first, live) = (*first, node.counts().0);
+            done = Some(first);
             if !trim.strategy.wants(self.len, first)
                 || trim.is_approximate && !trim.strategy.takes_whole(self.len, first, node)
                 || trim.limit > 0 && examined + live > trim.limit
@@ -317,12 +323,12 @@ impl Log {
             }
             examined += live;
             let mut len = self.len;
-            let deleted = node.delete_if(first, |id| {
+            let should_delete = |id| {
                 let deletes = id <= last && trim.strategy.wants(len, id) && may_delete(id);
                 len -= u64::from(deletes);
                 deletes
-            });
-            self.node_bytes = self.node_bytes + node.heap_bytes() - before;
+            };
+            let deleted = self.edit_node(first, |node| node.delete_if(first, should_delete));
             self.len = len;
             trimmed += deleted;
             if deleted == live {
@@ -337,19 +343,24 @@ impl Log {
 
     /// Removes deleted entries whose ids are not below `id`, which is appended next.
     fn drop_deleted_from(&mut self, id: Id) {
-        while let Some(mut last) = self.nodes.last_entry() {
-            let first = *last.key();
-            if last.get().counts().1 == 0 {
-                return;
-            }
-            let before = last.get().heap_bytes();
-            let has_entries = last.get_mut().drop_deleted_from(first, id);
-            self.node_bytes = self.node_bytes + last.get().heap_bytes() - before;
-            if has_entries {
+        while let Some((first, last)) = self.nodes.last() {
+            let first = *first;
+            if last.counts().1 == 0
+                || last.last_id(first) < id
+                || self.edit_node(first, |node| node.drop_deleted_from(first, id))
+            {
                 return;
             }
             self.remove_node(first);
         }
+    }
+
+    fn edit_node<R>(&mut self, first: Id, edit: impl FnOnce(&mut Node) -> R) -> R {
+        let node = self.nodes.get_mut(&first).expect("the caller passes an existing node");
+        let before = node.heap_bytes();
+        let result = edit(Shared::make_mut(node));
+        self.node_bytes = self.node_bytes + node.heap_bytes() - before;
+        result
     }
 
     fn remove_node(&mut self, first: Id) {
@@ -378,7 +389,7 @@ impl Log {
     /// Appends a node.
     pub(crate) fn push_node(&mut self, first: Id, listpack: Listpack) -> Result<(), Fault> {
         let node = Node::from_listpack(first, listpack)?;
-        if let Some((before, last)) = self.nodes.last_key_value()
+        if let Some((before, last)) = self.nodes.last()
             && last.last_id(*before) >= first
         {
             return Err("a stream's nodes out of order");
@@ -397,22 +408,21 @@ impl Log {
         }
         self.len += node.counts().0;
         if node.counts().0 == 0 {
-            self.dead_nodes.insert(first);
+            self.dead_nodes.insert(first, ());
             self.has_had_costly_node = true;
         }
         self.has_had_padded_node |= node.rewriting_steps() > 0;
         self.has_had_costly_node |= !node.is_plain();
         self.node_bytes += node.heap_bytes();
-        self.nodes.insert(first, node);
+        self.nodes.insert(first, Shared::new(node));
         Ok(())
     }
 }
 
-impl Clone for Log {
-    fn clone(&self) -> Log {
-        let nodes = self.nodes.clone();
-        // Copied listpacks have no spare capacity.
-        let node_bytes = nodes.values().map(Node::heap_bytes).sum();
-        Log { nodes, node_bytes, dead_nodes: self.dead_nodes.clone(), ..*self }
+#[cfg(test)]
+impl Log {
+    /// Asserts that its bytes are the sum of those of its nodes.
+    pub(super) fn check_bytes(&self) {
+        assert_eq!(self.node_bytes, self.nodes().map(|(_, node)| node.heap_bytes()).sum::<usize>());
     }
 }

@@ -1,9 +1,12 @@
 //! Commands on streams: logs that are appended to, and consumer groups that share the reading.
 //!
 //! [`id`] has the ids of entries; [`node`] stores adjacent entries, [`log`] all of them; [`group`]
-//! has a consumer group and its consumers, [`pending`] the entries that they have not acknowledged
-//! yet, and [`claim_order`] which of these readers claim first; [`idempotency`] knows what producers
-//! have added; [`cost`] and [`read_group_cost`] say what reading is charged.
+//! has a consumer group, its consumers and the entries that they have not acknowledged yet, and
+//! [`claim_order`] which of these readers claim first; [`idempotency`] knows what producers have
+//! added; [`cost`] and [`read_group_cost`] say what reading is charged; [`repeat`] is for PSYNC.
+//!
+//! A clone shares nodes, groups, consumers and producers, and the maps that hold them. The copy of
+//! one may have another capacity, so its bytes are taken before it is unshared and after the change.
 //!
 //! Leaves out: blocking. XREAD and XREADGROUP only attempt to read; the server retries.
 
@@ -23,12 +26,12 @@ mod info;
 mod log;
 mod nack;
 mod node;
-mod pending;
 mod range;
 mod read;
 mod read_group;
 mod read_group_cost;
 mod references;
+mod repeat;
 #[cfg(test)]
 mod tests;
 mod trim;
@@ -44,6 +47,7 @@ pub(crate) use self::log::{Counters, Log};
 use crate::command::{Args, Command};
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::pages::Shared;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter};
 
@@ -78,6 +82,43 @@ pub(crate) struct Stream {
     pub(crate) groups: Groups,
     /// What producers have added; `None` before XADD ... IDMP or XCFGSET.
     pub(crate) idempotency: Option<Box<Idempotency>>,
+    pub(crate) unreported: Unreported,
+}
+
+/// What the last XADD, XTRIM or XREADGROUP did that neither its reply nor the stream shows, for [`repeat`].
+/// It is not stored, so nothing else may depend on it.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Unreported {
+    #[default]
+    Nothing,
+    /// XADD knew the message, and added nothing.
+    Duplicate,
+    /// A trim deleted these entries behind one that it had to keep.
+    Deleted(Shared<[Id]>),
+    /// These deleted entries are no longer pending.
+    Acknowledged(Shared<[Id]>),
+    /// More ids than [`UNREPORTED_IDS_MAX`].
+    TooMany,
+}
+
+/// As many as an approximate trim deletes by default. They take 160 KB until the next such command.
+const UNREPORTED_IDS_MAX: usize = 10_000;
+
+impl Unreported {
+    fn of(kind: fn(Shared<[Id]>) -> Unreported, ids: Vec<Id>) -> Unreported {
+        match ids.len() {
+            0 => Unreported::Nothing,
+            1..=UNREPORTED_IDS_MAX => kind(ids.into()),
+            _ => Unreported::TooMany,
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Unreported::Deleted(ids) | Unreported::Acknowledged(ids) => size_of_val(&**ids),
+            _ => 0,
+        }
+    }
 }
 
 impl Stream {
@@ -150,7 +191,11 @@ impl Data for Stream {
 
     fn heap_bytes(&self) -> usize {
         let idempotency = self.idempotency.as_ref().map_or(0, |known| known.heap_bytes());
-        size_of::<Stream>() + self.log.heap_bytes() + self.groups.heap_bytes() + idempotency
+        size_of::<Stream>()
+            + self.log.heap_bytes()
+            + self.groups.heap_bytes()
+            + idempotency
+            + self.unreported.heap_bytes()
     }
 
     fn is_empty(&self) -> bool {
@@ -164,17 +209,4 @@ impl Data for Stream {
     fn decode(reader: &mut WireReader<'_>) -> Result<Stream, Fault> {
         codec::decode(reader)
     }
-}
-
-/// The capacity of a node in the standard library's B-trees, and the number of entries that
-/// ascending insertion leaves in a node.
-const TREE_NODE_ROOM: usize = 11;
-const TREE_NODE_USED: usize = 7;
-
-/// The estimated heap bytes of a B-tree's nodes.
-fn tree_bytes<K, V>(len: usize) -> usize {
-    let leaf_bytes = TREE_NODE_ROOM * (size_of::<K>() + size_of::<V>()) + 2 * size_of::<usize>();
-    let inner_bytes = leaf_bytes + (TREE_NODE_ROOM + 1) * size_of::<usize>();
-    let leaves = len.div_ceil(TREE_NODE_USED);
-    leaves * leaf_bytes + leaves.saturating_sub(1).div_ceil(TREE_NODE_USED) * inner_bytes
 }

@@ -6,13 +6,14 @@ use super::group::{DELIVERIES_MAX, Group as ConsumerGroup};
 use super::id::Id;
 use super::id_list::{self, IDS};
 use super::log::Log;
-use super::{Stream, cost, no_key_or_group};
+use super::{Stream, cost, no_key_or_group, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
     level,
 };
+use crate::psync::Repeat;
 
 pub(super) const XNACK: Command = Command {
     spec: Spec {
@@ -42,6 +43,10 @@ pub(super) const XNACK: Command = Command {
         access: AccessRule::All(KeyAccess::Updates),
         misses: Misses::First,
         needs_level: level::NEW,
+        repeat: Repeat::After(|executed| {
+            let ids = Options::read(&executed.args[4..]).ok()?.ids;
+            repeat::release(executed, id_list::parse(ids).ok()?)
+        }),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xnack(txn, args))),

@@ -12,7 +12,7 @@ use super::read::{
     BLOCK, Budget, COUNT, MAXCOUNT, MAXSIZE, OPTIONS, Request, STREAMS, ids_after, needed_level,
     reply_or_null,
 };
-use super::{Stream, range, read_group_cost};
+use super::{Stream, Unreported, range, read_group_cost, repeat};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -20,7 +20,10 @@ use crate::command::{
     Misses, Run, Spec,
 };
 use crate::events::Events;
-use crate::psync::{self, Executed, Repeat};
+use crate::keyspace::{Call, Keyspace};
+use crate::psync::Repeat;
+use crate::slot::slot_of;
+use crate::slot_data::data_of;
 
 pub(super) const XREADGROUP: Command = Command {
     spec: Spec {
@@ -58,7 +61,7 @@ pub(super) const XREADGROUP: Command = Command {
             at_ms: next_claim_ms,
         }),
         misses: Misses::All,
-        repeat: Repeat::After(repeat),
+        repeat: Repeat::After(repeat::read_group),
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -72,70 +75,32 @@ pub(super) const XREADGROUP: Command = Command {
     }),
 };
 
-/// The command for each entry repeats the key, the group and the consumer. With longer ones, the whole stream is sent
-/// instead. Chosen by eye.
-const REPEATED_NAMES_BYTES_MAX: usize = 512;
-
 /// What a pending entry counts as, in the growth of a log entry.
 const PENDING_BYTES: i64 = 64;
 
-/// What the read did to each group: its consumer has the entries, and the group its new position.
-fn repeat(executed: &Executed<'_>) -> Option<psync::Commands> {
-    let request = Request::read(executed.args, executed.now_ms).ok()?;
-    let [group, consumer] = request.reader?;
-    let has_long_names =
-        |(key, _): (&[u8], _)| key.len() + group.len() + consumer.len() > REPEATED_NAMES_BYTES_MAX;
-    if request.claim_idle_ms.is_some() || request.streams().any(has_long_names) {
-        return None;
-    }
-    let mut commands = Vec::new();
-    for (key, _) in request.streams() {
-        commands.push(psync::command(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]));
-    }
-    let Reply::PairedMap(found) = executed.reply else { return Some(commands) };
-    for (key, entries) in found {
-        let (key, Reply::Array(entries)) = (psync::text(key)?, entries) else { return None };
-        let ids: Option<Vec<Vec<u8>>> = entries.iter().map(id_of).collect();
-        let state = executed.look::<Stream, _>(&key, |stream| {
-            let of_group = stream.groups.get(group)?;
-            let delivery = |id: &Vec<u8>| Some(of_group.pending(id::parse(id).ok()?)?.delivery);
-            Some((of_group.progress(), ids?.into_iter().map(|id| (delivery(&id), id)).collect()))
-        });
-        let (progress, deliveries): (_, Vec<(Option<Delivery>, Vec<u8>)>) = state??;
-        for (delivery, id) in deliveries {
-            // Without one, it was read with NOACK.
-            let Some(Delivery { at_ms, count }) = delivery else { continue };
-            let (time, count) = (at_ms.to_string(), count.to_string());
-            let claim: [&[u8]; 12] = [
-                b"XCLAIM",
-                &key,
-                group,
-                consumer,
-                b"0",
-                &id,
-                b"TIME",
-                time.as_bytes(),
-                b"RETRYCOUNT",
-                count.as_bytes(),
-                b"FORCE",
-                b"JUSTID",
-            ];
-            commands.push(psync::command(&claim));
+impl<'a> Call<'a> {
+    /// The group of an XREADGROUP that waits only for new entries. Each of them goes to one such command of the group.
+    pub fn awaited_group(&self) -> Option<&'a [u8]> {
+        if self.command.spec.name != XREADGROUP.spec.name {
+            return None;
         }
-        let last = format!("{}-{}", progress.last_id.ms, progress.last_id.seq);
-        let read = progress.entries_read.map_or("-1".to_owned(), |read| read.to_string());
-        let position: [&[u8]; 7] =
-            [b"XGROUP", b"SETID", &key, group, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
-        commands.push(psync::command(&position));
+        let request = Request::read(self.args, 0).ok()?;
+        request.reader.filter(|_| request.claim_idle_ms.is_none()).map(|[group, _]| group)
     }
-    Some(commands)
 }
 
-/// The id of an entry in a reply; `None` if the entry was deleted, which XCLAIM would forget.
-fn id_of(entry: &Reply<'_>) -> Option<Vec<u8>> {
-    match entry {
-        Reply::Array(parts) if !parts.get(1)?.is_null() => psync::text(parts.first()?),
-        _ => None,
+impl Keyspace {
+    /// Whether the commands with this [`Call::awaited_group`] would find nothing in a stream, at the last entry's time.
+    /// They find an error if the stream or the group does not exist.
+    pub fn has_group_read_all(&self, db: u8, key: &[u8], group: &[u8]) -> bool {
+        let now_ms = self.last_now_ms();
+        let Some(data) = self.lock_slot(db, slot_of(key)) else { return false };
+        let packed = data.get_live(self.hashed(key), now_ms);
+        let Some(Ok(stream)) = packed.map(data_of::<Stream>) else { return false };
+        stream.groups.get(group).is_some_and(|group| {
+            let last_id = group.progress.last_id;
+            last_id >= stream.log.last_id() || stream.log.range(ids_after(last_id)).next().is_none()
+        })
     }
 }
 
@@ -205,16 +170,20 @@ fn xreadgroup(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         level: txn.keyspace.level(),
         claim_idle_ms: request.claim_idle_ms,
         adds_pending: !request.noack,
+        dropped: Vec::new(),
     };
     let mut found = Vec::new();
     for ((key, _), requested) in request.streams().zip(all_requested) {
         let read = txn.edit::<Stream, _>(key, |stream| {
             // Reading changes the group, but nothing that other clients watch or are blocked on.
             stream.unchanged();
-            stream.edit_group(group, |group, log| match requested {
+            let entries = stream.edit_group(group, |group, log| match requested {
                 Requested::New => reader.deliver_new(group, log),
                 Requested::Pending(id) => Some(reader.redeliver_pending(group, log, id)),
-            })
+            });
+            let dropped = std::mem::take(&mut reader.dropped);
+            stream.unreported = Unreported::of(Unreported::Acknowledged, dropped);
+            entries
         })?;
         if let Some(entries) = read.flatten().flatten() {
             if requested == Requested::New && reader.adds_pending {
@@ -244,6 +213,8 @@ struct GroupReader<'a> {
     claim_idle_ms: Option<i64>,
     /// Whether new entries become pending until they are acknowledged.
     adds_pending: bool,
+    /// The deleted entries that claiming has removed from the pending ones of the current stream.
+    dropped: Vec<Id>,
 }
 
 impl GroupReader<'_> {
@@ -284,14 +255,14 @@ impl GroupReader<'_> {
         idle_ms_min: i64,
     ) -> Vec<Reply<'static>> {
         group.order_claims();
-        let (mut claimed, mut deleted, mut replies) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut claimed, mut replies) = (Vec::new(), Vec::new());
         for (id, pending) in group.claimable() {
             let since_ms = self.now_ms.saturating_sub(pending.delivery.at_ms) as i64;
             if claimed.len() == self.count || since_ms < idle_ms_min {
                 break;
             }
             let Some(entry) = log.get(id) else {
-                deleted.push(id);
+                self.dropped.push(id);
                 continue;
             };
             let mut reply = range::reply(&entry).into_owned();
@@ -303,8 +274,8 @@ impl GroupReader<'_> {
             claimed.push((id, Delivery { at_ms: self.now_ms, count }));
             replies.push(reply);
         }
-        for id in deleted {
-            group.acknowledge(id);
+        for id in &self.dropped {
+            group.acknowledge(*id);
         }
         for (id, delivery) in claimed {
             group.assign(id, consumer, delivery);

@@ -5,10 +5,10 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::Stream;
 use super::group::{Group, Groups};
 use super::id::Id;
 use super::log::Trim;
+use super::{Stream, Unreported};
 use crate::argument::is;
 use crate::command::{Arg, ArgKind};
 
@@ -73,7 +73,7 @@ impl Stream {
         };
         let deletions = ids.iter().map(&mut delete).collect();
         if references == References::Delete {
-            self.acknowledge_everywhere(&ascending(ids));
+            self.groups.acknowledge(&ascending(ids));
         }
         deletions
     }
@@ -81,20 +81,32 @@ impl Stream {
     /// Deletes the oldest entries. Returns how many.
     pub(super) fn trim(&mut self, trim: Trim, references: References) -> u64 {
         match references {
-            References::Keep => self.log.trim(trim),
+            References::Keep => {
+                self.unreported = Unreported::Nothing;
+                self.log.trim(trim)
+            }
             References::Delete => {
                 let mut ids = Vec::new();
                 let trimmed = self.log.trim_if(trim, Id::MAX, |id| {
                     ids.push(id);
                     true
                 });
-                self.acknowledge_everywhere(&ids);
+                self.unreported =
+                    Unreported::of(Unreported::Acknowledged, self.groups.acknowledge(&ids));
                 trimmed
             }
             References::Respect => {
                 let (last_read, mut pending) =
                     (self.read_by_all(), PendingAnywhere::new(&self.groups));
-                self.log.trim_if(trim, last_read, |id| !pending.contains(id))
+                let (mut has_kept, mut behind_kept) = (false, Vec::new());
+                let trimmed = self.log.trim_if(trim, last_read, |id| {
+                    let keeps = pending.contains(id);
+                    has_kept |= keeps;
+                    behind_kept.extend((has_kept && !keeps).then_some(id));
+                    !keeps
+                });
+                self.unreported = Unreported::of(Unreported::Deleted, behind_kept);
+                trimmed
             }
         }
     }
@@ -102,19 +114,6 @@ impl Stream {
     /// The last id that every group has read.
     fn read_by_all(&self) -> Id {
         self.groups.iter().map(|(_, group)| group.progress().last_id).min().unwrap_or(Id::MAX)
-    }
-
-    /// Removes entries, whose ids are ascending, from the pending ones of every group. A group takes no longer than it
-    /// has pending entries, however many ids there are.
-    fn acknowledge_everywhere(&mut self, ids: &[Id]) {
-        self.groups.edit_all(|group| {
-            let mut rest = ids;
-            while let [id, tail @ ..] = rest {
-                group.acknowledge(*id);
-                let Some((next, _)) = group.pending_from(*id).next() else { break };
-                rest = &tail[tail.partition_point(|id| *id < next)..];
-            }
-        });
     }
 }
 

@@ -173,8 +173,7 @@ impl Model {
         assert_eq!(log.first_id(), self.entries.keys().next().copied().unwrap_or_default());
         assert_eq!(log.last_live_id().unwrap_or_default(), self.last_live());
         self.check_range(log, Id::MIN, Id::MAX);
-        let own: usize = log.nodes().map(|(_, node)| node.heap_bytes()).sum();
-        assert_eq!(log.heap_bytes(), own + tree_bytes::<Id, super::node::Node>(log.nodes().len()));
+        log.check_bytes();
     }
 
     fn check_range(&self, log: &Log, start: Id, end: Id) {
@@ -209,9 +208,11 @@ proptest! {
         ranges in prop::collection::vec((0..60_u64, 0..4_u64, 0..60_u64, 0..4_u64), 4),
     ) {
         let (mut stream, mut model) = (Stream::default(), Model::default());
-        for step in steps {
+        for (at, step) in steps.into_iter().enumerate() {
+            let kept = (at % 8 == 7).then(|| (stream.clone(), model.clone()));
             model.step(&mut stream, step, limits);
             model.check(&stream);
+            kept.into_iter().for_each(|(stream, model)| model.check(&stream));
             for (start_ms, start_seq, end_ms, end_seq) in &ranges {
                 let start = Id { ms: *start_ms, seq: *start_seq };
                 let end = Id { ms: *end_ms, seq: *end_seq };
@@ -274,4 +275,35 @@ fn a_node_has_the_bytes_of_redis() {
         \x02\x01\0\x01\0\x01\x01\x01\x81x\x02\x05\x01\x03\x01\0\x01\x01\x01\x02\x01\x82yy\x03\x05\x01\
         \0\x01\x02\x01\xdf\xff\x02\x01\x01\x81c\x02\x03\x01\x06\x01\xff";
     assert_eq!(node.listpack().as_bytes(), expected);
+}
+
+#[test]
+fn a_clone_shares_all_nodes_groups_and_consumers_that_do_not_change() {
+    let limits = NodeLimits { bytes: 4096, entries: 4 };
+    let (mut stream, id) = (Stream::default(), |ms| Id { ms, seq: 0 });
+    for number in 1..=202_u64 {
+        let name = number.to_be_bytes();
+        stream.log.append(id(number), &[[b"f", b"v"]], limits);
+        stream.groups.insert(&name, Group::new(Progress::default()));
+        stream.edit_group(&1_u64.to_be_bytes(), |group, _| {
+            let consumer = group.touch_consumer(&name, 5);
+            group.assign(id(number), consumer, Delivery { at_ms: 5, count: 1 });
+        });
+    }
+    let places = |stream: &Stream| -> Vec<*const ()> {
+        let nodes = stream.log.nodes().map(|(_, node)| std::ptr::from_ref(node).cast());
+        let groups = stream.groups.iter().flat_map(|(_, group)| {
+            let consumers = group.consumers().map(|one| std::ptr::from_ref(one).cast());
+            consumers.chain([std::ptr::from_ref(group).cast()])
+        });
+        nodes.chain(groups).collect()
+    };
+    let (before, bytes) = (places(&stream), crate::wire::to_vec(|out| stream.encode(out)));
+    let copied = |clone: &Stream| places(clone).iter().filter(|at| !before.contains(at)).count();
+    let mut clone = stream.clone();
+    assert_eq!((copied(&clone), clone.heap_bytes()), (0, stream.heap_bytes()));
+    clone.log.append(id(203), &[[b"f", b"v"]], limits);
+    clone.delete(&[id(100)], super::references::References::Delete);
+    assert_eq!(copied(&clone), 4, "two nodes, a group and a consumer");
+    assert_eq!(crate::wire::to_vec(|out| stream.encode(out)), bytes);
 }

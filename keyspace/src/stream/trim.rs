@@ -2,11 +2,11 @@
 
 use resp::Reply;
 
-use super::Stream;
 use super::id;
 use super::log::Strategy;
 pub(super) use super::log::Trim;
 use super::references::{REFERENCES, References};
+use super::{Stream, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::BudgetExceeded;
@@ -15,7 +15,7 @@ use crate::command::{
 };
 use crate::events::{Class, Events};
 use crate::limits::{Limit, Limits};
-use crate::psync::{self, Executed, Repeat};
+use crate::psync::Repeat;
 
 pub(super) const STRATEGY: Arg = Arg::new(
     "strategy",
@@ -59,23 +59,11 @@ pub(super) const XTRIM: Command = Command {
             level::with_option(options.any(|option| References::parse(option).is_some()))
         }),
         tips: &["nondeterministic_output"],
-        repeat: Repeat::After(repeat_xtrim),
+        repeat: Repeat::After(repeat::trim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xtrim(txn, args))),
 };
-
-fn repeat_xtrim(executed: &Executed<'_>) -> Option<psync::Commands> {
-    let has_references = executed.args[2..].iter().any(|arg| References::parse(arg).is_some());
-    if has_references { None } else { to_same_length(executed) }
-}
-
-/// An exact XTRIM to the length that the stream has here.
-pub(super) fn to_same_length(executed: &Executed<'_>) -> Option<psync::Commands> {
-    let key = executed.args[1];
-    let len = executed.look::<Stream, _>(key, |stream| stream.log.len())?.to_string();
-    Some(vec![psync::command(&[b"XTRIM", key, b"MAXLEN", len.as_bytes()])])
-}
 
 fn xtrim(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (mut options, mut references) = (Options::default(), None);
@@ -165,6 +153,11 @@ impl Options {
         });
         *rest = tail;
         Ok(true)
+    }
+
+    /// Whether there is something to trim.
+    pub(super) fn is_given(&self) -> bool {
+        self.strategy.is_some()
     }
 
     /// Checks the options and returns what to trim; `None`: nothing, which is an error if
