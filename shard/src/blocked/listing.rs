@@ -4,7 +4,8 @@
 //! This is an estimate, made before the commands run. A waiter that is listed and not served costs
 //! its bytes in the entry. One that is left out is found when the entry was applied
 //! (`Blocked::update_ready_key`) and served by the next entry. So only commands that can add data
-//! are considered, and at most as many pops are listed as elements may arrive.
+//! are considered, and at most as many pops are listed as elements may arrive. The same
+//! holds for the readers of each consumer group.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -139,8 +140,8 @@ impl<'a> Plan<'a> {
             }
             let mut waiters = Vec::new();
             if let Some(queue) = registry.queues.get(*db, key) {
-                for wanted in [Wanted::List, Wanted::SortedSet, Wanted::Stream] {
-                    let behind = queue.waiters_wanting(wanted).range(listed_up_to + 1..);
+                for set in queue.ready_waiters(|_| true) {
+                    let behind = set.range(listed_up_to + 1..);
                     waiters.extend(behind.take(READY_KEY_WAITERS_MAX + 1));
                 }
             }
@@ -222,16 +223,23 @@ impl<'a> Plan<'a> {
             additions.queued = false;
             let elements = additions.elements;
             let queue = registry.queues.get(db, key).expect("checked before");
-            for wanted in [Wanted::List, Wanted::SortedSet, Wanted::Stream] {
-                // Stream reads remove nothing, so one element serves all of them.
-                let mut left = if wanted == Wanted::Stream { usize::MAX } else { elements };
-                for waiter in queue.waiters_wanting(wanted) {
-                    if left == 0 || self.is_full() {
-                        break;
-                    }
-                    left -= usize::from(self.list(*waiter));
-                }
+            for (_, waiters) in queue.groups() {
+                self.list_first(waiters, elements);
             }
+            self.list_first(queue.waiters_wanting(Wanted::List), elements);
+            self.list_first(queue.waiters_wanting(Wanted::SortedSet), elements);
+            // One entry may serve all other stream reads.
+            self.list_first(queue.waiters_wanting(Wanted::Stream), usize::MAX);
+        }
+    }
+
+    /// Lists up to `count` waiters that no other entry lists.
+    fn list_first(&mut self, waiters: &BTreeSet<u64>, mut count: usize) {
+        for waiter in waiters {
+            if count == 0 || self.is_full() {
+                break;
+            }
+            count -= usize::from(self.list(*waiter));
         }
     }
 
@@ -278,6 +286,8 @@ fn adds(command: &Command, args: Args<'_>) -> Adds {
     let mut keys: usize = 0;
     let _ = spec.key_indexes(args, &mut |_| keys += 1);
     match (keys, spec.group) {
+        // XADD adds one entry, however many fields it has.
+        (1, Group::Stream) => Adds::Keys(1),
         // Pushes and adds: each argument is at most one element.
         (1, _) if !moves_key => Adds::Keys(args.len().saturating_sub(2).max(1)),
         // LMOVE and RPOPLPUSH.

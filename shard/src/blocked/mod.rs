@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyspace::entry::EntryWriter;
-use keyspace::{Keyspace, Kind};
+use keyspace::{Call, Keyspace};
 use metrics::Metrics;
 use metrics::errors::ErrorCounts;
 use parking_lot::Mutex;
@@ -102,6 +102,8 @@ struct BlockedCommand {
     awaited: Vec<Vec<u8>>,
     destination: Option<Vec<u8>>,
     wanted: Wanted,
+    /// The consumer group with whose other waiters it shares new entries.
+    group: Option<Bytes>,
     /// It may find something although no key has changed.
     has_due_time: bool,
     /// The batch in flight that lists it.
@@ -203,34 +205,46 @@ impl Blocked {
     }
 
     /// Updates whether a key is ready, at the end of an entry that changed it or announced it as
-    /// ready. The key now holds `kind`. `batch`: the entry's batch if this node proposed it. A
+    /// ready. `batch`: the entry's batch if this node proposed it. A
     /// changed key becomes ready if the entry did not list all waiters that it may serve. A ready
     /// key stops being ready when all of these are listed.
     pub(crate) fn update_ready_key(
         &self,
         (db, key): (u8, &[u8]),
-        kind: Option<Kind>,
+        keyspace: &Keyspace,
         batch: Option<u64>,
         is_changed: bool,
     ) {
+        let kind = keyspace.kind(db, key);
+        let groups = self.groups_with_data(db, key, keyspace);
         let mut registry = self.registry.lock();
+        registry.queues.set_groups_with_data(db, key, &groups);
         let ready_key = (db, key.to_vec());
         let listed_up_to = registry.ready_keys.get(&ready_key).copied();
         let Registry { queues, blocked, .. } = &*registry;
         let waiters_after = |last: u64| {
-            let queue = queues.get(db, key);
-            queue
-                .into_iter()
-                .flat_map(move |queue| queue.waiters_for(kind))
-                .filter(move |waiter| *waiter > last)
+            let queue = queues.get(db, key).into_iter();
+            let sets = queue.flat_map(move |queue| queue.ready_waiters(move |w| w.accepts(kind)));
+            sets.flat_map(move |set| set.range(last + 1..))
         };
         let is_listed = |waiter: &u64| batch.is_some() && blocked[waiter].listed_in == batch;
-        if is_changed && waiters_after(0).any(|waiter| !is_listed(&waiter)) {
+        if is_changed && waiters_after(0).any(|waiter| !is_listed(waiter)) {
             registry.ready_keys.insert(ready_key, 0);
         } else if listed_up_to.is_some_and(|last| waiters_after(last).next().is_none()) {
             registry.ready_keys.remove(&ready_key);
         }
         self.note_counts(&registry);
+    }
+
+    /// The consumer groups with waiters for which a key holds an entry or an error, sorted by name.
+    fn groups_with_data(&self, db: u8, key: &[u8], keyspace: &Keyspace) -> Vec<Bytes> {
+        let registry = self.registry.lock();
+        let groups = registry.queues.get(db, key).into_iter().flat_map(|queue| queue.groups());
+        let mut names: Vec<Bytes> = groups.map(|(name, _)| name.clone()).collect();
+        // Keys are locked before the registry, never after it.
+        drop(registry);
+        names.retain(|name| !keyspace.has_group_read_all(db, key, name));
+        names
     }
 
     /// Lists in the entry of `batch` the waiters that `writes` may serve, and the ready keys.
@@ -440,7 +454,10 @@ fn deliver(segments: Vec<Box<Segment>>) {
 impl Registry {
     fn insert(&mut self, waiter: u64, blocked: BlockedCommand) {
         for key in &blocked.awaited {
-            self.queues.add(blocked.db, key, blocked.wanted, waiter);
+            match &blocked.group {
+                Some(group) => self.queues.add_to_group(blocked.db, key, group, waiter),
+                None => self.queues.add(blocked.db, key, blocked.wanted, waiter),
+            }
         }
         self.blocked.insert(waiter, blocked);
     }
@@ -449,7 +466,10 @@ impl Registry {
         let blocked = self.blocked.remove(&waiter)?;
         self.with_due_time.remove(&waiter);
         for key in &blocked.awaited {
-            self.queues.remove(blocked.db, key, blocked.wanted, waiter);
+            match &blocked.group {
+                Some(group) => self.queues.remove_from_group(blocked.db, key, group, waiter),
+                None => self.queues.remove(blocked.db, key, blocked.wanted, waiter),
+            }
         }
         if let Some(deadline) = blocked.blocking().deadline {
             self.deadlines.remove(&(deadline, waiter));
@@ -540,6 +560,7 @@ impl BlockedCommand {
         let awaited = keys.awaited.into_iter().map(<[u8]>::to_vec).collect();
         let (destination, wanted) = (keys.destination.map(<[u8]>::to_vec), Wanted::by(command));
         let has_due_time = command.spec.due.is_some_and(|due| (due.applies)(&args));
+        let group = Call { command, args: &args, db }.awaited_group().map(Bytes::copy_from_slice);
         drop(args);
         BlockedCommand {
             segment,
@@ -547,6 +568,7 @@ impl BlockedCommand {
             awaited,
             destination,
             wanted,
+            group,
             has_due_time,
             listed_in: None,
             timed_out: false,

@@ -1,7 +1,8 @@
 //! Which waiters wait for which key, in the order of arrival.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use bytes::Bytes;
 use keyspace::command::{Group, KeyAccess};
 use keyspace::{Command, Kind};
 
@@ -64,6 +65,17 @@ pub(crate) struct Queue {
     lists: BTreeSet<u64>,
     sorted_sets: BTreeSet<u64>,
     streams: BTreeSet<u64>,
+    /// Stream reads of which each new entry serves only one, by their consumer group. They are in no other set. Only
+    /// the leader sets them apart; apply tries all that an entry lists.
+    groups: BTreeMap<Bytes, GroupQueue>,
+}
+
+/// The waiters of one consumer group of a stream.
+#[derive(Default)]
+struct GroupQueue {
+    waiters: BTreeSet<u64>,
+    /// The key held something for them after the last entry that changed it or announced it as ready.
+    has_data: bool,
 }
 
 impl Queue {
@@ -83,6 +95,23 @@ impl Queue {
         wanted.flat_map(|wanted| self.waiters_wanting(wanted).iter().copied())
     }
 
+    /// The consumer groups with their waiters.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&Bytes, &BTreeSet<u64>)> {
+        self.groups.iter().map(|(name, group)| (name, &group.waiters))
+    }
+
+    /// The waiters that a ready key may serve, in sets: those that want what it `may_hold`, and those of each group for
+    /// which it has data.
+    pub(super) fn ready_waiters(
+        &self,
+        may_hold: impl Fn(Wanted) -> bool,
+    ) -> impl Iterator<Item = &BTreeSet<u64>> {
+        let all = [Wanted::List, Wanted::SortedSet, Wanted::Stream].into_iter();
+        let wanted = all.filter(move |wanted| may_hold(*wanted));
+        let groups = self.groups.values().filter(|group| group.has_data);
+        wanted.map(|wanted| self.waiters_wanting(wanted)).chain(groups.map(|group| &group.waiters))
+    }
+
     fn waiters_wanting_mut(&mut self, wanted: Wanted) -> &mut BTreeSet<u64> {
         match wanted {
             Wanted::List => &mut self.lists,
@@ -92,7 +121,10 @@ impl Queue {
     }
 
     fn is_empty(&self) -> bool {
-        self.lists.is_empty() && self.sorted_sets.is_empty() && self.streams.is_empty()
+        self.lists.is_empty()
+            && self.sorted_sets.is_empty()
+            && self.streams.is_empty()
+            && self.groups.is_empty()
     }
 }
 
@@ -116,24 +148,58 @@ impl Queues {
 
     /// Adds a waiter.
     pub(crate) fn add(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
+        self.get_or_create(db, key).waiters_wanting_mut(wanted).insert(waiter);
+    }
+
+    /// Adds a waiter to those of a consumer group.
+    pub(super) fn add_to_group(&mut self, db: u8, key: &[u8], group: &Bytes, waiter: u64) {
+        self.get_or_create(db, key).groups.entry(group.clone()).or_default().waiters.insert(waiter);
+    }
+
+    /// Removes a waiter.
+    pub(crate) fn remove(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
+        self.edit(db, key, |queue| {
+            queue.waiters_wanting_mut(wanted).remove(&waiter);
+        });
+    }
+
+    /// Removes a waiter from those of a consumer group.
+    pub(super) fn remove_from_group(&mut self, db: u8, key: &[u8], group: &[u8], waiter: u64) {
+        self.edit(db, key, |queue| {
+            let Some(GroupQueue { waiters, .. }) = queue.groups.get_mut(group) else { return };
+            waiters.remove(&waiter);
+            if waiters.is_empty() {
+                queue.groups.remove(group);
+            }
+        });
+    }
+
+    /// Notes for which consumer groups a key holds something, by their sorted names.
+    pub(super) fn set_groups_with_data(&mut self, db: u8, key: &[u8], names: &[Bytes]) {
+        self.edit(db, key, |queue| {
+            for (name, group) in &mut queue.groups {
+                group.has_data = names.binary_search(name).is_ok();
+            }
+        });
+    }
+
+    fn get_or_create(&mut self, db: u8, key: &[u8]) -> &mut Queue {
         let db = usize::from(db);
         if self.databases.len() <= db {
             self.databases.resize_with(db + 1, HashMap::new);
         }
         let queues = &mut self.databases[db];
-        match queues.get_mut(key) {
-            Some(queue) => queue.waiters_wanting_mut(wanted).insert(waiter),
-            None => {
-                queues.entry(key.to_vec()).or_default().waiters_wanting_mut(wanted).insert(waiter)
-            }
-        };
+        if !queues.contains_key(key) {
+            queues.insert(key.to_vec(), Queue::default());
+        }
+        queues.get_mut(key).expect("it exists now")
     }
 
-    /// Removes a waiter.
-    pub(crate) fn remove(&mut self, db: u8, key: &[u8], wanted: Wanted, waiter: u64) {
+    /// Changes the queue of a key if it has one, and drops it if it is empty then.
+    fn edit(&mut self, db: u8, key: &[u8], edit: impl FnOnce(&mut Queue)) {
         let Some(queues) = self.databases.get_mut(usize::from(db)) else { return };
         let Some(queue) = queues.get_mut(key) else { return };
-        queue.waiters_wanting_mut(wanted).remove(&waiter);
+        edit(queue);
         if queue.is_empty() {
             queues.remove(key);
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use keyspace::Run;
+use keyspace::{Kind, Run};
 use proptest::prelude::*;
 use raft::{Committed, Machine, ProposeError};
 use tokio::sync::oneshot;
@@ -560,6 +560,61 @@ fn blocked_readers_of_a_consumer_group_share_new_entries() {
     shard.run_until_idle();
     assert!(second.text().starts_with('-'), "its group was deleted: {}", second.text());
     shard.expect_equal_replicas();
+}
+
+impl TestShard {
+    /// Applies a batch, and others until no key is ready. Returns how many waiters each of them listed.
+    fn count_listed(&mut self, mut lines: &[&str]) -> Vec<usize> {
+        let mut counts = Vec::new();
+        while let (Some(entry), _clients) = self.close(std::mem::take(&mut lines)) {
+            let registry = self.leader.blocked.registry.lock();
+            counts.push(registry.blocked.values().filter(|one| one.listed_in.is_some()).count());
+            drop(registry);
+            self.apply(entry);
+            assert!(counts.len() < 100, "entries without end");
+        }
+        counts
+    }
+}
+
+/// How many clients have a reply. They must be the first ones.
+fn answered(clients: &mut [Client]) -> usize {
+    let texts = texts(clients);
+    let count = texts.iter().take_while(|text| *text != "waits").count();
+    assert!(texts[count..].iter().all(|text| text == "waits"), "{texts:?}");
+    count
+}
+
+#[test]
+fn a_new_entry_lists_one_waiter_of_each_consumer_group() {
+    let mut shard = TestShard::new();
+    shard.run(&["xgroup create s g $ mkstream", "xgroup create s h $"]);
+    let mut of_g = shard.run(&["xreadgroup group g c count 1 block 0 streams s >"; 300]);
+    let mut of_h = shard.run(&["xreadgroup group h c block 0 streams s >"; 3]);
+    let mut plain = shard.run(&["xread block 0 streams s $"; 5]);
+    assert_eq!(shard.count_listed(&["xadd s * f v g w"]), [1 + 1 + 5]);
+    assert_eq!(answered(&mut plain), 5);
+    assert_eq!(shard.count_listed(&["xadd s * f v", "xadd s * f v"]), [2 + 2]);
+    assert_eq!([answered(&mut of_g), answered(&mut of_h)], [3, 3]);
+    assert_eq!(shard.count_listed(&["xtrim s maxlen 2"]), [0]);
+
+    // The group has three entries to read, of which only one was expected.
+    shard.run(&["xgroup setid s g 0"]);
+    assert_eq!(shard.count_listed(&["xadd s * f v"]), [1, 64]);
+    assert_eq!(answered(&mut of_g), 6);
+
+    assert_eq!(shard.count_listed(&["xgroup destroy s g"]).iter().sum::<usize>(), 294);
+    assert_eq!(answered(&mut of_g), 300);
+    shard.expect_equal_replicas();
+}
+
+#[test]
+fn an_entry_reaches_the_next_consumer_if_the_listed_one_is_served_by_another_stream() {
+    let mut shard = TestShard::new();
+    shard.run(&["xgroup create s g $ mkstream", "xgroup create t g $ mkstream"]);
+    let mut waiting = shard.run(&["xreadgroup group g c block 0 streams s t > >"; 3]);
+    assert_eq!(shard.count_listed(&["xadd s * f v", "xadd t * f v"]), [1, 2]);
+    assert_eq!(answered(&mut waiting), 2);
 }
 
 #[test]
