@@ -139,6 +139,15 @@ impl Database {
         Some((block * BLOCK_SLOTS + slot) as u16)
     }
 
+    /// The slots that have keys, in ascending order.
+    pub(crate) fn occupied_slots(&self) -> impl Iterator<Item = u16> {
+        let keys = self.slots.get().map_or(&[][..], |slots| &slots.keys);
+        let blocks = (0..keys.len() / BLOCK_SLOTS)
+            .filter(|block| self.block_keys[*block].load(Ordering::Relaxed) > 0);
+        let slots = blocks.flat_map(|block| block * BLOCK_SLOTS..(block + 1) * BLOCK_SLOTS);
+        slots.filter(|slot| keys[*slot].load(Ordering::Relaxed) > 0).map(|slot| slot as u16)
+    }
+
     /// Keys.
     pub(crate) fn len(&self) -> usize {
         self.keys.load(Ordering::Relaxed)

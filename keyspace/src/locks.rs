@@ -7,7 +7,7 @@
 use parking_lot::MutexGuard;
 
 use crate::access::KeyRef;
-use crate::command::{Flags, Keys, Run};
+use crate::command::{Coverage, DatabaseCommand, Flags, Keys, Run};
 use crate::generic::reads_other_slots;
 use crate::keyspace::{Call, Keyspace};
 use crate::number;
@@ -137,6 +137,11 @@ impl<'a> Locks<'a> {
                 keyspace.stored(keyspace.stored_at(db)).slots_or_make();
             }
         }
+        if let [call] = calls
+            && let Some(locks) = Locks::of_flush(keyspace, call)
+        {
+            return locks;
+        }
         if calls.iter().any(touches_any_key) {
             return Locks::all(keyspace);
         }
@@ -153,6 +158,24 @@ impl<'a> Locks<'a> {
         units.sort_unstable();
         units.dedup();
         Locks::Many(units.into_iter().filter_map(|unit| lock_unit(keyspace, unit)).collect())
+    }
+
+    /// A flush on its own locks only the slots that have keys: the others look the same to readers before and after
+    /// it. No slot gets a key meanwhile, since the caller is the only writer.
+    fn of_flush(keyspace: &'a Keyspace, call: &Call<'_>) -> Option<Locks<'a>> {
+        let spec = &call.command.spec;
+        let only = match spec.coverage {
+            Coverage::Database(DatabaseCommand::Flush) => Some(keyspace.stored_at(call.db)),
+            Coverage::Database(DatabaseCommand::FlushAll) => None,
+            _ if spec.name == "ringfort.flush" => None,
+            _ => return None,
+        };
+        let flushed =
+            (0..keyspace.databases()).filter(|stored| only.is_none_or(|it| it == *stored));
+        let units = flushed.flat_map(|stored| {
+            keyspace.stored(stored).occupied_slots().map(move |slot| Unit::new(stored, slot))
+        });
+        Some(Locks::Many(units.filter_map(|unit| lock_unit(keyspace, unit)).collect()))
     }
 
     /// The key's slot, if it is locked.
