@@ -291,6 +291,8 @@ impl<T: PartialEq> PartialEq for Sequence<T> {
     }
 }
 
+impl<T: Eq> Eq for Sequence<T> {}
+
 /// A double-ended iterator over the items of a [`Sequence`].
 pub(crate) struct Items<'s, T> {
     sequence: &'s Sequence<T>,

@@ -3,6 +3,8 @@
 //! Holds only their source code, and how the libraries described their functions when they were
 //! loaded. The engine compiles it when a script runs (`lua`), so most replicas never do.
 //!
+//! A draft that adds a script clones the catalog. That takes constant time, and no change walks over the scripts.
+//!
 //! Only the internal commands below change it. A leader records them among a script's effects.
 
 use std::collections::BTreeMap;
@@ -13,6 +15,7 @@ use resp::Reply;
 use crate::access::Txn;
 use crate::argument::integer;
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
+use crate::pages::Sequence;
 use crate::psync::{self, Repeat};
 use crate::script::flags::ScriptFlags;
 use crate::script::sha1::sha1_hex;
@@ -32,8 +35,13 @@ pub(crate) const LIBRARIES_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Catalog {
-    /// By their SHA-1 digests.
-    scripts: BTreeMap<String, Script>,
+    /// In the order of their digests.
+    scripts: Sequence<Script>,
+    /// The arrivals and digests of those that are not pinned, in ascending order, which is that of their eviction.
+    unpinned: Sequence<(u64, Sha)>,
+    /// Size of all scripts, and of those that are pinned.
+    bytes: usize,
+    pinned_bytes: usize,
     /// The `arrival` of the next script.
     next_arrival: u64,
     libraries: Arc<Libraries>,
@@ -43,8 +51,12 @@ pub(crate) struct Catalog {
 /// whether they changed since it compiled them.
 pub(crate) type Libraries = BTreeMap<String, Library>;
 
+/// The hexadecimal digits of a SHA-1 digest, in lower case.
+type Sha = [u8; 40];
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Script {
+    sha: Sha,
     body: Arc<[u8]>,
     /// Came with SCRIPT LOAD, so it stays until SCRIPT FLUSH.
     pinned: bool,
@@ -89,17 +101,17 @@ pub(crate) struct Function {
 impl Catalog {
     /// A script's text, by the digest in lower case.
     pub(crate) fn script(&self, sha: &str) -> Option<&Arc<[u8]>> {
-        self.scripts.get(sha).map(|script| &script.body)
+        self.find(sha.as_bytes()).ok().map(|(_, script)| &script.body)
     }
 
     /// Whether a script came with SCRIPT LOAD.
     pub(crate) fn is_pinned(&self, sha: &str) -> bool {
-        self.scripts.get(sha).is_some_and(|script| script.pinned)
+        self.find(sha.as_bytes()).is_ok_and(|(_, script)| script.pinned)
     }
 
     /// Size of the scripts that came with SCRIPT LOAD.
     pub(crate) fn pinned_bytes(&self) -> usize {
-        self.bytes_where(|script| script.pinned)
+        self.pinned_bytes
     }
 
     /// How many scripts there are.
@@ -120,35 +132,71 @@ impl Catalog {
         })
     }
 
-    fn bytes_where(&self, matches: impl Fn(&Script) -> bool) -> usize {
-        self.scripts.values().filter(|script| matches(script)).map(|script| script.body.len()).sum()
+    /// A script with its index, or the index where it would be.
+    fn find(&self, sha: &[u8]) -> Result<(usize, &Script), usize> {
+        let index = self.scripts.partition_point(|script| script.sha[..] < *sha);
+        let found = self.scripts.get(index).filter(|script| script.sha == sha);
+        found.map(|script| (index, script)).ok_or(index)
     }
 
     fn add_script(&mut self, body: &[u8], pinned: bool) {
-        let sha = sha1_hex(body);
-        if let Some(script) = self.scripts.get_mut(&sha) {
-            script.pinned |= pinned;
+        let sha = sha_of(body);
+        if let Ok((_, script)) = self.find(&sha) {
+            if pinned && !script.pinned {
+                self.put(Script { pinned, ..script.clone() });
+            }
             return;
         }
-        let arrival = self.next_arrival;
+        self.put(Script { sha, body: body.into(), pinned, arrival: self.next_arrival });
         self.next_arrival += 1;
-        self.scripts.insert(sha, Script { body: body.into(), pinned, arrival });
-        let mut bytes = self.bytes_where(|_| true);
-        let mut unpinned_count = self.scripts.values().filter(|script| !script.pinned).count();
-        while unpinned_count > EVAL_SCRIPTS_MAX || (bytes > SCRIPTS_BYTES_MAX && unpinned_count > 0)
+        while (self.unpinned.len() > EVAL_SCRIPTS_MAX || self.bytes > SCRIPTS_BYTES_MAX)
+            && let Some(&(_, oldest)) = self.unpinned.get(0)
         {
-            let unpinned = self.scripts.iter().filter(|(_, script)| !script.pinned);
-            let oldest = unpinned.min_by_key(|(_, script)| script.arrival);
-            let sha = oldest.map(|(sha, _)| sha.clone()).expect("there is one");
-            bytes -= self.scripts.remove(&sha).map_or(0, |script| script.body.len());
-            unpinned_count -= 1;
+            self.remove(&oldest);
         }
+    }
+
+    /// Adds a script, in place of one with the same digest.
+    fn put(&mut self, script: Script) {
+        let index = self.remove(&script.sha);
+        self.bytes += script.body.len();
+        if script.pinned {
+            self.pinned_bytes += script.body.len();
+        } else {
+            self.unpinned.insert(self.eviction_rank(&script), (script.arrival, script.sha));
+        }
+        self.scripts.insert(index, script);
+    }
+
+    /// Removes a script, if it is there. Returns its place among the others.
+    fn remove(&mut self, sha: &Sha) -> usize {
+        let index = match self.find(sha) {
+            Ok((index, _)) => index,
+            Err(index) => return index,
+        };
+        let script = self.scripts.remove(index);
+        self.bytes -= script.body.len();
+        if script.pinned {
+            self.pinned_bytes -= script.body.len();
+        } else {
+            self.unpinned.remove(self.eviction_rank(&script));
+        }
+        index
+    }
+
+    fn eviction_rank(&self, script: &Script) -> usize {
+        self.unpinned.partition_point(|other| *other < (script.arrival, script.sha))
+    }
+
+    fn forget_scripts(&mut self) {
+        let libraries = self.libraries.clone();
+        *self = Catalog { next_arrival: self.next_arrival, libraries, ..Catalog::default() };
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.next_arrival);
         put_varint(out, self.scripts.len() as u64);
-        for script in self.scripts.values() {
+        for script in self.scripts.iter() {
             put_string(out, &script.body);
             out.push(u8::from(script.pinned));
             put_varint(out, script.arrival);
@@ -172,7 +220,7 @@ impl Catalog {
         for _ in 0..reader.varint()? {
             let body: Arc<[u8]> = reader.string()?.into();
             let (pinned, arrival) = (reader.byte()? != 0, reader.varint()?);
-            catalog.scripts.insert(sha1_hex(&body), Script { body, pinned, arrival });
+            catalog.put(Script { sha: sha_of(&body), body, pinned, arrival });
         }
         let mut libraries = Libraries::new();
         for _ in 0..reader.varint()? {
@@ -192,6 +240,10 @@ impl Catalog {
         catalog.libraries = Arc::new(libraries);
         Ok(catalog)
     }
+}
+
+fn sha_of(body: &[u8]) -> Sha {
+    sha1_hex(body).as_bytes().try_into().expect("a digest has 40 digits")
 }
 
 fn text(bytes: &[u8]) -> Result<String, Fault> {
@@ -239,7 +291,7 @@ const FORGET_SCRIPTS: Command = Command {
         ..RECORD
     },
     run: Run::Write(|txn, _| {
-        txn.edit_catalog(|catalog| catalog.scripts.clear());
+        txn.edit_catalog(Catalog::forget_scripts);
         Reply::OK
     }),
 };
@@ -350,6 +402,34 @@ mod tests {
         assert!(catalog.script(&sha1_hex(b"10")).is_some());
         catalog.add_script(&vec![b'x'; SCRIPTS_BYTES_MAX], false);
         assert_eq!(catalog.scripts(), 1, "larger than the limit, so it was evicted at once");
+    }
+
+    #[test]
+    fn loading_a_script_of_eval_saves_it_from_eviction() {
+        let mut catalog = Catalog::default();
+        catalog.add_script(b"first", false);
+        catalog.add_script(b"second", false);
+        catalog.add_script(b"first", true);
+        (0..EVAL_SCRIPTS_MAX).for_each(|n| catalog.add_script(n.to_string().as_bytes(), false));
+        assert!(catalog.is_pinned(&sha1_hex(b"first")));
+        assert!(catalog.script(&sha1_hex(b"second")).is_none() && catalog.script("").is_none());
+        assert_eq!(catalog.pinned_bytes(), 5);
+        let bytes: usize = catalog.scripts.iter().map(|script| script.body.len()).sum();
+        assert_eq!(catalog.bytes, bytes);
+        assert!(catalog.scripts.iter().is_sorted_by_key(|script| script.sha));
+        catalog.forget_scripts();
+        assert_eq!((catalog.scripts(), catalog.bytes, catalog.next_arrival), (0, 0, 502));
+    }
+
+    #[test]
+    fn a_new_script_in_a_clone_copies_few_others() {
+        let mut catalog = Catalog::default();
+        (0..2_000).for_each(|n: u32| catalog.add_script(&n.to_be_bytes(), true));
+        let mut clone = catalog.clone();
+        clone.add_script(b"new", false);
+        let copied = catalog.scripts.iter().filter(|script| Arc::strong_count(&script.body) > 1);
+        assert!(copied.count() <= 64);
+        assert_eq!((catalog.scripts(), clone.scripts()), (2_000, 2_001));
     }
 
     #[test]
