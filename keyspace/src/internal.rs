@@ -31,6 +31,7 @@ const EXPIRE: Command = Command {
         keys: Keys::EVERY,
         flags: Flags::WRITE.and(Flags::INTERNAL),
         args: &[Arg::key("key").multiple()],
+        repeat: Repeat::Expired,
         ..Spec::BASE
     },
     run: Run::Write(expire),

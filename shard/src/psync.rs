@@ -6,7 +6,8 @@
 //!
 //! Invariants: without followers, apply checks one flag for an entry. It never waits for a follower:
 //! one that is too far behind loses its place, and starts again with a full copy. A stream ends when
-//! its data change in another way than by entries, and the next one has another id.
+//! its data change in another way than by entries, or when a large value would have to be written that no connected
+//! follower can take. The next stream has another id.
 //!
 //! Leaves out: sockets, and writing the full copy.
 
@@ -62,6 +63,10 @@ struct Backlog {
     /// The positions after the last commands that need more than Redis 7.0.
     field_expiries: u64,
     modules: u64,
+    /// How many streams have ended.
+    ends: u64,
+    /// What the entry needed at which the last one ended.
+    ended_by: Needs,
 }
 
 /// How far a server has followed.
@@ -71,6 +76,8 @@ pub struct Follower {
     pub sent: u64,
     /// The position up to which it says that it has executed the stream (REPLCONF ACK).
     pub executed: u64,
+    /// What its program knows.
+    pub can: Needs,
 }
 
 /// Where a server is in a stream.
@@ -98,14 +105,25 @@ impl PsyncFeed {
     #[inline]
     pub fn begin_entry(&self) -> Option<MutexGuard<'_, CommandStream>> {
         // Sequentially consistent with the progress that `snapshot` waits for.
-        self.is_on.load(Ordering::SeqCst).then(|| self.entry.lock())
+        self.is_on.load(Ordering::SeqCst).then(|| self.lock_entry())
+    }
+
+    fn lock_entry(&self) -> MutexGuard<'_, CommandStream> {
+        let mut entry = self.entry.lock();
+        let followers = &self.backlog.lock().followers;
+        entry.is_unattended = followers.is_empty();
+        entry.unknown = Needs {
+            field_expiries: !followers.values().any(|follower| follower.can.field_expiries),
+            modules: !followers.values().any(|follower| follower.can.modules),
+        };
+        entry
     }
 
     /// Called before the data change in another way than by commands: ends the stream. No snapshot is taken
     /// before the result is dropped.
     pub fn begin_replacing(&self) -> MutexGuard<'_, CommandStream> {
         let entry = self.entry.lock();
-        self.end();
+        self.end(Needs::default());
         entry
     }
 
@@ -116,12 +134,12 @@ impl PsyncFeed {
 
     /// Appends an entry's commands.
     pub fn end_entry(&self, mut entry: MutexGuard<'_, CommandStream>) {
+        let needs = std::mem::take(&mut entry.needs);
         if std::mem::take(&mut entry.is_broken) {
             entry.bytes = BytesMut::new();
-            self.end();
+            self.end(needs);
             return;
         }
-        let needs = std::mem::take(&mut entry.needs);
         let bytes = std::mem::take(&mut entry.bytes);
         // Still under the entry's lock, which gives snapshots their positions.
         self.append(bytes, needs);
@@ -148,10 +166,12 @@ impl PsyncFeed {
         self.changed.notify_waiters();
     }
 
-    fn end(&self) {
+    fn end(&self, ended_by: Needs) {
+        let mut backlog = self.backlog.lock();
         self.is_on.store(false, Ordering::SeqCst);
-        let followers = std::mem::take(&mut self.backlog.lock().followers);
-        *self.backlog.lock() = Backlog { followers, ..Backlog::default() };
+        let (followers, ends) = (std::mem::take(&mut backlog.followers), backlog.ends + 1);
+        *backlog = Backlog { followers, ends, ended_by, ..Backlog::default() };
+        drop(backlog);
         self.changed.notify_waiters();
     }
 
@@ -161,30 +181,44 @@ impl PsyncFeed {
         &self,
         keyspace: &Arc<Keyspace>,
         progress: &TrackingProgress,
-        (client, new_id): (u64, String),
+        (client, can, new_id): (u64, Needs, String),
     ) -> (Pin, PsyncPosition) {
-        self.is_on.store(true, Ordering::SeqCst);
-        // An entry that is being applied may not have seen that.
-        let begun = progress.reached_index();
-        while progress.applied() < begun {
-            tokio::time::sleep(APPLY_POLL).await;
-        }
-        let mut entry = loop {
-            // Apply may hold it for long, and this thread has other clients.
-            if let Some(entry) = self.entry.try_lock() {
-                break entry;
+        loop {
+            let ends = self.turn_on(client, can);
+            // An entry that is being applied may not have seen that.
+            let begun = progress.reached_index();
+            while progress.applied() < begun {
+                tokio::time::sleep(APPLY_POLL).await;
             }
-            tokio::time::sleep(APPLY_POLL).await;
-        };
-        entry.forget_database();
-        let pin = keyspace.pin(None);
-        let mut backlog = self.backlog.lock();
-        if backlog.id.is_empty() {
-            backlog.id = new_id;
+            let mut entry = loop {
+                // Apply may hold it for long, and this thread has other clients.
+                if let Some(entry) = self.entry.try_lock() {
+                    break entry;
+                }
+                tokio::time::sleep(APPLY_POLL).await;
+            };
+            entry.forget_database();
+            let pin = keyspace.pin(None);
+            let mut backlog = self.backlog.lock();
+            // Otherwise the stream has ended meanwhile, and apply no longer appends.
+            if backlog.ends == ends {
+                if backlog.id.is_empty() {
+                    backlog.id = new_id;
+                }
+                let position = PsyncPosition { id: backlog.id.clone(), offset: backlog.end };
+                backlog.place(client, position.offset, can);
+                return (pin, position);
+            }
         }
-        let position = PsyncPosition { id: backlog.id.clone(), offset: backlog.end };
-        backlog.place(client, position.offset);
-        (pin, position)
+    }
+
+    /// Makes apply append for a follower. Returns how many streams have ended.
+    fn turn_on(&self, client: u64, can: Needs) -> u64 {
+        let mut backlog = self.backlog.lock();
+        let end = backlog.end;
+        backlog.place(client, end, can);
+        self.is_on.store(true, Ordering::SeqCst);
+        backlog.ends
     }
 
     /// Gives a server that can do this much its place back, if the stream still has what follows.
@@ -194,7 +228,7 @@ impl PsyncFeed {
             && position.offset <= backlog.end
             && backlog.lost(position, can).is_none();
         if is_kept {
-            backlog.place(client, position.offset);
+            backlog.place(client, position.offset, can);
         }
         is_kept
     }
@@ -212,7 +246,7 @@ impl PsyncFeed {
         }
         let part = backlog.part_at(position.offset);
         position.offset += part.len() as u64;
-        backlog.place(client, position.offset);
+        backlog.place(client, position.offset, can);
         Ok(part)
     }
 
@@ -262,7 +296,7 @@ impl PsyncFeed {
     /// Ends the stream unless somebody follows.
     pub fn end_unused(&self) {
         if self.backlog.lock().followers.is_empty() {
-            self.end();
+            self.end(Needs::default());
         }
     }
 
@@ -279,14 +313,18 @@ impl Backlog {
         let needs_more = (is_needed(self.field_expiries) && !can.field_expiries)
             || (is_needed(self.modules) && !can.modules);
         match () {
+            () if self.id != position.id && self.ended_by.overlaps(can.complement()) => {
+                Some(PsyncLost::TooOld)
+            }
             () if self.id != position.id => Some(PsyncLost::Ended),
             () if is_needed(self.start) => Some(PsyncLost::TooSlow),
             () => needs_more.then_some(PsyncLost::TooOld),
         }
     }
 
-    fn place(&mut self, client: u64, sent: u64) {
-        self.followers.entry(client).or_default().sent = sent;
+    fn place(&mut self, client: u64, sent: u64, can: Needs) {
+        let follower = self.followers.entry(client).or_default();
+        (follower.sent, follower.can) = (sent, can);
     }
 
     /// Frees what neither a follower nor one that may come back needs.
@@ -340,9 +378,28 @@ mod tests {
         assert_eq!(feed.next(1, &mut position, Needs::default()), Err(PsyncLost::TooOld));
         assert!(!feed.resume(1, &position, Needs::default()));
         assert_eq!(feed.next(1, &mut position, ALL), Ok(Bytes::from_static(b"x")));
-        feed.end();
+        feed.end(Needs::default());
         assert_eq!(feed.next(1, &mut position, ALL), Err(PsyncLost::Ended));
         assert!(!feed.resume(1, &position, ALL));
+    }
+
+    #[test]
+    fn apply_learns_what_no_connected_follower_can_take() {
+        let (feed, old) = (feed(), Needs::default());
+        let seen = || feed.begin_entry().map(|entry| (entry.is_unattended, entry.unknown));
+        feed.turn_on(1, old);
+        feed.turn_on(2, ALL);
+        assert_eq!(seen(), Some((false, old)));
+        feed.leave(2);
+        assert_eq!(seen(), Some((false, ALL)));
+        feed.leave(1);
+        assert_eq!(seen(), Some((true, ALL)));
+        let mut entry = feed.begin_entry().unwrap();
+        (entry.is_broken, entry.needs.modules) = (true, true);
+        feed.end_entry(entry);
+        assert_eq!(seen(), None);
+        assert_eq!(feed.lost(&at(0), old), Some(PsyncLost::TooOld));
+        assert_eq!(feed.lost(&at(0), ALL), Some(PsyncLost::Ended));
     }
 
     #[test]

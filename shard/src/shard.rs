@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use cluster::migration::SlotSet;
 use cluster::topology::Topology;
 use keyspace::command::Flags;
-use keyspace::{Keyspace, Pin, Spec};
+use keyspace::{Keyspace, Needs, Pin, Spec};
 use metrics::Metrics;
 use raft::Group;
 use resp::Reply;
@@ -153,8 +153,13 @@ impl Shard {
     }
 
     /// A snapshot for such a server, and its position in the stream. If there is no stream, one with `new_id` begins.
-    pub async fn psync_snapshot(&self, client: u64, new_id: String) -> (Pin, PsyncPosition) {
-        self.psync.snapshot(&self.keyspace, &self.tracking, (client, new_id)).await
+    pub async fn psync_snapshot(
+        &self,
+        client: u64,
+        can: Needs,
+        new_id: String,
+    ) -> (Pin, PsyncPosition) {
+        self.psync.snapshot(&self.keyspace, &self.tracking, (client, can, new_id)).await
     }
 }
 

@@ -102,8 +102,12 @@ fn count(view: &View<'_>, args: Args<'_>) -> Answer<'static> {
 
 /// A shard gets all of its slots, so its database is empty afterwards.
 fn repeat_flush(executed: &Executed<'_>) -> Option<psync::Commands> {
-    let is_empty = executed.keyspace.is_empty(executed.db);
-    is_empty.then(|| vec![psync::command(&[b"FLUSHDB"])])
+    let keyspace = executed.view.keyspace;
+    let (name, is_empty): (&[u8], _) = match executed.args.len() > 2 {
+        true => (b"FLUSHALL", (0..keyspace.databases()).all(|db| keyspace.is_empty(db))),
+        false => (b"FLUSHDB", keyspace.is_empty(executed.db)),
+    };
+    is_empty.then(|| vec![psync::command(&[name])])
 }
 
 fn flush(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {

@@ -4,7 +4,7 @@
 use resp::Reply;
 
 use super::field_arguments::{FIELDS, fields, fields_or, time_ms};
-use super::{Hash, cost};
+use super::{Hash, cost, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
@@ -12,6 +12,7 @@ use crate::command::{
 };
 use crate::events::{Class, Event, Events, Notifier};
 use crate::expiry::{CONDITION, Conditions};
+use crate::psync::Repeat;
 use crate::string::expiration::Form;
 
 const fn spec(name: &'static str, summary: &'static str, arity: i32, args: &'static [Arg]) -> Spec {
@@ -28,6 +29,7 @@ const fn spec(name: &'static str, summary: &'static str, arity: i32, args: &'sta
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(notify_expire),
         needs_level: level::NEW,
+        repeat: Repeat::By(repeat::expiries),
         ..Spec::BASE
     }
 }

@@ -3,13 +3,14 @@
 use resp::Reply;
 
 use super::field_arguments::{FIELDS, fields, time_ms};
-use super::{Hash, cost};
+use super::{Hash, cost, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
 };
 use crate::events::{Class, Events, Notifier};
+use crate::psync::{Commands, Executed, Repeat};
 use crate::string::expiration::{Form, MILLISECONDS, SECONDS, UNIX_MILLISECONDS, UNIX_SECONDS};
 
 pub(super) const HGETEX: Command = Command {
@@ -38,6 +39,7 @@ pub(super) const HGETEX: Command = Command {
             FIELDS,
         ],
         events: Events::changed(notify_hgetex),
+        repeat: Repeat::By(repeat_hgetex),
         needs_level: level::NEW,
         ..Spec::BASE
     },
@@ -101,6 +103,15 @@ fn hgetex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     })
 }
 
+fn repeat_hgetex(executed: &Executed<'_>) -> Option<Commands> {
+    match Change::read(executed.args, executed.now_ms).ok()?.0 {
+        Change::Nothing => Some(Vec::new()),
+        // HSET clears an expiry too, and unlike HPERSIST every follower knows it.
+        Change::Persist => repeat::fields(executed, repeat::changed_fields(executed)?),
+        Change::Expire(_) | Change::Delete => repeat::expiries(executed),
+    }
+}
+
 fn notify_hgetex(notifier: &mut Notifier<'_, '_, '_>, _: &Reply<'_>) {
     let [key] = notifier.keys else { return };
     let Ok((change, _)) = Change::read(notifier.args(), notifier.now_ms()) else { return };
@@ -127,6 +138,7 @@ pub(super) const HGETDEL: Command = Command {
         args: &[Arg::key("key"), FIELDS],
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::change(Class::Hash, |_| "hdel"),
+        repeat: Repeat::By(repeat::expiries),
         needs_level: level::NEW,
         ..Spec::BASE
     },

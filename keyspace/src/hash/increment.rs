@@ -2,13 +2,13 @@
 
 use resp::Reply;
 
-use super::Hash;
+use super::{Hash, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, integer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::events::{Class, Events};
 use crate::number::{Extended, parse_i64};
-use crate::psync::{self, Repeat};
+use crate::psync::Repeat;
 use crate::value::{StringValue, Ttl};
 
 const FLAGS: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
@@ -69,7 +69,8 @@ pub(super) const HINCRBYFLOAT: Command = Command {
             Arg::new("increment", ArgKind::Double),
         ],
         events: Events::change(Class::Hash, |_| "hincrbyfloat"),
-        repeat: Repeat::By(psync::set_field),
+        // The sum is sent, since programs round differently.
+        repeat: Repeat::By(|executed| repeat::fields(executed, [executed.args[2]].into_iter())),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(hincrbyfloat(txn, args))),

@@ -8,6 +8,7 @@ mod get_and_change;
 mod increment;
 mod random;
 mod read;
+pub(crate) mod repeat;
 mod set;
 mod set_expiring;
 mod timed;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use resp::Reply;
 
 use super::field_arguments::time_ms;
-use super::{Hash, cost};
+use super::{Hash, cost, repeat};
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
@@ -13,6 +13,7 @@ use crate::command::{
 };
 use crate::events::{Class, Events, Notifier};
 use crate::number::parse_i64;
+use crate::psync::{Commands, Executed, Repeat};
 use crate::string::expiration::{Form, MILLISECONDS, SECONDS, UNIX_MILLISECONDS, UNIX_SECONDS};
 use crate::value::{StringValue, Ttl};
 
@@ -62,6 +63,7 @@ pub(super) const HSETEX: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(notify_hsetex),
+        repeat: Repeat::By(repeat_hsetex),
         needs_level: level::NEW,
         ..Spec::BASE
     },
@@ -169,6 +171,14 @@ fn pairs<'a>(arguments: Args<'a>) -> Result<&'a [[&'a [u8]; 2]], Reply<'static>>
         (pairs, []) if pairs.len() == count => Ok(pairs),
         _ => Err(WRONG_ARITY),
     }
+}
+
+fn repeat_hsetex(executed: &Executed<'_>) -> Option<Commands> {
+    if matches!(executed.reply, Reply::Integer(0)) {
+        return Some(Vec::new());
+    }
+    let Options { pairs, .. } = Options::read(executed.args, executed.now_ms).ok()?;
+    repeat::fields(executed, pairs.iter().map(|[field, _]| *field))
 }
 
 fn notify_hsetex(notifier: &mut Notifier<'_, '_, '_>, _: &Reply<'_>) {

@@ -105,6 +105,21 @@ impl Keyspace {
         });
     }
 
+    /// [`Keyspace::write`] for a caller that runs each of the calls itself, by [`Keyspace::run_call`].
+    pub(crate) fn write_in_steps(
+        &self,
+        calls: &[Call<'_>],
+        clock: Clock,
+        observer: &mut dyn Observer,
+        run: impl FnOnce(&mut Txn<'_>),
+    ) {
+        let mut writer = self.writer.lock();
+        writer.enter(clock);
+        self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
+            self.transact(&mut writer, calls, clock, observer, run);
+        });
+    }
+
     /// [`Keyspace::write`] that also appends to `record` what [`Keyspace::replay`] needs to repeat
     /// the write in another keyspace that holds the same keys.
     pub fn write_recorded(
@@ -137,6 +152,23 @@ impl Keyspace {
         reply: &mut dyn FnMut(Reply<'_>),
         has_run: &mut impl FnMut(&Call<'_>, u64),
     ) {
+        self.transact(writer, calls, clock, observer, |txn| {
+            for call in calls {
+                self.run_call(txn, call, calls.len() > 1, reply, has_run);
+            }
+        });
+    }
+
+    /// Begins a write, and passes it to `run` with the slots of these calls locked.
+    #[inline]
+    fn transact(
+        &self,
+        writer: &mut Writer,
+        calls: &[Call<'_>],
+        clock: Clock,
+        observer: &mut dyn Observer,
+        run: impl FnOnce(&mut Txn<'_>),
+    ) {
         let now_ms = clock.now_ms.max(self.last_now_ms());
         self.last_now_ms.store(now_ms, Ordering::Relaxed);
         if self.hash_seed() == 0 {
@@ -146,35 +178,46 @@ impl Keyspace {
         let locks = Locks::take(self, calls);
         let view = View::new(self, locks, now_ms, Some(writer.random));
         let mut txn = Txn::new(view, writer, observer);
-        for call in calls {
-            txn.enter(call.db);
-            if call.command.spec.is_too_new(call.args, self.level()) {
-                // What versions that do not know an option answer.
-                reply(SYNTAX);
-                continue;
-            }
-            let random = txn.random_state().expect(HAS_RANDOM_STATE);
-            if !txn.begin_command(&call.command.spec, calls.len() > 1) {
-                reply(OUT_OF_MEMORY);
-                continue;
-            }
-            match call.command.run.attempt() {
-                Run::Write(run)
-                    if self.enabled_events.classes() != Classes::default()
-                        && call.db != KEPT_REPLIES =>
-                {
-                    reply(events::run_and_notify(&mut txn, call, run));
-                }
-                Run::Write(run) => reply(run(&mut txn, call.args)),
-                Run::Read(run) => reply(run(&txn, call.args)),
-                Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
-            }
-            if txn.end_command() {
-                has_run(call, random);
-            }
-        }
+        run(&mut txn);
         let random = txn.random_state().expect(HAS_RANDOM_STATE);
         drop(txn);
         writer.random = random;
+    }
+
+    /// Runs one command of a write.
+    #[inline]
+    pub(crate) fn run_call(
+        &self,
+        txn: &mut Txn<'_>,
+        call: &Call<'_>,
+        is_in_transaction: bool,
+        reply: &mut dyn FnMut(Reply<'_>),
+        has_run: &mut impl FnMut(&Call<'_>, u64),
+    ) {
+        txn.enter(call.db);
+        if call.command.spec.is_too_new(call.args, self.level()) {
+            // What versions that do not know an option answer.
+            reply(SYNTAX);
+            return;
+        }
+        let random = txn.random_state().expect(HAS_RANDOM_STATE);
+        if !txn.begin_command(&call.command.spec, is_in_transaction) {
+            reply(OUT_OF_MEMORY);
+            return;
+        }
+        match call.command.run.attempt() {
+            Run::Write(run)
+                if self.enabled_events.classes() != Classes::default()
+                    && call.db != KEPT_REPLIES =>
+            {
+                reply(events::run_and_notify(txn, call, run));
+            }
+            Run::Write(run) => reply(run(txn, call.args)),
+            Run::Read(run) => reply(run(txn, call.args)),
+            Run::Container(_) | Run::Block(_) | Run::Draft(_) => reply(NO_SUBCOMMAND),
+        }
+        if txn.end_command() {
+            has_run(call, random);
+        }
     }
 }

@@ -5,31 +5,26 @@
 //! how each command is repeated, and `values` sends whole values where nothing else is right.
 //!
 //! A follower never deletes expired keys itself, and its writes see them. So before a command that
-//! finds an expired key, the key is deleted there.
+//! finds an expired key or field, that is deleted there. `recording` follows a write command by command.
 //!
 //! Leaves out: who follows, and what the stream's offsets are.
 
+mod recording;
 mod repeat;
 #[cfg(test)]
 mod tests;
 mod values;
 
-use std::collections::BTreeSet;
-
 use bytes::BytesMut;
 use resp::{Reply, encode_request};
 
+use self::recording::Recording;
 pub(crate) use self::repeat::{
-    Commands, command, pop, pop_many, remove, remove_popped, set_expiry, set_field, text, transfer,
+    Commands, command, pop, pop_many, remove, remove_popped, set_expiry, text, transfer,
 };
 pub use self::repeat::{Executed, Repeat};
 pub use self::values::Needs;
-use crate::command::{Flags, KeyAccess};
 use crate::keyspace::{Call, Clock, Keyspace, Observer};
-use crate::locks;
-use crate::once::KEPT_REPLIES;
-use crate::slot::slot_of;
-use crate::slot_data::is_live;
 
 /// A part of the stream.
 #[derive(Default)]
@@ -40,6 +35,10 @@ pub struct CommandStream {
     pub needs: Needs,
     /// Whether a write could not be expressed, so that followers need all data again.
     pub is_broken: bool,
+    /// Whether no follower is connected. A large value is not written for one that may come back: it breaks the stream.
+    pub is_unattended: bool,
+    /// What none of the connected followers knows. A large value that needs it breaks the stream, too.
+    pub unknown: Needs,
     /// The database in which a follower is.
     db: Option<u8>,
 }
@@ -62,9 +61,6 @@ impl CommandStream {
     }
 }
 
-/// Commands with their databases.
-type Repeated = Vec<(u8, Commands)>;
-
 impl Keyspace {
     /// [`Keyspace::write`] that also appends to `stream` what repeats the write elsewhere.
     pub fn write_streamed(
@@ -75,116 +71,30 @@ impl Keyspace {
         reply: &mut dyn FnMut(Reply<'_>),
         stream: &mut CommandStream,
     ) {
-        let now_ms = clock.now_ms.max(self.last_now_ms());
-        let keys: BTreeSet<(u8, &[u8])> =
-            calls.iter().flat_map(|call| self.concerned_keys(call)).collect();
-        let (mut repeated, mut has_expired_fields) = (Vec::new(), false);
-        for &(db, key) in &keys {
-            match self.stale(db, key, now_ms) {
-                Some(Stale::Key) => repeated.push((db, vec![command(&[b"DEL", key])])),
-                Some(Stale::Fields) => has_expired_fields = true,
-                None => {}
-            }
+        if stream.is_broken {
+            return self.write(calls, clock, observer, reply);
         }
-        let mut replies: Vec<Option<Reply<'static>>> = Vec::with_capacity(calls.len());
-        self.write(calls, clock, observer, &mut |answer| {
-            let repeat = calls[replies.len()].command.spec.repeat;
-            replies.push(match (&answer, repeat) {
-                (Reply::Error(_), _) => None,
-                (_, Repeat::By(_) | Repeat::After(_)) => Some(answer.clone().into_owned()),
-                _ => Some(Reply::Null),
-            });
-            reply(answer);
-        });
-        let done = calls.iter().zip(&replies).filter_map(|(call, reply)| {
-            let is_of_data = call.command.run.writes() && call.db != KEPT_REPLIES;
-            Some((call, reply.as_ref().filter(|_| is_of_data)?))
-        });
-        let done: Vec<(&Call<'_>, &Reply<'static>)> = done.collect();
-        let commands = if has_expired_fields { None } else { self.commands(&done, now_ms) };
-        match commands {
-            Some(commands) => repeated.extend(commands),
-            None => {
-                let is_of_database = |call: &Call<'_>| match call.command.spec.repeat {
-                    Repeat::ValuesOf(find) => find(call.args).is_none(),
-                    _ => call.command.spec.flags.has(Flags::KEYLESS_DATA),
+        let mut recording = Recording::new(stream, calls);
+        self.write_in_steps(calls, clock, observer, |txn| {
+            for call in calls {
+                let before = recording.before(txn, call);
+                // `None`: nothing is to be repeated.
+                let mut kept = None;
+                let mut keep = |answer: Reply<'_>| {
+                    kept = match (&answer, call.command.spec.repeat) {
+                        (Reply::Error(_), _) => None,
+                        (_, Repeat::By(_) | Repeat::After(_)) => Some(answer.clone().into_owned()),
+                        _ => Some(Reply::Null),
+                    };
+                    reply(answer);
                 };
-                stream.is_broken |= done.iter().any(|(call, _)| is_of_database(call));
-                // The values of all keys follow.
-                repeated.clear();
-                for (db, key) in keys {
-                    let mut commands = Vec::new();
-                    values::put(self, (db, key), now_ms, &mut stream.needs, &mut commands);
-                    repeated.push((db, commands));
+                self.run_call(txn, call, calls.len() > 1, &mut keep, &mut |_, _| {});
+                if let Some((before, answer)) = before.zip(kept) {
+                    recording.after(txn, call, before, &answer);
                 }
             }
-        }
-        let is_transaction = repeated.iter().map(|(_, commands)| commands.len()).sum::<usize>() > 1;
-        if is_transaction {
-            encode_request(&["MULTI"], &mut stream.bytes);
-        }
-        repeated.iter().for_each(|(db, commands)| stream.put(*db, commands));
-        if is_transaction {
-            encode_request(&["EXEC"], &mut stream.bytes);
-        }
-    }
-
-    /// What repeats these calls; `None`: only the resulting values do.
-    fn commands(&self, done: &[(&Call<'_>, &Reply<'static>)], now_ms: u64) -> Option<Repeated> {
-        let is_single = done.len() == 1;
-        let commands = done.iter().map(|&(&Call { command, args, db }, reply)| {
-            let executed = || Executed { keyspace: self, db, args, reply, now_ms };
-            let commands = match command.spec.repeat {
-                Repeat::Same => Some(vec![self::repeat::command(args)]),
-                Repeat::By(repeat) => repeat(&executed()),
-                Repeat::After(repeat) if is_single => repeat(&executed()),
-                Repeat::Values | Repeat::ValuesOf(_) | Repeat::After(_) => None,
-            };
-            commands.map(|commands| (db, commands))
+            recording.put_deferred(txn);
         });
-        commands.collect()
+        recording.finish();
     }
-
-    /// The keys that a call may write, and those that it reads at a follower, in all databases where it may.
-    fn concerned_keys<'a>(&self, call: &Call<'a>) -> Vec<(u8, &'a [u8])> {
-        let mut keys = Vec::new();
-        if !call.command.run.writes() || call.db == KEPT_REPLIES {
-            return keys;
-        }
-        let spec = &call.command.spec;
-        for db in locks::databases(self, call).filter(|db| *db != KEPT_REPLIES) {
-            if let Repeat::ValuesOf(find) = spec.repeat {
-                keys.extend(find(call.args).into_iter().flatten().map(|key| (db, key)));
-                continue;
-            }
-            let mut ordinal = 0;
-            // Malformed arguments name no key, and the reply is an error.
-            let _ = spec.key_indexes(call.args, &mut |index| {
-                let access = spec.key_access(call.args, ordinal);
-                ordinal += 1;
-                let is_read = matches!(access, KeyAccess::Reads | KeyAccess::ReadsMetadata);
-                // A command that a follower runs itself must not read expired keys either.
-                if !is_read || !matches!(spec.repeat, Repeat::Values) {
-                    keys.push((db, call.args[index]));
-                }
-            });
-        }
-        keys
-    }
-
-    fn stale(&self, db: u8, key: &[u8], now_ms: u64) -> Option<Stale> {
-        let data = self.lock_slot(db, slot_of(key))?;
-        let packed = data.get(self.hashed(key))?;
-        if !is_live(packed, now_ms) {
-            return Some(Stale::Key);
-        }
-        let expired = crate::expired::expired_len(packed, now_ms);
-        (expired > 0).then_some(Stale::Fields)
-    }
-}
-
-/// What of a key has expired, but is still stored.
-enum Stale {
-    Key,
-    Fields,
 }

@@ -2,11 +2,10 @@
 
 use resp::Reply;
 
+use crate::access::{KeyRef, View};
 use crate::command::Args;
-use crate::hash::{Hash, HashRef};
-use crate::keyspace::Keyspace;
 use crate::object::Data;
-use crate::slot::slot_of;
+use crate::packed::Packed;
 use crate::slot_data::data_of;
 
 /// Commands, each with its arguments.
@@ -23,12 +22,13 @@ pub enum Repeat {
     Same,
     /// It runs the commands that this function returns, or gets the values if there are none.
     By(fn(&Executed<'_>) -> Option<Commands>),
-    /// The same for functions that look at the data after the command. Within a transaction, where
-    /// these can be newer, the values are sent instead.
+    /// The same for functions that look at the data. They see them as the command left them, also in a transaction.
     After(fn(&Executed<'_>) -> Option<Commands>),
     /// It gets the values of the keys that this function finds in the arguments. `None`: other keys may have
     /// changed too, so it needs all data again.
     ValuesOf(for<'a> fn(Args<'a>) -> Option<Vec<&'a [u8]>>),
+    /// It deletes the expired keys and fields that the leader's expiry command is about to delete.
+    Expired,
 }
 
 impl Repeat {
@@ -38,7 +38,8 @@ impl Repeat {
 
 /// A command that was executed.
 pub struct Executed<'a> {
-    pub(crate) keyspace: &'a Keyspace,
+    /// It still has the command's slots locked.
+    pub(crate) view: &'a View<'a>,
     pub(crate) db: u8,
     pub(crate) args: Args<'a>,
     pub(crate) reply: &'a Reply<'static>,
@@ -48,8 +49,7 @@ pub struct Executed<'a> {
 impl Executed<'_> {
     /// When a key expires; `None`: there is no such key.
     pub(crate) fn expiry_ms(&self, key: &[u8]) -> Option<Option<u64>> {
-        let data = self.keyspace.lock_slot(self.db, slot_of(key))?;
-        Some(data.get_live(self.keyspace.hashed(key), self.now_ms)?.expires_at_ms())
+        Some(self.view.peek(key)?.expires_at_ms())
     }
 
     /// Looks at the collection of a key.
@@ -58,9 +58,14 @@ impl Executed<'_> {
         key: &[u8],
         look: impl FnOnce(T::Ref<'_>) -> R,
     ) -> Option<R> {
-        let data = self.keyspace.lock_slot(self.db, slot_of(key))?;
-        data_of::<T>(data.get_live(self.keyspace.hashed(key), self.now_ms)?).ok().map(look)
+        let packed = stored(self.view, self.db, key).filter(|packed| self.view.is_live(packed))?;
+        data_of::<T>(packed).ok().map(look)
     }
+}
+
+/// A key of a locked slot, even if it has expired.
+pub(super) fn stored<'v>(view: &'v View<'_>, db: u8, key: &[u8]) -> Option<&'v Packed> {
+    view.locks.get(view.keyspace, KeyRef { db, key })?.data.get(view.keyspace.hashed(key))
 }
 
 /// A command from its arguments.
@@ -148,15 +153,4 @@ pub(crate) fn set_expiry(executed: &Executed<'_>) -> Option<Commands> {
         Some(None) => command(&[b"PERSIST", key]),
         Some(Some(at_ms)) => command(&[b"PEXPIREAT", key, at_ms.to_string().as_bytes()]),
     }])
-}
-
-/// HSET with the sum that HINCRBYFLOAT returned, since programs round differently. HSET would clear
-/// the expiry of a field.
-pub(crate) fn set_field(executed: &Executed<'_>) -> Option<Commands> {
-    let [_, key, field, _] = executed.args else { return None };
-    let expires = |hash: HashRef<'_>| matches!(hash, HashRef::Timed(_));
-    if executed.look::<Hash, _>(key, expires).unwrap_or(false) {
-        return None;
-    }
-    Some(vec![command(&[b"HSET", key, field, &text(executed.reply)?])])
 }

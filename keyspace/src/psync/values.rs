@@ -1,14 +1,9 @@
 //! The commands that give a key the value that it has here.
 
-use std::collections::BTreeMap;
-
 use super::repeat::{Commands, command};
 use crate::access::Found;
-use crate::hash::{Hash, HashRef};
-use crate::keyspace::Keyspace;
+use crate::hash::{self, Hash, HashRef};
 use crate::rdb::{self, RdbTarget};
-use crate::slot::slot_of;
-use crate::slot_data::is_live;
 
 /// What a Redis has to know to follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,71 +14,63 @@ pub struct Needs {
     pub modules: bool,
 }
 
-/// Appends the commands that give `key` its value, or delete it.
-pub(super) fn put(
-    keyspace: &Keyspace,
-    (db, key): (u8, &[u8]),
-    now_ms: u64,
-    needs: &mut Needs,
-    commands: &mut Commands,
-) {
-    let data = keyspace.lock_slot(db, slot_of(key));
-    let packed = data.as_ref().and_then(|data| data.get(keyspace.hashed(key)));
-    let Some(packed) = packed.filter(|packed| is_live(packed, now_ms)) else {
-        commands.push(command(&[b"DEL", key]));
-        return;
-    };
-    let found = Found::new(packed, now_ms);
+impl Needs {
+    /// What these commands need, going by their names.
+    pub(super) fn of(commands: &Commands) -> Needs {
+        let mut names = commands.iter().filter_map(|args| args.first());
+        Needs {
+            field_expiries: names.clone().any(|name| name == b"HPEXPIREAT" || name == b"HPERSIST"),
+            modules: names.any(|name| name.contains(&b'.')),
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Needs) {
+        self.field_expiries |= other.field_expiries;
+        self.modules |= other.modules;
+    }
+
+    /// Whether they have something in common.
+    pub fn overlaps(self, other: Needs) -> bool {
+        (self.field_expiries && other.field_expiries) || (self.modules && other.modules)
+    }
+
+    /// Everything else.
+    pub fn complement(self) -> Needs {
+        Needs { field_expiries: !self.field_expiries, modules: !self.modules }
+    }
+}
+
+/// What a follower has to know for a value, as far as that shows without reading all of it.
+pub(super) fn needs(found: &Found<'_>) -> Needs {
+    Needs {
+        field_expiries: found.data::<Hash>().is_ok_and(|hash| hash.next_expiry_ms().is_some()),
+        modules: found.kind().is_of_module(),
+    }
+}
+
+/// The commands that give `key` its value, or delete it.
+pub(super) fn commands(found: Option<Found<'_>>, key: &[u8], now_ms: u64) -> Commands {
+    let Some(found) = found else { return vec![command(&[b"DEL", key])] };
     let expires_at_ms = found.expires_at_ms();
     let time = expires_at_ms.unwrap_or(0).to_string();
     if let Ok(value) = found.string() {
         let value = value.to_bytes();
-        commands.push(match expires_at_ms {
+        return vec![match expires_at_ms {
             Some(_) => command(&[b"SET", key, &value, b"PXAT", time.as_bytes()]),
             None => command(&[b"SET", key, &value]),
-        });
-        return;
+        }];
     }
-    if let Ok(hash @ HashRef::Timed(_)) = found.data::<Hash>() {
-        put_hash(hash, key, now_ms, needs, commands);
-        if expires_at_ms.is_some() {
-            commands.push(command(&[b"PEXPIREAT", key, time.as_bytes()]));
+    // Redis and Valkey store fields that expire in different forms, but have the same commands.
+    if let Ok(timed @ HashRef::Timed(_)) = found.data::<Hash>() {
+        let mut commands = vec![command(&[b"DEL", key])];
+        if timed.len(now_ms) > 0 {
+            let names = timed.iter(now_ms).map(|(name, _)| name.to_bytes());
+            commands.extend(hash::repeat::fields_of(Some(timed), key, names, now_ms));
+            commands.extend(expires_at_ms.map(|_| command(&[b"PEXPIREAT", key, time.as_bytes()])));
         }
-        return;
+        return commands;
     }
-    needs.modules |= found.kind().is_of_module();
     let payload = rdb::dump_for(&found, RdbTarget::default());
     let payload = payload.expect("only hashes with expiring fields need more than this target has");
-    commands.push(command(&[b"RESTORE", key, time.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]));
-}
-
-/// Redis and Valkey store fields that expire in different forms, but have the same commands.
-fn put_hash(
-    hash: HashRef<'_>,
-    key: &[u8],
-    now_ms: u64,
-    needs: &mut Needs,
-    commands: &mut Commands,
-) {
-    let mut set = command(&[b"HSET", key]);
-    let mut by_time: BTreeMap<u64, Vec<Vec<u8>>> = BTreeMap::new();
-    for (name, value) in hash.iter(now_ms) {
-        let name = name.to_bytes().into_owned();
-        if let Some(at_ms) = hash.field(&name, now_ms).and_then(|field| field.expires_at_ms) {
-            by_time.entry(at_ms).or_default().push(name.clone());
-        }
-        set.extend([name, value.to_bytes().into_owned()]);
-    }
-    commands.push(command(&[b"DEL", key]));
-    if set.len() > 2 {
-        commands.push(set);
-    }
-    needs.field_expiries |= !by_time.is_empty();
-    for (at_ms, names) in by_time {
-        let (time, count) = (at_ms.to_string(), names.len().to_string());
-        let mut expire =
-            command(&[b"HPEXPIREAT", key, time.as_bytes(), b"FIELDS", count.as_bytes()]);
-        expire.extend(names);
-        commands.push(expire);
-    }
+    vec![command(&[b"RESTORE", key, time.as_bytes(), &payload, b"REPLACE", b"ABSTTL"])]
 }

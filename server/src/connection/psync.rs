@@ -186,7 +186,7 @@ async fn copy(
     let new_id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), client as u32);
     let copying = Copying::begin(&node);
     let shard = &node.shard;
-    let (pin, position) = shard.psync_snapshot(client, new_id).await;
+    let (pin, position) = shard.psync_snapshot(client, target.has(), new_id).await;
     let slots = copying.slots(&node).map_err(CopyError::Unavailable)?;
     let writer = RdbWriter::new(pin, shard.keyspace().databases(), slots, target);
     let written = spawn_blocking(move || {

@@ -100,6 +100,12 @@ impl Large {
         }
     }
 
+    /// The names of the fields that expire first.
+    pub(super) fn first_names(&self, count: usize) -> Vec<Vec<u8>> {
+        let positions = self.times.first_positions(count).into_iter();
+        positions.map(|position| self.members.get(position).field().to_vec()).collect()
+    }
+
     /// Removes the fields that expire first.
     pub(super) fn remove_first(&mut self, count: usize) {
         for _ in 0..count {

@@ -102,6 +102,22 @@ impl<'h> TimedRef<'h> {
         found.filter(|found| is_live(found.expires_at_ms, now_ms))
     }
 
+    /// Whether a field has expired, but is still stored.
+    pub(crate) fn has_expired(self, field: &[u8], now_ms: u64) -> bool {
+        self.get(field, now_ms).is_none() && self.get(field, 0).is_some()
+    }
+
+    /// The names of the fields that [`Timed::remove_expired`] removes.
+    pub(crate) fn first_expired(self, now_ms: u64, count_max: usize) -> Vec<Vec<u8>> {
+        let count = self.expired_len(now_ms).min(count_max);
+        match self {
+            TimedRef::Small(small) => {
+                small.fields().take(count).map(|(name, _)| name.to_bytes().into_owned()).collect()
+            }
+            TimedRef::Large(large) => large.first_names(count),
+        }
+    }
+
     /// The fields that have not expired.
     pub(super) fn pairs(self, now_ms: u64) -> Pairs<'h> {
         match self {

@@ -67,7 +67,11 @@ impl Times {
 
     /// The positions of fields that have expired.
     pub(super) fn expired_positions(&self, now_ms: u64) -> Vec<usize> {
-        let count = self.expired_len(now_ms);
+        self.first_positions(self.expired_len(now_ms))
+    }
+
+    /// The positions of the fields that expire first. There must be so many.
+    pub(super) fn first_positions(&self, count: usize) -> Vec<usize> {
         let position = |entry: Entry| entry.position as usize;
         match self {
             Times::Few(entries) => entries[..count].iter().copied().map(position).collect(),
