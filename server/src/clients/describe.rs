@@ -11,16 +11,14 @@ impl Client {
         let seconds_since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         let names = self.names();
-        let query_bytes = read(&self.query_bytes);
-        let output_bytes = read(&self.output_bytes);
         let mut line = String::with_capacity(320);
         let text = String::from_utf8_lossy;
         // Writing to a String cannot fail.
         let _ = writeln!(
             line,
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} \
-         multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl={} oll=0 \
-         omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
+         multi={} watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
+         omem=0 tot-mem=0 events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             self.addr,
             self.laddr,
@@ -35,11 +33,6 @@ impl Client {
             self.subscriptions[2].load(Ordering::Relaxed),
             self.multi_len.load(Ordering::Relaxed),
             self.watch_len.load(Ordering::Relaxed),
-            query_bytes,
-            output_bytes,
-            output_bytes,
-            query_bytes + output_bytes,
-            if output_bytes > 0 { "rw" } else { "r" },
             command,
             text(&self.user().name),
             match self.tracking(TrackingFlag::On) {

@@ -6,6 +6,7 @@ mod describe;
 mod mailbox;
 mod monitor;
 mod pause;
+mod totals;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use tokio::net::TcpStream;
 pub use self::mailbox::{Mailbox, Message};
 pub use self::monitor::Monitors;
 pub use self::pause::{Pause, Paused};
+use self::totals::{Counted, Totals};
 
 /// The tracking flags that CLIENT LIST shows, as bits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,15 +97,15 @@ pub struct Client {
     /// Commands queued by MULTI; -1 outside.
     pub multi_len: AtomicI32,
     /// Watched keys.
-    pub watch_len: AtomicU32,
+    watch_len: AtomicU32,
     /// Number of subscriptions, by `pubsub::Kind`.
-    pub subscriptions: [AtomicU32; 3],
+    subscriptions: [AtomicU32; 3],
     /// [`TrackingFlag`]s.
     tracking: AtomicU8,
     /// The client that receives its invalidations; 0: itself.
     pub redirect: AtomicU64,
     /// Whether it waits for the end of CLIENT PAUSE.
-    pub paused: AtomicBool,
+    paused: AtomicBool,
     /// Whether it sent MONITOR.
     pub monitors: AtomicBool,
     /// Its queue of messages, once it may receive any.
@@ -116,10 +118,6 @@ pub struct Client {
     pub no_evict: AtomicBool,
     /// CLIENT NO-TOUCH.
     pub no_touch: AtomicBool,
-    /// Bytes in the query buffer when last measured.
-    pub query_bytes: AtomicU64,
-    /// Bytes in the output buffer when last measured.
-    pub output_bytes: AtomicU64,
     names: Mutex<ClientNames>,
     user: Mutex<UserName>,
     last_command: Mutex<Option<&'static Spec>>,
@@ -129,6 +127,9 @@ pub struct Client {
     in_turn: AtomicBool,
     /// Set while a command that may block is in flight.
     ticket: Mutex<Option<Arc<Ticket>>>,
+    totals: Arc<Totals>,
+    /// Which of them include it; `None` once it was removed.
+    counted: Mutex<Option<Counted>>,
     stream: Arc<TcpStream>,
 }
 
@@ -211,11 +212,47 @@ impl Client {
     /// Notes how many keys are watched.
     pub fn note_watched(&self, count: usize) {
         self.watch_len.store(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+        self.recount(|counted| counted.watches = count > 0);
+    }
+
+    /// Notes how many subscriptions it has of the `pubsub::Kind` with this number.
+    pub fn note_subscriptions(&self, kind: usize, count: usize) {
+        self.subscriptions[kind].store(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed);
+        self.recount(|counted| counted.listens = self.listens());
+    }
+
+    /// Notes whether it waits for the end of CLIENT PAUSE.
+    pub fn note_paused(&self, is_paused: bool) {
+        self.paused.store(is_paused, Ordering::Relaxed);
+        self.recount(|counted| counted.is_paused = is_paused);
+    }
+
+    fn recount(&self, change: impl FnOnce(&mut Counted)) {
+        if let Some(counted) = &mut *self.counted.lock() {
+            let before = *counted;
+            change(counted);
+            self.totals.update(before, *counted);
+        }
     }
 
     /// Sets the ticket while a command that may block is in flight.
     pub fn set_ticket(&self, ticket: Option<Arc<Ticket>>) {
-        *self.ticket.lock() = ticket;
+        let counted = self.counted.lock();
+        if let Some(ticket) = &ticket {
+            ticket.count_in(counted.map(|_| self.totals.blocked.clone()));
+        }
+        if let Some(before) = std::mem::replace(&mut *self.ticket.lock(), ticket) {
+            before.count_in(None);
+        }
+    }
+
+    /// Takes it out of the totals for good. Its connection may still run for a moment.
+    fn uncount(&self) {
+        let mut counted = self.counted.lock();
+        self.totals.update(counted.take().unwrap_or_default(), Counted::default());
+        if let Some(ticket) = &*self.ticket.lock() {
+            ticket.count_in(None);
+        }
     }
 
     /// The ticket of the command that it is blocked on, if any.
@@ -329,6 +366,7 @@ impl Client {
 pub struct Clients {
     next_id: AtomicU64,
     count: AtomicU64,
+    totals: Arc<Totals>,
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
@@ -363,14 +401,14 @@ impl Clients {
             readonly: AtomicBool::new(false),
             no_evict: AtomicBool::new(false),
             no_touch: AtomicBool::new(false),
-            query_bytes: AtomicU64::new(0),
-            output_bytes: AtomicU64::new(0),
             names: Mutex::default(),
             user: Mutex::default(),
             last_command: Mutex::new(None),
             data_used_at_ms: AtomicU64::new(0),
             in_turn: AtomicBool::new(false),
             ticket: Mutex::new(None),
+            totals: self.totals.clone(),
+            counted: Mutex::new(Some(Counted::default())),
             stream,
         });
         self.by_id.lock().insert(id, client.clone());
@@ -380,9 +418,14 @@ impl Clients {
 
     /// Removes a connection.
     pub fn remove(&self, id: u64) {
-        if self.by_id.lock().remove(&id).is_some() {
-            self.count.fetch_sub(1, Ordering::Relaxed);
-        }
+        let Some(client) = self.by_id.lock().remove(&id) else { return };
+        client.uncount();
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// How many of them are blocked, subscribed or watching.
+    pub fn totals(&self) -> &Totals {
+        &self.totals
     }
 
     /// Number of connected clients.
@@ -398,5 +441,34 @@ impl Clients {
     /// All clients, oldest first.
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.by_id.lock().values().cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_totals_follow_a_client_until_it_is_removed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap();
+        let stream = Arc::new(TcpStream::connect(addr).await.unwrap());
+        let clients = Clients::default();
+        let client = clients.add(stream, addr, (addr, ListenerOptions::MAIN), 0);
+        let totals = clients.totals();
+        let read = || [totals.blocked(), totals.listening(), totals.watching()];
+        client.note_paused(true);
+        client.note_subscriptions(0, 2);
+        client.note_subscriptions(1, 1);
+        client.note_subscriptions(0, 0);
+        client.note_watched(1);
+        client.note_watched(2);
+        assert_eq!(read(), [1, 1, 1]);
+        client.note_paused(false);
+        assert_eq!(read(), [0, 1, 1]);
+        clients.remove(client.id);
+        client.note_subscriptions(1, 0);
+        client.note_paused(true);
+        assert_eq!(read(), [0, 0, 0]);
     }
 }

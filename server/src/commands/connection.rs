@@ -193,7 +193,7 @@ fn reset(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     for flag in [&client.readonly, &client.no_evict, &client.no_touch] {
         flag.store(false, Ordering::Relaxed);
     }
-    client.watch_len.store(0, Ordering::Relaxed);
+    client.note_watched(0);
     Reply::Status("RESET".into())
 }
 

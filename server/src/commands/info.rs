@@ -14,10 +14,9 @@ use keyspace::{Args, Lookups};
 use resp::Reply;
 use shard::MoveProgress;
 
-use super::process::{Process, main_thread_seconds, os};
+use super::process::{Process, main_thread_seconds, os, process_seconds};
 use super::{info_commands, info_keys, replication};
 use crate::acl::Reason;
-use crate::clients::Client;
 use crate::node::Node;
 use crate::process::systemd;
 use crate::pubsub::Kind;
@@ -128,10 +127,8 @@ fn clients(node: &Node, _: u64, lines: &mut String) {
     field(lines, "maxclients", node.config.settings.maxclients());
     field(lines, "blocked_clients", node.blocked_clients());
     field(lines, "tracking_clients", node.tracking.counts().clients);
-    let all = node.clients.all();
-    field(lines, "pubsub_clients", all.iter().filter(|client| client.listens()).count());
-    let watches = |client: &&Arc<Client>| client.watch_len.load(Ordering::Relaxed) > 0;
-    field(lines, "watching_clients", all.iter().filter(watches).count());
+    field(lines, "pubsub_clients", node.clients.totals().listening());
+    field(lines, "watching_clients", node.clients.totals().watching());
 }
 
 fn memory(node: &Node, _: u64, lines: &mut String) {
@@ -165,20 +162,11 @@ fn memory(node: &Node, _: u64, lines: &mut String) {
     field(lines, "mem_fragmentation_ratio", format_args!("{ratio:.2}"));
     field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(used));
     field(lines, "mem_not_counted_for_evict", node.shard.keyspace().kept_replies_bytes());
-    field(lines, "mem_clients_normal", client_bytes(node));
+    // The buffers of clients are not measured.
+    field(lines, "mem_clients_normal", 0);
     field(lines, "mem_allocator", "mimalloc");
     field(lines, "lazyfree_pending_objects", node.metrics.stats.discarded.load(Ordering::Acquire));
     field(lines, "lazyfreed_objects", node.metrics.stats.freed.load(Ordering::Relaxed));
-}
-
-/// Bytes in the buffers of all clients.
-pub(super) fn client_bytes(node: &Node) -> u64 {
-    let clients = node.clients.all();
-    let buffers = clients.iter().map(|client| {
-        let read = |bytes: &AtomicU64| bytes.load(Ordering::Relaxed);
-        read(&client.query_bytes) + read(&client.output_bytes)
-    });
-    buffers.sum()
 }
 
 fn persistence(node: &Node, _: u64, lines: &mut String) {
@@ -256,9 +244,9 @@ fn stats(node: &Node, _: u64, lines: &mut String) {
 }
 
 fn cpu(_: &Node, _: u64, lines: &mut String) {
-    let process = Process::now();
-    field(lines, "used_cpu_sys", format_args!("{:.6}", process.system_seconds));
-    field(lines, "used_cpu_user", format_args!("{:.6}", process.user_seconds));
+    let [user_seconds, system_seconds] = process_seconds();
+    field(lines, "used_cpu_sys", format_args!("{system_seconds:.6}"));
+    field(lines, "used_cpu_user", format_args!("{user_seconds:.6}"));
     field(lines, "used_cpu_sys_children", "0.000000");
     field(lines, "used_cpu_user_children", "0.000000");
     let [user_seconds, system_seconds] = main_thread_seconds();

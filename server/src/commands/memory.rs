@@ -10,7 +10,7 @@ use resp::Reply;
 
 use super::process::Process;
 use super::server::BASE;
-use super::{ServerCommand, ServerRun, errors, info};
+use super::{ServerCommand, ServerRun, errors};
 use crate::node::Node;
 
 /// The server's subcommands of MEMORY.
@@ -73,7 +73,7 @@ fn stats(node: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
     let fields = [
         ("peak.allocated", number(peak)),
         ("total.allocated", number(resident)),
-        ("clients.normal", number(info::client_bytes(node))),
+        ("clients.normal", number(0)),
         ("overhead.total", number(resident.saturating_sub(data))),
         ("keys.count", number(keys)),
         ("keys.bytes-per-key", number(data.checked_div(keys).unwrap_or(0))),
@@ -137,7 +137,6 @@ mod tests {
             resident_bytes: resident_mb << 20,
             resident_bytes_peak: peak_mb << 20,
             machine_bytes: 10 << 30,
-            ..Process::default()
         };
         assert_eq!(diagnosis(1 << 20, 0, &process(40, 50)), "No problems found.\n");
         assert!(diagnosis(95 << 20, 100 << 20, &process(120, 120)).contains("maxmemory, 100 MB"));

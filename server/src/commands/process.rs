@@ -2,7 +2,9 @@
 //!
 //! Read from procfs; on systems without it all numbers are zero.
 
-/// Memory and CPU time of this process.
+use std::sync::LazyLock;
+
+/// Memory of this process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Process {
     /// Resident memory.
@@ -11,10 +13,6 @@ pub(super) struct Process {
     pub(super) resident_bytes_peak: u64,
     /// The machine's memory.
     pub(super) machine_bytes: u64,
-    /// CPU time in the kernel.
-    pub(super) system_seconds: f64,
-    /// CPU time in user mode.
-    pub(super) user_seconds: f64,
 }
 
 /// Clock ticks in procfs: 100 a second on every Linux that Rust supports, whatever the kernel's HZ.
@@ -23,32 +21,39 @@ const TICKS_PER_SECOND: f64 = 100.0;
 impl Process {
     /// Reads the current values.
     pub(super) fn now() -> Process {
-        let file = |path| std::fs::read_to_string(path).unwrap_or_default();
-        parse(&file("/proc/self/status"), &file("/proc/meminfo"), &file("/proc/self/stat"))
+        // Each file costs tens of microseconds, and the machine's memory hardly ever changes.
+        static MEMORY: LazyLock<String> = LazyLock::new(|| file("/proc/meminfo"));
+        parse(&file("/proc/self/status"), &MEMORY)
     }
+}
+
+/// CPU time of this process in user mode and in the kernel, in seconds.
+pub(super) fn process_seconds() -> [f64; 2] {
+    cpu_seconds(&file("/proc/self/stat"))
 }
 
 /// CPU time of the main thread in user mode and in the kernel, in seconds.
 pub(super) fn main_thread_seconds() -> [f64; 2] {
     let path = format!("/proc/self/task/{}/stat", std::process::id());
-    cpu_seconds(&std::fs::read_to_string(path).unwrap_or_default())
+    cpu_seconds(&file(&path))
 }
 
 /// The system's name and version, as Redis shows them.
 pub(super) fn os() -> String {
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    static RELEASE: LazyLock<String> = LazyLock::new(|| file("/proc/sys/kernel/osrelease"));
     let name = if cfg!(target_os = "linux") { "Linux" } else { std::env::consts::OS };
-    format!("{name} {} {}", release.trim(), std::env::consts::ARCH)
+    format!("{name} {} {}", RELEASE.trim(), std::env::consts::ARCH)
 }
 
-fn parse(status: &str, memory: &str, stat: &str) -> Process {
-    let [user_seconds, system_seconds] = cpu_seconds(stat);
+fn file(path: &str) -> String {
+    std::fs::read_to_string(path).unwrap_or_default()
+}
+
+fn parse(status: &str, memory: &str) -> Process {
     Process {
         resident_bytes: kilobytes(status, "VmRSS:"),
         resident_bytes_peak: kilobytes(status, "VmHWM:"),
         machine_bytes: kilobytes(memory, "MemTotal:"),
-        user_seconds,
-        system_seconds,
     }
 }
 
@@ -77,16 +82,16 @@ mod tests {
     #[test]
     fn procfs_is_parsed_according_to_proc_5() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 125 0 0 20 0";
-        let process = parse("VmHWM:\t  2048 kB\nVmRSS:\t  1024 kB\n", "MemTotal: 4 kB\n", stat);
+        let process = parse("VmHWM:\t  2048 kB\nVmRSS:\t  1024 kB\n", "MemTotal: 4 kB\n");
         assert_eq!(process.resident_bytes, 1 << 20);
         assert_eq!(process.resident_bytes_peak, 2 << 20);
         assert_eq!(process.machine_bytes, 4096);
-        assert_eq!((process.user_seconds, process.system_seconds), (2.5, 1.25));
+        assert_eq!(cpu_seconds(stat), [2.5, 1.25]);
     }
 
     #[test]
     fn without_procfs_everything_is_zero() {
-        let process = parse("", "", "");
-        assert_eq!((process.resident_bytes, process.user_seconds), (0, 0.0));
+        let process = parse("", "");
+        assert_eq!((process.resident_bytes, cpu_seconds("")), (0, [0.0; 2]));
     }
 }

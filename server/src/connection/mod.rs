@@ -18,7 +18,6 @@ mod transaction;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -428,12 +427,12 @@ impl Connection {
         self.write().await?;
         let client = self.client().clone();
         let paused_at = Instant::now();
-        client.paused.store(true, Ordering::Relaxed);
+        client.note_paused(true);
         let waited = tokio::select! {
             () = self.dispatch.node.pause.changed() => Ok(()),
             () = self.stream.closed() => Err(End::Closed),
         };
-        client.paused.store(false, Ordering::Relaxed);
+        client.note_paused(false);
         self.latency.exclude(paused_at.elapsed());
         self.dispatch.check_lease();
         waited

@@ -157,7 +157,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         gauge(
             "ringfort_blocked_clients",
             "Clients blocked in BLPOP and similar commands.",
-            node.blocked_clients() as u64,
+            node.blocked_clients(),
         ),
         gauge("ringfort_keys", "Keys.", all(&|db| keyspace.len(db))),
         gauge(

@@ -116,8 +116,8 @@ impl Node {
     }
 
     /// Clients of this node that are blocked, as by BLPOP.
-    pub fn blocked_clients(&self) -> usize {
-        self.clients.all().iter().filter(|client| client.is_blocked()).count()
+    pub fn blocked_clients(&self) -> u64 {
+        self.clients.totals().blocked()
     }
 
     /// The last checkpoint. The first call after a new one records its time. A background task

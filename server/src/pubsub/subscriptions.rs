@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use settings::Settings;
 
@@ -66,9 +65,7 @@ impl Subscriptions {
     }
 
     fn note(&self, kind: Kind) {
-        let len = u32::try_from(self.names[kind as usize].len()).unwrap_or(u32::MAX);
-        let counter: &AtomicU32 = &self.client.subscriptions[kind as usize];
-        counter.store(len, Ordering::Relaxed);
+        self.client.note_subscriptions(kind as usize, self.names[kind as usize].len());
     }
 }
 

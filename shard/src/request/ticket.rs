@@ -108,6 +108,8 @@ pub struct Ticket {
     pub(crate) waiter: AtomicU64,
     /// Whether the segment is blocked, here or at the leader.
     blocked: AtomicBool,
+    /// A total that includes this ticket while it is blocked. `blocked` changes under this lock.
+    counted_in: Mutex<Option<Arc<AtomicU64>>>,
     /// Whether it was blocked at any time since the last call of [`Ticket::take_was_blocked`].
     was_blocked: AtomicBool,
     /// An [`Ending`], or 0.
@@ -126,6 +128,7 @@ impl Ticket {
             id,
             waiter: AtomicU64::new(0),
             blocked: AtomicBool::new(false),
+            counted_in: Mutex::new(None),
             was_blocked: AtomicBool::new(false),
             ending: AtomicU8::new(0),
             must_not_block: AtomicBool::new(false),
@@ -140,10 +143,25 @@ impl Ticket {
 
     /// Notes whether the segment is blocked, here or at the leader.
     pub fn set_blocked(&self, blocked: bool) {
-        self.blocked.store(blocked, Ordering::Release);
+        let total = self.counted_in.lock();
+        match (self.blocked.swap(blocked, Ordering::AcqRel), blocked, &*total) {
+            (false, true, Some(total)) => _ = total.fetch_add(1, Ordering::Relaxed),
+            (true, false, Some(total)) => _ = total.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
+        }
         if blocked {
             self.was_blocked.store(true, Ordering::Release);
         }
+    }
+
+    /// From now on this total, instead of the previous one, includes the ticket while it is blocked.
+    pub fn count_in(&self, total: Option<Arc<AtomicU64>>) {
+        let mut counted_in = self.counted_in.lock();
+        if self.is_blocked() {
+            total.iter().for_each(|total| _ = total.fetch_add(1, Ordering::Relaxed));
+            counted_in.iter().for_each(|total| _ = total.fetch_sub(1, Ordering::Relaxed));
+        }
+        *counted_in = total;
     }
 
     /// Whether the segment was blocked at any time since the last call.
