@@ -1,5 +1,9 @@
 //! What the probabilistic types share: the limit of their size, the fields that their commands' rows have in common,
-//! the reply of their INFO commands, the parts in which SCANDUMP returns a filter, and what their items cost.
+//! the reply of their INFO commands, the bytes of a filter's layers and the parts in which SCANDUMP returns them, and
+//! what their items cost.
+
+use std::borrow::Cow;
+use std::ops::Deref;
 
 use resp::Reply;
 
@@ -8,11 +12,14 @@ use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{Flags, Keys, Spec, level};
 use crate::events::Events;
 use crate::object::Data;
+use crate::pages::{COUNT_BYTES, Paged, Shared};
+use crate::psync::{Commands, Executed, command};
 use crate::string::STRING_BYTES_MAX;
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The most bytes of a filter or sketch: those of the longest string. A client chooses the size of an empty one, and
-/// all of it is allocated at once. Redis allocates whatever the machine allows; here, a failed allocation would stop
-/// every replica.
+/// all of it counts at once. Redis allocates whatever the machine allows; here, a failed allocation would stop every
+/// replica.
 pub(crate) const SKETCH_BYTES_MAX: u64 = STRING_BYTES_MAX;
 
 /// The defaults for the rows of these types. Like those of all modules, their commands only notify of new keys.
@@ -42,6 +49,64 @@ const COPIED_BYTES_MAX: u64 = 64 << 20;
 /// The most bytes of a part, as in Redis.
 const PART_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// A page takes about this fraction more than its bytes, with its entry in the directory.
+const PAGE_OVERHEAD_DIVISOR: usize = 64;
+
+/// The bits or slots of a filter's layer. A filter can have a thousand layers, so their clones copy not even a page.
+#[derive(Clone, Debug)]
+pub(crate) struct LayerBytes(Shared<Paged<u8>>);
+
+impl LayerBytes {
+    pub(crate) fn zeros(len: usize) -> LayerBytes {
+        LayerBytes(Shared::new(Paged::filled(len, 0)))
+    }
+
+    /// The bytes, to be changed.
+    pub(crate) fn edit(&mut self) -> &mut Paged<u8> {
+        Shared::make_mut(&mut self.0)
+    }
+
+    /// All bytes in one piece, for a dump.
+    pub(crate) fn to_bytes(&self) -> Cow<'_, [u8]> {
+        self.range(0..self.len())
+    }
+
+    /// The heap bytes of so many layers, which have `bytes` together.
+    pub(crate) fn heap_bytes_of(layers: usize, bytes: usize) -> usize {
+        layers * (COUNT_BYTES + size_of::<Paged<u8>>()) + bytes + bytes / PAGE_OVERHEAD_DIVISOR
+    }
+
+    /// Appends them with their length before them.
+    pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
+        put_varint(out, self.len() as u64);
+        self.runs().for_each(|run| out.extend_from_slice(run));
+    }
+
+    /// Reads what [`LayerBytes::encode`] wrote.
+    pub(crate) fn decode(reader: &mut WireReader<'_>) -> Result<LayerBytes, Fault> {
+        let (len, mut bytes) = (reader.string_len()?, Paged::default());
+        reader.pieces(len, |piece| bytes.extend_from_slice(piece))?;
+        bytes.shrink_to_fit();
+        Ok(LayerBytes(Shared::new(bytes)))
+    }
+}
+
+impl From<&[u8]> for LayerBytes {
+    fn from(bytes: &[u8]) -> LayerBytes {
+        let mut bytes = Paged::from(bytes);
+        bytes.shrink_to_fit();
+        LayerBytes(Shared::new(bytes))
+    }
+}
+
+impl Deref for LayerBytes {
+    type Target = Paged<u8>;
+
+    fn deref(&self) -> &Paged<u8> {
+        &self.0
+    }
+}
+
 /// The reply of an INFO command.
 pub(crate) fn info<const N: usize>(fields: [(&'static str, Reply<'static>); N]) -> Reply<'static> {
     let named = fields.into_iter().map(|(name, value)| (Reply::Status(name.into()), value));
@@ -55,31 +120,51 @@ pub(crate) fn number(number: u64) -> Reply<'static> {
 
 /// The part at an offset in all `layers` of a filter, of which it has bytes of only one; `None` at the end.
 pub(crate) fn part<'l>(
-    layers: impl Iterator<Item = &'l [u8]>,
+    layers: impl Iterator<Item = &'l LayerBytes>,
     mut offset: u64,
-) -> Option<&'l [u8]> {
+) -> Option<Cow<'l, [u8]>> {
     for layer in layers {
         if offset < layer.len() as u64 {
-            let rest = &layer[offset as usize..];
-            return Some(&rest[..rest.len().min(PART_BYTES_MAX)]);
+            let start = offset as usize;
+            return Some(layer.range(start..layer.len().min(start + PART_BYTES_MAX)));
         }
         offset -= layer.len() as u64;
     }
     None
 }
 
-/// The bytes of a layer from an offset in all `layers`, to be overwritten with a part.
-pub(crate) fn rest_of_layer<'l>(
-    layers: impl Iterator<Item = &'l mut [u8]>,
+/// Overwrites bytes from an offset in all `layers`. Returns whether the part fits into the layer there, and changes
+/// nothing otherwise; `None` if there is no layer.
+pub(crate) fn write_part<'l>(
+    layers: impl Iterator<Item = &'l mut LayerBytes>,
     mut offset: u64,
-) -> Option<&'l mut [u8]> {
+    part: &[u8],
+) -> Option<bool> {
     for layer in layers {
         if offset < layer.len() as u64 {
-            return Some(&mut layer[offset as usize..]);
+            let fits = part.len() <= layer.len() - offset as usize;
+            if fits {
+                layer.edit().write(offset as usize, part);
+            }
+            return Some(fits);
         }
         offset -= layer.len() as u64;
     }
     None
+}
+
+/// Repeats a command that ends with so many items, and has a reply for each that it tried, with only those that it
+/// added. A Redis has no [`SKETCH_BYTES_MAX`], and so might add an item that was refused here.
+pub(crate) fn repeat_added(executed: &Executed<'_>, item_count: usize) -> Option<Commands> {
+    let Reply::Array(replies) = executed.reply else { return None };
+    let (start, items) = executed.args.split_at(executed.args.len().checked_sub(item_count)?);
+    let mut repeated = command(start);
+    for (item, reply) in items.iter().zip(replies) {
+        if matches!(reply, Reply::Boolean(true) | Reply::Integer(1)) {
+            repeated.push(item.to_vec());
+        }
+    }
+    Some(if repeated.len() > start.len() { vec![repeated] } else { Vec::new() })
 }
 
 /// The steps to hash an item for each of so many rows and find its counter, without those that are free.
@@ -150,23 +235,50 @@ fn edit_counting<T: Data, R>(
     Ok(result)
 }
 
+/// The bytes of the pages that are not shared with a clone.
+#[cfg(test)]
+pub(crate) fn unshared_bytes<T>(items: &Paged<T>, clone: &Paged<T>) -> usize {
+    let runs = items.runs().zip(clone.runs());
+    runs.filter(|(run, other)| !std::ptr::eq(*run, *other)).map(|(run, _)| size_of_val(run)).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn parts_of_a_dump_end_with_a_layer_or_at_the_limit() {
-        let layers = [vec![1; PART_BYTES_MAX + 2], vec![2; 3]];
-        let mut copy = [vec![0; PART_BYTES_MAX + 2], vec![0; 3]];
+        let bytes = [vec![1; PART_BYTES_MAX + 2], vec![2; 3]];
+        let layers = bytes.each_ref().map(|bytes| LayerBytes::from(&bytes[..]));
+        let mut copy = bytes.each_ref().map(|bytes| LayerBytes::zeros(bytes.len()));
         let (mut offset, mut lengths) = (0, Vec::new());
-        while let Some(part) = part(layers.iter().map(Vec::as_slice), offset) {
-            let rest = rest_of_layer(copy.iter_mut().map(Vec::as_mut_slice), offset).unwrap();
-            rest[..part.len()].copy_from_slice(part);
+        while let Some(part) = part(layers.iter(), offset) {
+            assert_eq!(write_part(copy.iter_mut(), offset, &part), Some(true));
             lengths.push(part.len());
             offset += part.len() as u64;
         }
         assert_eq!(lengths, [PART_BYTES_MAX, 2, 3]);
-        assert!(copy == layers);
-        assert!(rest_of_layer(copy.iter_mut().map(Vec::as_mut_slice), offset).is_none());
+        assert_eq!(write_part(copy.iter_mut(), offset - 1, &[9, 9]), Some(false));
+        assert_eq!(write_part(copy.iter_mut(), offset, &[]), None);
+        assert!(copy.iter().map(LayerBytes::to_bytes).eq(bytes));
+    }
+
+    #[test]
+    fn a_write_to_an_empty_layer_changes_one_byte() {
+        for len in [1, 2_040, 4_081, 32 * 2_040, 33 * 2_040 + 5, 1_057 * 2_040] {
+            let (mut layer, mut model) = (LayerBytes::zeros(len), vec![0; len]);
+            for at in [0, len / 2, len - 1] {
+                (layer.edit()[at], model[at]) = (1, 1);
+            }
+            assert!(layer.to_bytes() == model, "{len}");
+        }
+    }
+
+    #[test]
+    fn the_estimate_of_heap_bytes_is_close() {
+        for len in [8, 3_000, 1 << 20] {
+            let exact = COUNT_BYTES + size_of::<Paged<u8>>() + LayerBytes::zeros(len).heap_bytes();
+            assert!(LayerBytes::heap_bytes_of(1, len).abs_diff(exact) <= exact / 50, "{len}");
+        }
     }
 }

@@ -9,6 +9,7 @@ use crate::argument::{Answer, into_reply, wrong_count};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
+use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW, charged_growth, spend_or_copy};
 use crate::value::Ttl;
 
@@ -21,6 +22,7 @@ pub(super) const BF_ADD: Command = Command {
         arity: 3,
         flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| match add(txn, args[1], &Options::default(), &args[2..]) {
@@ -38,6 +40,7 @@ pub(super) const BF_MADD: Command = Command {
         arity: -3,
         flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String).multiple()],
+        repeat: Repeat::By(|executed| sketch::repeat_added(executed, executed.args.len() - 2)),
         ..ROW
     },
     run: Run::Write(|txn, args| {
@@ -62,6 +65,9 @@ pub(super) const BF_INSERT: Command = Command {
             Arg::keyword("nonscaling", "NONSCALING").optional(),
             Arg::new("item", ArgKind::String).after("ITEMS").multiple(),
         ],
+        repeat: Repeat::By(|executed| {
+            sketch::repeat_added(executed, Insertion::read(&executed.args[2..]).ok()?.items.len())
+        }),
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(insert(txn, args))),

@@ -10,7 +10,8 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::{EXPANDING, ROW, SKETCH_BYTES_MAX, number, part, rest_of_layer};
+use crate::psync::Repeat;
+use crate::sketch::{EXPANDING, LayerBytes, ROW, SKETCH_BYTES_MAX, number, part, write_part};
 use crate::value::Ttl;
 use crate::wire::WireReader;
 
@@ -44,8 +45,8 @@ fn scandump<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     }
     let iterator = u64::try_from(iterator).unwrap_or(u64::MAX);
     let part = part(filter.layers().iter().map(Layer::bits), iterator - 1);
-    let next = part.map_or(0, |part| iterator + part.len() as u64);
-    Ok(Reply::Array(vec![number(next), Reply::Bulk(part.unwrap_or_default().into())]))
+    let next = part.as_ref().map_or(0, |part| iterator + part.len() as u64);
+    Ok(Reply::Array(vec![number(next), Reply::Bulk(part.unwrap_or_default())]))
 }
 
 pub(super) const BF_LOADCHUNK: Command = Command {
@@ -61,6 +62,7 @@ pub(super) const BF_LOADCHUNK: Command = Command {
             Arg::new("iterator", ArgKind::Integer),
             Arg::new("data", ArgKind::String),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(loadchunk(txn, args))),
@@ -80,12 +82,11 @@ fn loadchunk(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let start = start.ok_or(BAD_DATA)?;
     let loaded = txn.edit::<Bloom, _>(key, |filter| {
         let layers = filter.layers_mut().iter_mut().map(Layer::bits_mut);
-        let rest = start.checked_sub(1).and_then(|offset| rest_of_layer(layers, offset));
-        let rest = rest.ok_or(Reply::error("ERR invalid offset - no link found"))?;
-        let place = rest.get_mut(..part.len());
-        place
-            .map(|place| place.copy_from_slice(part))
-            .ok_or(Reply::error("ERR invalid chunk - Too big for current filter"))
+        match start.checked_sub(1).and_then(|offset| write_part(layers, offset, part)) {
+            Some(true) => Ok(()),
+            Some(false) => Err(Reply::error("ERR invalid chunk - Too big for current filter")),
+            None => Err(Reply::error("ERR invalid offset - no link found")),
+        }
     })?;
     loaded.expect("the key exists").map(|()| Reply::OK)
 }
@@ -147,7 +148,7 @@ fn read_header(header: &[u8]) -> Option<Bloom> {
         if is_rounded || bits != 8 * bytes || hashes != size.hashes() {
             return None;
         }
-        layers.push(Layer::from_parts(size, layer_len, vec![0; bytes as usize])?);
+        layers.push(Layer::from_parts(size, layer_len, LayerBytes::zeros(bytes as usize))?);
     }
     let filter = Bloom::from_layers(expansion, layers)?;
     (reader.is_done() && filter.len() == len).then_some(filter)

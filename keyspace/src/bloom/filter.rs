@@ -6,9 +6,9 @@ use resp::Reply;
 use super::layer::{ItemHash, Layer, Size};
 use crate::object::{Data, Object};
 use crate::packed::Value;
-use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX};
+use crate::sketch::{ITEM_STEPS_FREE, LayerBytes, SKETCH_BYTES_MAX};
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The error rate of each layer is that of the one before, times this. So the sum of all stays below the rate that the
 /// client asked for.
@@ -172,7 +172,9 @@ impl Data for Bloom {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Bloom>() + self.layers.capacity() * size_of::<Layer>() + self.bytes as usize
+        size_of::<Bloom>()
+            + self.layers.capacity() * size_of::<Layer>()
+            + LayerBytes::heap_bytes_of(self.layers.len(), self.bytes as usize)
     }
 
     fn is_empty(&self) -> bool {
@@ -192,7 +194,7 @@ impl Data for Bloom {
             out.extend_from_slice(&size.error_rate.to_le_bytes());
             out.extend_from_slice(&size.bits_per_item.to_le_bytes());
             put_varint(out, layer.len());
-            put_string(out, layer.bits());
+            layer.bits().encode(out);
         }
     }
 
@@ -206,7 +208,7 @@ impl Data for Bloom {
                 error_rate: f64::from_bits(reader.u64()?),
                 bits_per_item: f64::from_bits(reader.u64()?),
             };
-            let (len, bits) = (reader.varint()?, reader.string()?.to_vec());
+            let (len, bits) = (reader.varint()?, LayerBytes::decode(reader)?);
             layers.push(Layer::from_parts(size, len, bits).ok_or(DAMAGED)?);
         }
         Bloom::from_layers(Some(expansion).filter(|expansion| *expansion > 0), layers)
@@ -230,5 +232,17 @@ mod tests {
             (10_000..110_000_u32).filter(|item| filter.contains(&item.to_le_bytes(), &mut 0));
         // The default error rate is 1 %.
         assert!(others.count() <= 1_000);
+    }
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let mut filter =
+            Bloom::new(&Options { capacity: 1_000_000, ..Options::default() }).unwrap();
+        let clone = filter.clone();
+        assert_eq!(filter.add(b"a", &mut 0), Ok(true));
+        assert!(filter.contains(b"a", &mut 0) && !clone.contains(b"a", &mut 0));
+        assert!(
+            crate::sketch::unshared_bytes(filter.last().bits(), clone.last().bits()) <= 20 << 10
+        );
     }
 }

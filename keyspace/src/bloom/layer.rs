@@ -3,7 +3,7 @@
 use murmur2::murmur64a;
 
 use crate::number::ln;
-use crate::sketch::SKETCH_BYTES_MAX;
+use crate::sketch::{LayerBytes, SKETCH_BYTES_MAX};
 
 /// Redis' seed of the first hash.
 const SEED: u64 = 0xC6A4_A793_5BD1_E995;
@@ -28,7 +28,7 @@ pub(crate) struct Layer {
     /// Items that it got.
     len: u64,
     /// Never empty.
-    bits: Vec<u8>,
+    bits: LayerBytes,
 }
 
 /// What the size of a layer is computed from.
@@ -87,11 +87,11 @@ impl Size {
 impl Layer {
     /// An empty layer; `None` if it would be too large.
     pub(super) fn new(size: Size) -> Option<Layer> {
-        Some(Layer { size, len: 0, bits: vec![0; size.bytes()? as usize] })
+        Some(Layer { size, len: 0, bits: LayerBytes::zeros(size.bytes()? as usize) })
     }
 
     /// A layer from a dump; `None` if it is damaged.
-    pub(crate) fn from_parts(size: Size, len: u64, bits: Vec<u8>) -> Option<Layer> {
+    pub(crate) fn from_parts(size: Size, len: u64, bits: LayerBytes) -> Option<Layer> {
         (size.is_valid() && !bits.is_empty()).then_some(Layer { size, len, bits })
     }
 
@@ -103,11 +103,11 @@ impl Layer {
         self.len
     }
 
-    pub(crate) fn bits(&self) -> &[u8] {
+    pub(crate) fn bits(&self) -> &LayerBytes {
         &self.bits
     }
 
-    pub(super) fn bits_mut(&mut self) -> &mut [u8] {
+    pub(super) fn bits_mut(&mut self) -> &mut LayerBytes {
         &mut self.bits
     }
 
@@ -123,8 +123,9 @@ impl Layer {
     }
 
     pub(super) fn insert(&mut self, hash: ItemHash) {
-        for (byte, bit) in self.positions(hash) {
-            self.bits[byte] |= bit;
+        let (positions, bits) = (self.positions(hash), self.bits.edit());
+        for (byte, bit) in positions {
+            bits[byte] |= bit;
         }
         self.len += 1;
     }

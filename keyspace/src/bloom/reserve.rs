@@ -8,6 +8,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
+use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW};
 use crate::value::Ttl;
 
@@ -29,6 +30,7 @@ pub(super) const BF_RESERVE: Command = Command {
             Arg::new("expansion", ArgKind::Integer).after("EXPANSION").optional(),
             Arg::keyword("nonscaling", "NONSCALING").optional(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(reserve(txn, args))),

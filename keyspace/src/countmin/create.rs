@@ -7,6 +7,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::{ln, parse_double, parse_i64};
+use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW, SKETCH_BYTES_MAX};
 use crate::value::Ttl;
 
@@ -28,6 +29,7 @@ pub(super) const CMS_INITBYDIM: Command = Command {
             Arg::new("width", ArgKind::Integer),
             Arg::new("depth", ArgKind::Integer),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| {
@@ -53,6 +55,7 @@ pub(super) const CMS_INITBYPROB: Command = Command {
             Arg::new("error", ArgKind::Double),
             Arg::new("probability", ArgKind::Double),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| {

@@ -9,6 +9,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::number::parse_i64;
+use crate::psync::Repeat;
 use crate::sketch::ROW;
 
 const OVERFLOW: Reply<'static> = Reply::error("CMS: MERGE overflow");
@@ -28,6 +29,7 @@ pub(super) const CMS_MERGE: Command = Command {
             Arg::key("source").multiple(),
             Arg::new("weight", ArgKind::Integer).after("WEIGHTS").optional().multiple(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(merge(txn, args))),
@@ -49,13 +51,15 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         }
         weighted.push((sketch, weight));
     }
-    let counters = (0..destination.counters().len()).map(|at| {
-        let sum = weighted_sum(
-            weighted.iter().map(|(sketch, weight)| (sketch.counters()[at].into(), *weight)),
-        );
+    let mut unread: Vec<_> =
+        weighted.iter().map(|(sketch, weight)| (sketch.counters().iter(), *weight)).collect();
+    let counters = (0..destination.counters().len()).map(move |_| {
+        let sum = weighted_sum(unread.iter_mut().map(|(counters, weight)| {
+            (i64::from(*counters.next().expect("all have the same dimensions")), *weight)
+        }));
         sum.and_then(|sum| u32::try_from(sum).ok())
     });
-    let counters: Vec<u32> = counters.collect::<Option<_>>().ok_or(OVERFLOW)?;
+    let counters = counters.collect::<Option<_>>().ok_or(OVERFLOW)?;
     let count = weighted_sum(weighted.iter().map(|(sketch, weight)| (sketch.count(), *weight)));
     let merged = CountMin::from_parts(width, depth, count.ok_or(OVERFLOW)?, counters);
     let merged = merged.expect("it has the dimensions of the destination");

@@ -4,6 +4,7 @@ use murmur2::murmur2;
 
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::pages::Paged;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
@@ -17,13 +18,13 @@ pub(crate) struct CountMin {
     /// The sum of all increments.
     count: i64,
     /// Row after row. One with the highest value has overflowed.
-    counters: Vec<u32>,
+    counters: Paged<u32>,
 }
 
 impl CountMin {
     /// A sketch without counts. The caller limits its size.
     pub(super) fn new(width: u64, depth: u64) -> CountMin {
-        CountMin { width, depth, count: 0, counters: vec![0; (width * depth) as usize] }
+        CountMin { width, depth, count: 0, counters: Paged::filled((width * depth) as usize, 0) }
     }
 
     /// A sketch from a dump; `None` if it is damaged.
@@ -31,10 +32,11 @@ impl CountMin {
         width: u64,
         depth: u64,
         count: i64,
-        counters: Vec<u32>,
+        mut counters: Paged<u32>,
     ) -> Option<CountMin> {
         let is_valid =
             width.checked_mul(depth) == Some(counters.len() as u64) && !counters.is_empty();
+        counters.shrink_to_fit();
         is_valid.then_some(CountMin { width, depth, count, counters })
     }
 
@@ -50,7 +52,7 @@ impl CountMin {
         self.count
     }
 
-    pub(crate) fn counters(&self) -> &[u32] {
+    pub(crate) fn counters(&self) -> &Paged<u32> {
         &self.counters
     }
 
@@ -113,7 +115,7 @@ impl Data for CountMin {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<CountMin>() + self.counters.capacity() * size_of::<u32>()
+        size_of::<CountMin>() + self.counters.heap_bytes()
     }
 
     fn is_empty(&self) -> bool {
@@ -135,11 +137,23 @@ impl Data for CountMin {
         const DAMAGED: Fault = "a damaged count-min sketch";
         let (width, depth) = (reader.varint()?, reader.varint()?);
         let count = reader.u64()? as i64;
-        let mut counters = Vec::new();
+        let mut counters = Paged::default();
         for _ in 0..width.checked_mul(depth).ok_or(DAMAGED)? {
             counters.push(u32::try_from(reader.varint()?).map_err(|_| DAMAGED)?);
         }
-        counters.shrink_to_fit();
         CountMin::from_parts(width, depth, count, counters).ok_or(DAMAGED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let mut sketch = CountMin::new(100_000, 3);
+        let clone = sketch.clone();
+        assert_eq!((sketch.add(b"a", 2), sketch.estimate(b"b"), clone.estimate(b"a")), (2, 0, 0));
+        assert!(crate::sketch::unshared_bytes(&sketch.counters, &clone.counters) <= 8 << 10);
     }
 }

@@ -7,6 +7,7 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
+use crate::psync::Repeat;
 use crate::sketch::{ROW, info, number, row_steps};
 
 pub(super) const CMS_INCRBY: Command = Command {
@@ -28,6 +29,7 @@ pub(super) const CMS_INCRBY: Command = Command {
             )
             .multiple(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(incrby(txn, args))),

@@ -8,6 +8,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Run, Spec};
 use crate::number::parse_i64;
+use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW};
 use crate::value::Ttl;
 
@@ -22,6 +23,7 @@ pub(super) const CF_ADD: Command = Command {
         arity: 3,
         flags: EXPANDING,
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(add_one(txn, args, false))),
@@ -58,6 +60,10 @@ pub(super) const CF_INSERT: Command = Command {
             Arg::keyword("nocreate", "NOCREATE").optional(),
             Arg::new("item", ArgKind::String).after("ITEMS").multiple(),
         ],
+        repeat: Repeat::By(|executed| match executed.reply {
+            Reply::Array(replies) => sketch::repeat_added(executed, replies.len()),
+            _ => None,
+        }),
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(insert(txn, args, "cf.insert", false))),
@@ -141,8 +147,8 @@ fn add(
     Ok(added.expect("the key exists"))
 }
 
-/// Adds items whose cost is known only afterwards: any may move others or need a layer, but few do. A copy of the
-/// filter would take too long, so it is taken out of its key, where the budget is out of reach, and put back.
+/// Adds items whose cost is known only afterwards: any may move others or need a layer, but few do. A clone would
+/// copy a page for each item, so the filter is taken out of its key, where the budget is out of reach, and put back.
 fn add_or_undo(
     txn: &mut Txn<'_>,
     key: &[u8],

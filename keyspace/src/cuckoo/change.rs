@@ -9,6 +9,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
+use crate::psync::Repeat;
 use crate::sketch::{EXPANDING, ROW};
 use crate::value::Ttl;
 
@@ -27,6 +28,7 @@ pub(super) const CF_RESERVE: Command = Command {
             Arg::new("maxiterations", ArgKind::Integer).after("MAXITERATIONS").optional(),
             Arg::new("expansion", ArgKind::Integer).after("EXPANSION").optional(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(reserve(txn, args))),
@@ -93,6 +95,7 @@ pub(super) const CF_DEL: Command = Command {
         arity: 3,
         flags: Flags::WRITE.and(Flags::FAST),
         args: &[Arg::key("key"), Arg::new("item", ArgKind::String)],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(del),

@@ -10,7 +10,8 @@ use crate::access::{Txn, View};
 use crate::argument::{Answer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::parse_i64;
-use crate::sketch::{EXPANDING, ROW, number, part, rest_of_layer};
+use crate::psync::Repeat;
+use crate::sketch::{EXPANDING, ROW, number, part, write_part};
 use crate::value::Ttl;
 use crate::wire::WireReader;
 
@@ -42,7 +43,7 @@ fn scandump<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         return Ok(Reply::Array(vec![Reply::Integer(1), Reply::Bulk(header(filter).into())]));
     };
     Ok(Reply::Array(match part(filter.layers(), offset) {
-        Some(part) => vec![number(iterator + part.len() as u64), Reply::Bulk(part.into())],
+        Some(part) => vec![number(iterator + part.len() as u64), Reply::Bulk(part)],
         None => vec![Reply::Integer(0), Reply::Null],
     }))
 }
@@ -60,6 +61,7 @@ pub(super) const CF_LOADCHUNK: Command = Command {
             Arg::new("iterator", ArgKind::Integer),
             Arg::new("data", ArgKind::String),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(loadchunk(txn, args))),
@@ -79,10 +81,8 @@ fn loadchunk(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let end = u64::try_from(iterator).ok().and_then(|iterator| iterator.checked_sub(1));
     let start = end.and_then(|end| end.checked_sub(part.len() as u64));
     let loaded = txn.edit::<Cuckoo, _>(key, |filter| {
-        let rest = rest_of_layer(filter.layers_mut(), start?)?;
-        let place = rest.get_mut(..part.len()).filter(|place| !place.is_empty())?;
-        place.copy_from_slice(part);
-        Some(())
+        let fits = write_part(filter.layers_mut(), start?, part)?;
+        (fits && !part.is_empty()).then_some(())
     })?;
     let loaded = loaded.ok_or(NOT_FOUND)?;
     loaded.map(|()| Reply::OK).ok_or(Reply::error("Couldn't load chunk!"))

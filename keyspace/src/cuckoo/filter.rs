@@ -4,9 +4,9 @@ use super::layer::{Layer, Overwritten, Place};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::object::{Data, Object};
 use crate::packed::Value;
-use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, charged_growth};
+use crate::sketch::{ITEM_STEPS_FREE, LayerBytes, SKETCH_BYTES_MAX, charged_growth};
 use crate::value::Kind;
-use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// A command adds nothing to a filter that already has this many layers. That is Redis' limit.
 const LAYERS_FULL: usize = 32;
@@ -99,9 +99,10 @@ impl Cuckoo {
     }
 
     /// A filter with these slots of its layers; `None` if it is damaged.
-    pub(crate) fn from_parts(parts: Parts, layers: Vec<Vec<u8>>) -> Option<Cuckoo> {
-        let has_valid_size =
-            |(index, slots): (u32, &Vec<u8>)| parts.layer_bytes(index) == Some(slots.len() as u64);
+    pub(crate) fn from_parts(parts: Parts, layers: Vec<LayerBytes>) -> Option<Cuckoo> {
+        let has_valid_size = |(index, slots): (u32, &LayerBytes)| {
+            parts.layer_bytes(index) == Some(slots.len() as u64)
+        };
         let bytes = layers.iter().map(|slots| slots.len() as u64).sum();
         let is_valid = parts.is_valid()
             && (1..=LAYERS_MAX).contains(&layers.len())
@@ -118,11 +119,11 @@ impl Cuckoo {
     }
 
     /// The slots of each layer.
-    pub(crate) fn layers(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+    pub(crate) fn layers(&self) -> impl ExactSizeIterator<Item = &LayerBytes> {
         self.layers.iter().map(Layer::slots)
     }
 
-    pub(super) fn layers_mut(&mut self) -> impl Iterator<Item = &mut [u8]> {
+    pub(super) fn layers_mut(&mut self) -> impl Iterator<Item = &mut LayerBytes> {
         self.layers.iter_mut().map(Layer::slots_mut)
     }
 
@@ -276,7 +277,7 @@ impl Cuckoo {
     fn grow(&mut self) -> Result<(), Full> {
         let bytes = self.next_layer_bytes().ok_or(Full)?;
         self.bytes += bytes;
-        self.layers.push(Layer::new(vec![0; bytes as usize], self.parts.bucket_size));
+        self.layers.push(Layer::new(LayerBytes::zeros(bytes as usize), self.parts.bucket_size));
         Ok(())
     }
 }
@@ -324,7 +325,9 @@ impl Data for Cuckoo {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Cuckoo>() + self.layers.capacity() * size_of::<Layer>() + self.bytes as usize
+        size_of::<Cuckoo>()
+            + self.layers.capacity() * size_of::<Layer>()
+            + LayerBytes::heap_bytes_of(self.layers.len(), self.bytes as usize)
     }
 
     fn is_empty(&self) -> bool {
@@ -342,7 +345,7 @@ impl Data for Cuckoo {
             put_varint(out, number);
         }
         put_varint(out, self.layers.len() as u64);
-        self.layers().for_each(|slots| put_string(out, slots));
+        self.layers().for_each(|slots| slots.encode(out));
     }
 
     fn decode(reader: &mut WireReader<'_>) -> Result<Cuckoo, Fault> {
@@ -358,8 +361,27 @@ impl Data for Cuckoo {
         };
         let mut layers = Vec::new();
         for _ in 0..reader.varint()? {
-            layers.push(reader.string()?.to_vec());
+            layers.push(LayerBytes::decode(reader)?);
         }
         Cuckoo::from_parts(parts, layers).ok_or(DAMAGED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let parts = Parts { buckets: 1 << 16, bucket_size: 7, ..Cuckoo::default().parts };
+        let mut filter = Cuckoo::new(parts, 2).unwrap();
+        let clone = filter.clone();
+        assert_eq!(filter.add_all(&[b"a"], false, &Budget::new()), Ok(vec![Ok(true)]));
+        filter.compact(true);
+        assert!(filter.contains(b"a") && !clone.contains(b"a"));
+        assert!(
+            crate::sketch::unshared_bytes(filter.layers[0].slots(), clone.layers[0].slots())
+                <= 4 << 10
+        );
     }
 }

@@ -6,6 +6,8 @@
 
 use murmur2::murmur64a;
 
+use crate::sketch::LayerBytes;
+
 /// Fingerprints are never 0, which stands for a free slot.
 const FREE: u8 = 0;
 
@@ -37,7 +39,7 @@ fn other_bucket(fingerprint: u8, bucket: u64) -> u64 {
 #[derive(Clone, Debug)]
 pub(super) struct Layer {
     /// Bucket after bucket. Their number is a power of two.
-    slots: Vec<u8>,
+    slots: LayerBytes,
     bucket_size: usize,
     /// The number of buckets less one: the bits of a hash that choose its bucket.
     mask: u64,
@@ -52,17 +54,17 @@ pub(super) struct Overwritten {
 
 impl Layer {
     /// The caller makes sure that there are full buckets, and that their number is a power of two.
-    pub(super) fn new(slots: Vec<u8>, bucket_size: u8) -> Layer {
+    pub(super) fn new(slots: LayerBytes, bucket_size: u8) -> Layer {
         let bucket_size = usize::from(bucket_size);
         assert!((slots.len() / bucket_size).is_power_of_two(), "fingerprints would be lost");
         Layer { mask: (slots.len() / bucket_size) as u64 - 1, slots, bucket_size }
     }
 
-    pub(super) fn slots(&self) -> &[u8] {
+    pub(super) fn slots(&self) -> &LayerBytes {
         &self.slots
     }
 
-    pub(super) fn slots_mut(&mut self) -> &mut [u8] {
+    pub(super) fn slots_mut(&mut self) -> &mut LayerBytes {
         &mut self.slots
     }
 
@@ -75,7 +77,7 @@ impl Layer {
     fn find(&self, place: Place, content: u8) -> Option<usize> {
         place.hashes.into_iter().find_map(|hash| {
             let start = self.start(hash);
-            let bucket = &self.slots[start..start + self.bucket_size];
+            let bucket = self.slots.range(start..start + self.bucket_size);
             bucket.iter().position(|slot| *slot == content).map(|at| start + at)
         })
     }
@@ -88,7 +90,7 @@ impl Layer {
     pub(super) fn count(&self, place: Place) -> u64 {
         let count = |hash| {
             let start = self.start(hash);
-            let bucket = &self.slots[start..start + self.bucket_size];
+            let bucket = self.slots.range(start..start + self.bucket_size);
             bucket.iter().filter(|slot| **slot == place.fingerprint).count() as u64
         };
         place.hashes.into_iter().map(count).sum()
@@ -101,16 +103,16 @@ impl Layer {
     }
 
     fn overwrite(&mut self, at: usize, content: u8) -> Overwritten {
-        Overwritten { at, content: std::mem::replace(&mut self.slots[at], content) }
+        Overwritten { at, content: std::mem::replace(&mut self.slots.edit()[at], content) }
     }
 
     pub(super) fn restore(&mut self, slot: Overwritten) {
-        self.slots[slot.at] = slot.content;
+        self.slots.edit()[slot.at] = slot.content;
     }
 
     pub(super) fn remove(&mut self, place: Place) -> bool {
         let found = self.find(place, place.fingerprint);
-        found.map(|at| self.slots[at] = FREE).is_some()
+        found.map(|at| self.overwrite(at, FREE)).is_some()
     }
 
     /// Stores a fingerprint by moving others to their other buckets, at most as many as given. Returns the slots that
@@ -138,7 +140,7 @@ impl Layer {
 
     fn free_slot(&self, hash: u64) -> Option<usize> {
         let start = self.start(hash);
-        let bucket = &self.slots[start..start + self.bucket_size];
+        let bucket = self.slots.range(start..start + self.bucket_size);
         bucket.iter().position(|slot| *slot == FREE).map(|at| start + at)
     }
 
@@ -154,23 +156,28 @@ impl Layer {
         if first_with_room.is_empty() {
             *first_with_room = vec![0; self.mask as usize + 1];
         }
-        let mut is_empty = true;
-        for (at, slot) in self.slots.iter_mut().enumerate().filter(|(_, slot)| **slot != FREE) {
-            let place = Place::new(*slot, (at / self.bucket_size) as u64);
-            let [one, other] = place.hashes.map(|hash| {
-                let first = &mut first_with_room[(hash & self.mask) as usize];
-                let is_full = |layer: &Layer| layer.free_slot(hash).is_none();
-                while earlier.get(usize::from(*first)).is_some_and(is_full) {
-                    *first += 1;
+        let (mut is_empty, mut start, mut run) = (true, 0, Vec::new());
+        while start < self.slots.len() {
+            // Reads a copy, so that a page stays shared if nothing moves out of it.
+            self.slots.run_at(start).clone_into(&mut run);
+            for (at, slot) in (start..).zip(&run).filter(|(_, slot)| **slot != FREE) {
+                let place = Place::new(*slot, (at / self.bucket_size) as u64);
+                let [one, other] = place.hashes.map(|hash| {
+                    let first = &mut first_with_room[(hash & self.mask) as usize];
+                    let is_full = |layer: &Layer| layer.free_slot(hash).is_none();
+                    while earlier.get(usize::from(*first)).is_some_and(is_full) {
+                        *first += 1;
+                    }
+                    usize::from(*first)
+                });
+                if let Some(layer) = earlier.get_mut(one.min(other)) {
+                    layer.insert(place).expect("one of its buckets has room");
+                    self.overwrite(at, FREE);
+                } else {
+                    is_empty = false;
                 }
-                usize::from(*first)
-            });
-            if let Some(layer) = earlier.get_mut(one.min(other)) {
-                layer.insert(place).expect("one of its buckets has room");
-                *slot = FREE;
-            } else {
-                is_empty = false;
             }
+            start += run.len();
         }
         is_empty
     }
@@ -185,10 +192,10 @@ mod tests {
     proptest! {
         #[test]
         fn a_failed_insertion_changes_nothing(slots in prop::collection::vec(1..=255_u8, 32), item: Vec<u8>) {
-            let mut layer = Layer::new(slots.clone(), 4);
+            let mut layer = Layer::new(slots[..].into(), 4);
             let place = Place::of(&item);
             prop_assert!(layer.insert(place).is_none() && layer.insert_by_moving(place, 500).is_none());
-            prop_assert_eq!(layer.slots(), &slots[..]);
+            prop_assert_eq!(layer.slots().to_bytes(), slots);
         }
 
         #[test]
@@ -196,21 +203,22 @@ mod tests {
             slots in prop::collection::vec(0..4_u8, 128),
             doublings in 0..2_usize,
         ) {
-            let layer = |index: usize| Layer::new(slots[16 * index..][..4 << (doublings * index)].to_vec(), 2);
+            let layer = |index: usize| Layer::new(slots[16 * index..][..4 << (doublings * index)].into(), 2);
             let mut layers: Vec<Layer> = (0..5).map(layer).collect();
             let (mut expected, mut first_with_room) = (layers.clone(), Vec::new());
             for index in (1..5).rev() {
                 let (earlier, rest) = layers.split_at_mut(index);
                 rest[0].move_to(earlier, &mut first_with_room);
                 let (earlier, rest) = expected.split_at_mut(index);
-                for (at, slot) in rest[0].slots.iter_mut().enumerate().filter(|(_, slot)| **slot != FREE) {
+                let slots = rest[0].slots.to_bytes().into_owned();
+                for (at, slot) in slots.iter().enumerate().filter(|(_, slot)| **slot != FREE) {
                     let place = Place::new(*slot, at as u64 / 2);
                     if earlier.iter_mut().any(|layer| layer.insert(place).is_some()) {
-                        *slot = FREE;
+                        rest[0].overwrite(at, FREE);
                     }
                 }
             }
-            prop_assert!(layers.iter().map(Layer::slots).eq(expected.iter().map(Layer::slots)));
+            prop_assert!(layers.iter().zip(&expected).all(|(one, other)| *one.slots == *other.slots));
         }
     }
 }

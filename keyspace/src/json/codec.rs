@@ -1,7 +1,8 @@
 //! The serialized form of values in checkpoints: a tag, then the content.
 
-use super::fields::Fields;
+use super::fields::{Field, Fields};
 use super::node::{DEPTH_MAX, Node};
+use super::text::{NOT_UTF8, Text};
 use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 const TAG_NULL: u8 = 0;
@@ -29,7 +30,7 @@ pub(super) fn put(node: &Node, out: &mut WireWriter<'_>) {
         Node::Double(number) => put_number(TAG_DOUBLE, number.to_le_bytes()),
         Node::Text(text) => {
             out.push(TAG_TEXT);
-            put_string(out, text.as_bytes());
+            text.encode(out);
         }
         Node::Array(items) => {
             out.push(TAG_ARRAY);
@@ -40,7 +41,7 @@ pub(super) fn put(node: &Node, out: &mut WireWriter<'_>) {
             out.push(TAG_OBJECT);
             put_varint(out, fields.len() as u64);
             for field in fields.iter() {
-                put_string(out, field.name.as_bytes());
+                put_string(out, &field.name);
                 put(&field.value, out);
             }
         }
@@ -70,33 +71,28 @@ fn read_nested(reader: &mut WireReader<'_>, depth: usize) -> Result<Node, Fault>
             number if number.is_finite() => Node::Double(number),
             _ => return Err("a JSON number that is not finite"),
         },
-        TAG_TEXT => Node::Text(text(reader)?),
+        TAG_TEXT => Node::Text(Text::decode(reader)?),
         TAG_ARRAY => {
             // An inflated count fails at the end of the input.
-            let mut items = Vec::new();
-            for _ in 0..reader.varint()? {
-                items.push(read_nested(reader, depth + 1)?);
-            }
-            items.shrink_to_fit();
-            Node::Array(items)
+            let items = (0..reader.varint()?).map(|_| read_nested(reader, depth + 1));
+            Node::Array(items.collect::<Result<_, _>>()?)
         }
         TAG_OBJECT => {
-            let mut fields = Fields::default();
-            for _ in 0..reader.varint()? {
-                let name = text(reader)?;
-                if fields.set(name, read_nested(reader, depth + 1)?).is_some() {
-                    return Err("a JSON object with a duplicate name");
-                }
+            let count = reader.varint()?;
+            let fields = (0..count).map(|_| read_field(reader, depth + 1));
+            let fields: Fields = fields.collect::<Result<_, _>>()?;
+            if fields.len() as u64 != count {
+                return Err("a JSON object with a duplicate name");
             }
-            fields.shrink();
-            Node::Object(Box::new(fields))
+            Node::Object(fields)
         }
         _ => return Err("a JSON value of an unknown type"),
     })
 }
 
-fn text(reader: &mut WireReader<'_>) -> Result<Box<str>, Fault> {
-    str::from_utf8(reader.string()?).map(Box::from).map_err(|_| "a JSON string that is not UTF-8")
+fn read_field(reader: &mut WireReader<'_>, depth: usize) -> Result<Field, Fault> {
+    let name = str::from_utf8(reader.string()?).map_err(|_| NOT_UTF8)?.as_bytes().into();
+    Ok(Field { name, value: read_nested(reader, depth)? })
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use std::cmp::{Ordering, Reverse};
 
 use resp::Reply;
 
+use super::fields::Fields;
+use super::items::Items;
 use super::matches::{Effect, change_each, path_of_existing};
 use super::node::Node;
 use super::path::{Location, Locations, Path, Step};
@@ -12,6 +14,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{AccessRule, Args, Command, Flags, KeyAccess, Run, Spec};
 use crate::events::{Class, Events};
+use crate::psync::Repeat;
 
 pub(super) const DEL: Command = Command {
     spec: Spec {
@@ -28,6 +31,7 @@ pub(super) const DEL: Command = Command {
                 notifier.send(Class::Module, "json.del", key.key_ref);
             }
         }),
+        repeat: Repeat::After(super::repeat::del),
         ..JSON
     },
     run: Run::Write(|txn, args| into_reply(del(txn, args))),
@@ -57,8 +61,8 @@ fn del(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(Reply::Integer(removed.map_err(|_| WRONG_TYPE)?.unwrap_or(0)))
 }
 
-/// Removes values, and returns how many. The items of an array go together, so that the others move only once, and
-/// after everything deeper, whose locations that would change.
+/// Removes values, and returns how many. The items of an array go together, and after everything deeper, whose
+/// locations that would change.
 fn remove(document: &mut Document, locations: &Locations) -> usize {
     let (mut removed, mut items) = (0, Vec::new());
     for location in in_removal_order(locations) {
@@ -73,7 +77,7 @@ fn remove(document: &mut Document, locations: &Locations) -> usize {
     }
     items.sort_by_key(|(parent, _)| Reverse(parent.len()));
     for of_array in items.chunk_by(|left, right| left.0 == right.0) {
-        let indexes = of_array.iter().rev().map(|(_, index)| *index);
+        let indexes = of_array.iter().map(|(_, index)| *index);
         let place = document.place(of_array[0].0);
         removed += place.map_or(0, |mut array| array.remove_items(indexes));
     }
@@ -125,8 +129,8 @@ fn clear(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let path = path_of_existing(txn, args[1], args.get(2))?;
     let cleared = change_each(txn, args[1], &path, Effect::Replaces, |mut place| {
         let empty = match place.node() {
-            Node::Array(items) if !items.is_empty() => Node::Array(Vec::new()),
-            Node::Object(fields) if fields.len() > 0 => Node::Object(Box::default()),
+            Node::Array(items) if !items.is_empty() => Node::Array(Items::default()),
+            Node::Object(fields) if fields.len() > 0 => Node::Object(Fields::default()),
             number if number.as_double().is_some_and(|number| number != 0.0) => Node::Integer(0),
             _ => return Ok(None),
         };

@@ -103,3 +103,57 @@ impl Data for Document {
         codec::read(reader).map(Document::new)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::super::{dump, load};
+    use super::*;
+
+    /// Lists the address and the size of each item, field and page of text.
+    fn parts(node: &Node, found: &mut BTreeSet<(usize, usize)>) {
+        found.insert((std::ptr::from_ref(node).addr(), size_of::<Node>()));
+        match node {
+            Node::Text(text) => {
+                text.each_run(|run| found.extend([(run.as_ptr().addr(), run.len())]))
+            }
+            Node::Array(items) => items.iter().for_each(|item| parts(item, found)),
+            Node::Object(fields) => fields.iter().for_each(|field| parts(&field.value, found)),
+            _ => {}
+        }
+    }
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let fields: Vec<String> = (0..5_000).map(|at| format!(r#""f{at}":[{at}]"#)).collect();
+        let (fields, items) = (fields.join(","), vec![r#"{"a":1}"#; 5_000].join(","));
+        let text = format!(r#"[[[{items}],{{{fields}}},"{}"]]"#, "x".repeat(200_000));
+        let original = load(text.as_bytes()).unwrap();
+        let mut shared = BTreeSet::new();
+        parts(original.root(), &mut shared);
+        type Change = fn(&mut Place<'_>) -> bool;
+        let changes: [(&[usize], Change); 10] = [
+            (&[0, 0], |array| array.insert_items(5_000, &[Node::Null]).is_some()),
+            (&[0, 0], |array| array.insert_items(0, &[Node::Null]).is_some()),
+            (&[0, 0], |array| array.remove_item(2_500).is_some()),
+            (&[0, 0], |array| array.remove_items([4_000, 7].into_iter()) == 2),
+            (&[0, 0], |array| array.keep_items(1..4_999).is_some()),
+            (&[0, 0, 2_500], |item| item.add_field(b"b", Node::Null)),
+            (&[0, 1], |object| object.add_field(b"new", Node::Null)),
+            (&[0, 1], |object| object.remove_field(b"f100")),
+            (&[0, 1], |object| object.field(b"f100").unwrap().remove_item(0).is_some()),
+            (&[0, 2], |text| text.append_text("more").is_some()),
+        ];
+        for (number, (indexes, change)) in changes.into_iter().enumerate() {
+            let (mut clone, mut own) = (original.clone(), BTreeSet::new());
+            let location: Vec<_> = indexes.iter().copied().map(Step::Index).collect();
+            assert!(change(&mut clone.place(&location).unwrap()), "{number}");
+            parts(clone.root(), &mut own);
+            let copied: usize = own.difference(&shared).map(|(_, bytes)| bytes).sum();
+            assert!(copied <= 5 << 10, "{number}: {copied} bytes");
+            assert_eq!(clone.content_bytes(), clone.root().heap_bytes(), "{number}");
+        }
+        assert!(dump(&original) == text.as_bytes());
+    }
+}

@@ -83,8 +83,13 @@ impl<'b> DocumentBudget<'b> {
         }
     }
 
+    /// Whether so many steps would take nothing from the command's budget.
+    pub(super) fn are_free(&self, steps: usize) -> bool {
+        steps <= self.free_steps.get()
+    }
+
     /// Counts the search for a field.
-    pub(super) fn look_up(&self, name: &str) -> Result<(), LimitExceeded> {
+    pub(super) fn look_up(&self, name: &[u8]) -> Result<(), LimitExceeded> {
         self.spend_work(4 + name.len() / 16)
     }
 

@@ -1,4 +1,4 @@
-//! The fields of an object.
+//! The fields of an object. Its clone takes constant time, and a change copies at most a few KiB.
 //!
 //! They are in the order of insertion, except that the last one moves into the place of a removed one, as in Redis.
 //!
@@ -6,6 +6,7 @@
 
 use super::node::Node;
 use crate::members::{Members, Named};
+use crate::pages::{Shared, SharedBytes, unshared};
 
 /// Up to this many fields, comparing all names is about as fast as an index. Estimated.
 const UNINDEXED_MAX: usize = 16;
@@ -13,8 +14,8 @@ const UNINDEXED_MAX: usize = 16;
 /// A field of an object.
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    /// Its name, which never changes.
-    pub(super) name: Box<str>,
+    /// Its name, which is UTF-8 and never changes.
+    pub(super) name: SharedBytes,
     /// Its value.
     pub(super) value: Node,
 }
@@ -23,14 +24,14 @@ pub(crate) struct Field {
 #[derive(Clone, Debug)]
 pub(crate) enum Fields {
     /// Without an index.
-    Few(Vec<Field>),
+    Few(Shared<[Field]>),
     /// With an index.
-    Many(Members<Field>),
+    Many(Shared<Members<Field>>),
 }
 
 impl Named for Field {
     fn name(&self) -> &[u8] {
-        self.name.as_bytes()
+        &self.name
     }
 
     /// The document counts the bytes of its values.
@@ -41,7 +42,7 @@ impl Named for Field {
 
 impl Default for Fields {
     fn default() -> Fields {
-        Fields::Few(Vec::new())
+        Fields::Few(Vec::new().into())
     }
 }
 
@@ -57,14 +58,14 @@ impl Fields {
     /// All fields in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Field> {
         let (few, many) = match self {
-            Fields::Few(fields) => (Some(fields), None),
-            Fields::Many(fields) => (None, Some(fields)),
+            Fields::Few(fields) => (&fields[..], None),
+            Fields::Many(fields) => (&[][..], Some(fields.iter())),
         };
-        few.into_iter().flatten().chain(many.into_iter().flat_map(Members::iter))
+        few.iter().chain(many.into_iter().flatten())
     }
 
     /// The field with this name.
-    pub(super) fn get(&self, name: &str) -> Option<&Field> {
+    pub(super) fn get(&self, name: &[u8]) -> Option<&Field> {
         let position = self.find(name)?;
         Some(match self {
             Fields::Few(fields) => &fields[position],
@@ -73,67 +74,77 @@ impl Fields {
     }
 
     /// The value of the field with this name, to be changed.
-    pub(super) fn value_mut(&mut self, name: &str) -> Option<&mut Node> {
+    pub(super) fn value_mut(&mut self, name: &[u8]) -> Option<&mut Node> {
         let position = self.find(name)?;
         Some(match self {
-            Fields::Few(fields) => &mut fields[position].value,
-            Fields::Many(fields) => &mut fields.get_mut(position).value,
+            Fields::Few(fields) => &mut unshared(fields)[position].value,
+            Fields::Many(fields) => &mut Shared::make_mut(fields).get_mut(position).value,
         })
     }
 
-    /// Sets a field. Returns the value that it had; an existing field keeps its place.
-    pub(super) fn set(&mut self, name: Box<str>, value: Node) -> Option<Node> {
-        if let Some(before) = self.value_mut(&name) {
-            return Some(std::mem::replace(before, value));
-        }
-        let field = Field { name, value };
+    /// Appends a field. No other may have its name.
+    pub(super) fn add(&mut self, field: Field) {
         match self {
-            Fields::Few(fields) if fields.len() < UNINDEXED_MAX => fields.push(field),
             Fields::Few(fields) => {
-                let mut members = Members::new();
-                for field in std::mem::take(fields).into_iter().chain([field]) {
-                    members.insert(field);
-                }
-                *self = Fields::Many(members);
+                *self = Fields::of_distinct(fields.iter().cloned().chain([field]).collect())
             }
             Fields::Many(fields) => {
-                fields.insert(field);
+                Shared::make_mut(fields).insert(field);
             }
         }
-        None
     }
 
     /// Removes a field.
-    pub(super) fn remove(&mut self, name: &str) -> Option<Field> {
+    pub(super) fn remove(&mut self, name: &[u8]) -> Option<Field> {
         let position = self.find(name)?;
-        match self {
-            Fields::Few(fields) => Some(fields.swap_remove(position)),
-            Fields::Many(fields) => {
-                let removed = fields.remove(position);
-                if fields.len() == UNINDEXED_MAX {
-                    // From the last one on, so that none has to move.
-                    let positions = (0..UNINDEXED_MAX).rev();
-                    let mut few: Vec<Field> =
-                        positions.map(|position| fields.remove(position)).collect();
-                    few.reverse();
-                    *self = Fields::Few(few);
-                }
-                Some(removed)
+        let mut few: Vec<Field> = match self {
+            Fields::Many(fields) if fields.len() > UNINDEXED_MAX + 1 => {
+                return Some(Shared::make_mut(fields).remove(position));
             }
-        }
+            _ => self.iter().cloned().collect(),
+        };
+        let removed = few.swap_remove(position);
+        *self = Fields::Few(few.into());
+        Some(removed)
     }
 
-    /// Frees spare capacity.
-    pub(super) fn shrink(&mut self) {
-        if let Fields::Few(fields) = self {
-            fields.shrink_to_fit();
+    fn of_distinct(fields: Vec<Field>) -> Fields {
+        if fields.len() <= UNINDEXED_MAX {
+            return Fields::Few(fields.into());
         }
+        let mut members = Members::new();
+        for field in fields {
+            members.insert(field);
+        }
+        Fields::Many(Shared::new(members))
     }
 
-    fn find(&self, name: &str) -> Option<usize> {
+    fn find(&self, name: &[u8]) -> Option<usize> {
         match self {
             Fields::Few(fields) => fields.iter().position(|field| *field.name == *name),
-            Fields::Many(fields) => fields.find(name.as_bytes()),
+            Fields::Many(fields) => fields.find(name),
         }
+    }
+}
+
+impl FromIterator<Field> for Fields {
+    /// A name that is repeated has its first place and its last value.
+    fn from_iter<I: IntoIterator<Item = Field>>(fields: I) -> Fields {
+        let (mut fields, mut first) = (fields.into_iter(), Vec::<Field>::new());
+        while first.len() <= UNINDEXED_MAX {
+            let Some(field) = fields.next() else { return Fields::of_distinct(first) };
+            match first.iter_mut().find(|known| known.name == field.name) {
+                Some(known) => *known = field,
+                None => first.push(field),
+            }
+        }
+        let mut all = Fields::of_distinct(first);
+        for field in fields {
+            match all.value_mut(&field.name) {
+                Some(value) => *value = field.value,
+                None => all.add(field),
+            }
+        }
+        all
     }
 }

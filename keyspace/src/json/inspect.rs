@@ -88,11 +88,11 @@ fn as_reply<'d>(node: &'d Node, effort: &DocumentBudget<'_>) -> Result<Reply<'d>
         Node::Double(number) => Reply::Double(*number),
         Node::Text(text) => {
             effort.spend_bytes(text.len())?;
-            Reply::Bulk(text.as_bytes().into())
+            Reply::Bulk(text.to_bytes())
         }
         Node::Array(items) => {
             let mut replies = begin(status("["), items.len(), effort)?;
-            for item in items {
+            for item in items.iter() {
                 replies.push(as_reply(item, effort)?);
             }
             Reply::Array(replies)
@@ -101,7 +101,7 @@ fn as_reply<'d>(node: &'d Node, effort: &DocumentBudget<'_>) -> Result<Reply<'d>
             let mut replies = begin(status("{"), 2 * fields.len(), effort)?;
             for field in fields.iter() {
                 effort.spend_bytes(field.name.len())?;
-                replies.push(Reply::Bulk(field.name.as_bytes().into()));
+                replies.push(Reply::Bulk(field.name[..].into()));
                 replies.push(as_reply(&field.value, effort)?);
             }
             Reply::Array(replies)

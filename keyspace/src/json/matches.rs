@@ -73,8 +73,14 @@ fn locate(
         let repeats = if path.may_repeat() { locations.repeats() } else { 0 };
         if repeats > 0 {
             // Earlier changes shift items, so a location may lead to any value by then.
-            let bytes = document.root().longest_bytes() + repeats * added_bytes;
-            effort.spend_work(repeats.saturating_mul(bytes / MOVED_BYTES_PER_STEP))?;
+            let steps = |longest_bytes: usize| {
+                repeats
+                    .saturating_mul((longest_bytes + repeats * added_bytes) / MOVED_BYTES_PER_STEP)
+            };
+            // Finding the longest value visits all, so it is left out if the result cannot matter.
+            if !effort.are_free(steps(document.content_bytes())) {
+                effort.spend_work(steps(document.root().longest_bytes()))?;
+            }
         }
     }
     // Each has a result, and then a reply.

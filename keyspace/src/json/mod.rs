@@ -1,8 +1,8 @@
 //! JSON documents: the commands of Redis' JSON module.
 //!
-//! A document is a tree of `node`s, in which objects have `fields`. `path` finds values in it, and a `place` changes
-//! one of them. `parse` and `print` convert from and to text, `codec` is the form in checkpoints, and `effort` limits
-//! what one command may do.
+//! A document is a tree of `node`s, in which objects have `fields`, arrays `items` and strings `text`. Clones share
+//! all three. `path` finds values in it, and a `place` changes one of them. `parse` and `print` convert from and to
+//! text, `codec` is the form in checkpoints, and `document_budget` limits what one command may do.
 //!
 //! Invariant: documents are nested at most `node::DEPTH_MAX` deep, so functions may recurse into them.
 
@@ -15,6 +15,7 @@ mod document_budget;
 mod fields;
 mod get;
 mod inspect;
+mod items;
 mod matches;
 mod merge;
 mod node;
@@ -24,15 +25,18 @@ mod parse;
 mod path;
 mod place;
 mod print;
+mod repeat;
 mod search;
 mod set;
 mod string;
+mod text;
 mod toggle;
 
 use resp::Reply;
 
 use crate::access::View;
 use crate::command::{Arg, ArgKind, Command, Group, Keys, Spec, level};
+use crate::psync::Repeat;
 pub(crate) use document::Document;
 
 /// The family's rows; each is defined next to its handler.
@@ -69,8 +73,13 @@ const PATH: Arg = Arg::new("path", ArgKind::String);
 const VALUE: Arg = Arg::new("value", ArgKind::String);
 
 /// What the family's rows have in common.
-const JSON: Spec =
-    Spec { group: Group::Json, keys: Keys::FIRST, needs_level: level::NEW, ..Spec::BASE };
+const JSON: Spec = Spec {
+    group: Group::Json,
+    keys: Keys::FIRST,
+    needs_level: level::NEW,
+    repeat: Repeat::By(repeat::same),
+    ..Spec::BASE
+};
 
 const WRONG_TYPE: Reply<'static> = Reply::error("Existing key has wrong Redis type");
 const NO_KEY: Reply<'static> =

@@ -1,9 +1,11 @@
-//! A JSON value in memory.
+//! A JSON value in memory. Its clone takes constant time.
 //!
 //! Functions may recurse into it: a document is never nested deeper than [`DEPTH_MAX`].
 
 use super::document_budget::{DocumentBudget, LimitExceeded};
 use super::fields::{Field, Fields};
+use super::items::Items;
+use super::text::Text;
 
 /// How deep arrays and objects may be nested: as deep as the parser reads them, so that every document can be restored.
 pub(super) const DEPTH_MAX: usize = 127;
@@ -35,11 +37,11 @@ pub(crate) enum Node {
     /// A number with a fraction or an exponent; always finite.
     Double(f64),
     /// A string.
-    Text(Box<str>),
+    Text(Text),
     /// An array.
-    Array(Vec<Node>),
+    Array(Items),
     /// An object.
-    Object(Box<Fields>),
+    Object(Fields),
 }
 
 // An array takes this for each of its items.
@@ -136,10 +138,10 @@ impl Node {
             (Node::Double(one), Node::Double(other)) => one == other,
             (Node::Text(one), Node::Text(other)) => {
                 effort.compare(one.len().min(other.len()))?;
-                one == other
+                one.len() == other.len() && one.compare(other).is_eq()
             }
             (Node::Array(one), Node::Array(other)) if one.len() == other.len() => {
-                for (one, other) in one.iter().zip(other) {
+                for (one, other) in one.iter().zip(other.iter()) {
                     if !one.equals(other, equality, effort)? {
                         return Ok(false);
                     }

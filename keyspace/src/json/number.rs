@@ -10,6 +10,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply};
 use crate::command::{AccessRule, Arg, ArgKind, Args, Command, Flags, KeyAccess, Run, Spec};
 use crate::events::{Class, Events};
+use crate::psync::Repeat;
 
 pub(super) const NUMINCRBY: Command = Command {
     spec: Spec {
@@ -42,6 +43,7 @@ pub(super) const NUMPOWBY: Command = Command {
         name: "json.numpowby",
         summary: "Raises the numbers at a path to a power.",
         events: Events::change(Class::Module, |_| "json.numpowby"),
+        repeat: Repeat::By(super::repeat::power),
         ..NUMINCRBY.spec
     },
     run: Run::Write(|txn, args| into_reply(calculate(txn, args, Operation::Power))),

@@ -35,7 +35,7 @@ fn objkeys<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         let Node::Object(fields) = node else { return Ok(None) };
         effort.visit(fields.len())?;
         effort.spend_bytes(fields.iter().map(|field| REPLY_BYTES + field.name.len()).sum())?;
-        let names = fields.iter().map(|field| Reply::Bulk(field.name.as_bytes().into()));
+        let names = fields.iter().map(|field| Reply::Bulk(field.name[..].into()));
         Ok(Some(Reply::Array(names.collect())))
     })
 }

@@ -6,10 +6,11 @@
 use std::fmt;
 
 use resp::Reply;
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-use super::fields::Fields;
+use super::fields::Field;
 use super::node::Node;
+use crate::pages::SharedBytes;
 
 /// For arguments that must be text.
 pub(super) const NOT_UTF8: Reply<'static> = Reply::error("Couldn't parse as UTF-8 string");
@@ -67,21 +68,39 @@ impl<'de> Visitor<'de> for NodeVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
-        let mut items = Vec::new();
-        while let Some(item) = access.next_element()? {
-            items.push(item);
-        }
-        items.shrink_to_fit();
-        Ok(Node::Array(items))
+        let items = std::iter::from_fn(|| access.next_element::<Node>().transpose());
+        items.collect::<Result<_, _>>().map(Node::Array)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
-        let mut fields = Fields::default();
-        while let Some((name, value)) = access.next_entry::<Box<str>, Node>()? {
-            fields.set(name, value);
-        }
-        fields.shrink();
-        Ok(Node::Object(Box::new(fields)))
+        let fields = std::iter::from_fn(|| {
+            let name = access.next_key_seed(NameVisitor).transpose()?;
+            Some(name.and_then(|name| Ok(Field { name, value: access.next_value()? })))
+        });
+        fields.collect::<Result<_, _>>().map(Node::Object)
+    }
+}
+
+/// Reads the name of a field without a temporary allocation.
+struct NameVisitor;
+
+impl<'de> DeserializeSeed<'de> for NameVisitor {
+    type Value = SharedBytes;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<SharedBytes, D::Error> {
+        deserializer.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for NameVisitor {
+    type Value = SharedBytes;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<SharedBytes, E> {
+        Ok(name.as_bytes().into())
     }
 }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use resp::Reply;
 
+use super::fields::{Field, Fields};
 use super::node::{DEPTH_MAX, Node};
 
 /// See the module's documentation.
@@ -49,49 +50,38 @@ impl<'d> Place<'d> {
     }
 
     /// The value of a field; `None` if this is no object or has no such field.
-    pub(super) fn field(&mut self, name: &str) -> Option<Place<'_>> {
+    pub(super) fn field(&mut self, name: &[u8]) -> Option<Place<'_>> {
         let Node::Object(fields) = self.node else { return None };
         let depth = self.depth + 1;
         Some(Place { node: fields.value_mut(name)?, heap_bytes: self.heap_bytes, depth })
     }
 
     /// Adds a field to an object that has none with this name. Returns whether it did.
-    pub(super) fn add_field(&mut self, name: &str, value: Node) -> bool {
+    pub(super) fn add_field(&mut self, name: &[u8], value: Node) -> bool {
         let Node::Object(fields) = self.node else { return false };
         if fields.get(name).is_some() {
             return false;
         }
-        fields.set(name.into(), value);
-        *self.heap_bytes += fields.get(name).expect("added just now").bytes();
+        let field = Field { name: name.into(), value };
+        *self.heap_bytes += field.bytes();
+        fields.add(field);
         true
     }
 
     /// Removes a field. Returns whether there was one.
-    pub(super) fn remove_field(&mut self, name: &str) -> bool {
+    pub(super) fn remove_field(&mut self, name: &[u8]) -> bool {
         let Node::Object(fields) = self.node else { return false };
         let removed = fields.remove(name);
         *self.heap_bytes -= removed.as_ref().map_or(0, |field| field.bytes());
         removed.is_some()
     }
 
-    /// Removes the items at ascending indexes, which must exist. Returns how many.
+    /// Removes the items at descending indexes, which must exist. Returns how many.
     pub(super) fn remove_items(&mut self, indexes: impl Iterator<Item = usize>) -> usize {
         let Node::Array(items) = self.node else { return 0 };
-        let mut indexes = indexes.peekable();
-        let Some(&first) = indexes.peek() else { return 0 };
-        // The removed items gather between the two.
-        let (mut kept, mut next) = (first, first);
-        while let Some(index) = indexes.peek() {
-            if *index == next {
-                indexes.next();
-            } else {
-                items.swap(kept, next);
-                kept += 1;
-            }
-            next += 1;
-        }
-        *self.heap_bytes -= items.drain(kept..next).map(|item| item.bytes_as_item()).sum::<usize>();
-        next - kept
+        let len = items.len();
+        *self.heap_bytes -= indexes.map(|index| items.remove(index).bytes_as_item()).sum::<usize>();
+        len - items.len()
     }
 
     /// Inserts items into an array, at an index of at most its length. Returns the new length; `None` if this is no
@@ -99,7 +89,7 @@ impl<'d> Place<'d> {
     pub(super) fn insert_items(&mut self, index: usize, new: &[Node]) -> Option<usize> {
         let Node::Array(items) = self.node else { return None };
         *self.heap_bytes += new.iter().map(Node::bytes_as_item).sum::<usize>();
-        items.splice(index..index, new.iter().cloned());
+        items.insert(index, new);
         Some(items.len())
     }
 
@@ -117,17 +107,16 @@ impl<'d> Place<'d> {
     /// Keeps only these items of an array. Returns the new length; `None` if this is no array.
     pub(super) fn keep_items(&mut self, range: Range<usize>) -> Option<usize> {
         let Node::Array(items) = self.node else { return None };
-        let removed = items.drain(range.end..).map(|item| item.bytes_as_item()).sum::<usize>()
-            + items.drain(..range.start).map(|item| item.bytes_as_item()).sum::<usize>();
-        *self.heap_bytes -= removed;
-        items.shrink_to_fit();
+        let removed = items.range(0..range.start).chain(items.range(range.end..items.len()));
+        *self.heap_bytes -= removed.map(Node::bytes_as_item).sum::<usize>();
+        items.keep(range);
         Some(items.len())
     }
 
     /// Appends to a string. Returns the new length in bytes; `None` if this is no string.
     pub(super) fn append_text(&mut self, more: &str) -> Option<usize> {
         let Node::Text(text) = self.node else { return None };
-        *text = [&**text, more].concat().into();
+        text.append(more);
         *self.heap_bytes += more.len();
         Some(text.len())
     }
@@ -137,7 +126,7 @@ impl<'d> Place<'d> {
     pub(super) fn merge(&mut self, patch: &Node) {
         let Node::Object(patch) = patch else { return self.replace(patch.clone()) };
         if !matches!(self.node, Node::Object(_)) {
-            self.replace(Node::Object(Box::default()));
+            self.replace(Node::Object(Fields::default()));
         }
         for field in patch.iter() {
             if matches!(field.value, Node::Null) {

@@ -79,8 +79,12 @@ impl<'a> Printer<'a> {
                 self.effort.map_or(Ok(()), |effort| effort.spend_work(DOUBLE_STEPS))?;
                 put_double(*number, &mut self.out);
             }
-            Node::Text(text) => put_text(text, &mut self.out),
-            Node::Array(items) => return self.array(items),
+            Node::Text(text) => {
+                self.out.push(b'"');
+                text.each_run(|run| put_escaped(run, &mut self.out));
+                self.out.push(b'"');
+            }
+            Node::Array(items) => return self.array(items.iter()),
             Node::Object(fields) => {
                 return self.parts([b'{', b'}'], fields.iter(), |printer, field| {
                     printer.name(&field.name)?;
@@ -106,7 +110,7 @@ impl<'a> Printer<'a> {
         mut value: impl FnMut(&mut Printer<'a>, T) -> Result<(), LimitExceeded>,
     ) -> Result<(), LimitExceeded> {
         self.parts([b'{', b'}'], fields, |printer, (name, part)| {
-            printer.name(name)?;
+            printer.name(name.as_bytes())?;
             value(printer, part)
         })
     }
@@ -136,9 +140,10 @@ impl<'a> Printer<'a> {
         self.spend(0)
     }
 
-    fn name(&mut self, name: &str) -> Result<(), LimitExceeded> {
-        put_text(name, &mut self.out);
-        self.out.push(b':');
+    fn name(&mut self, name: &[u8]) -> Result<(), LimitExceeded> {
+        self.out.push(b'"');
+        put_escaped(name, &mut self.out);
+        self.out.extend_from_slice(b"\":");
         if !self.layout.space.is_empty() {
             self.spend(self.layout.space.len())?;
             self.out.extend_from_slice(self.layout.space);
@@ -167,10 +172,8 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Appends a string with quotes. Only what JSON requires is escaped.
-fn put_text(text: &str, out: &mut Vec<u8>) {
-    out.push(b'"');
-    let mut rest = text.as_bytes();
+/// Appends a part of a string. Only what JSON requires is escaped.
+fn put_escaped(mut rest: &[u8], out: &mut Vec<u8>) {
     let is_special = |byte: &u8| matches!(byte, 0..=0x1F | b'"' | b'\\');
     while let Some(at) = rest.iter().position(is_special) {
         out.extend_from_slice(&rest[..at]);
@@ -191,7 +194,6 @@ fn put_text(text: &str, out: &mut Vec<u8>) {
         rest = &rest[at + 1..];
     }
     out.extend_from_slice(rest);
-    out.push(b'"');
 }
 
 /// Appends a double: the shortest digits that read back, always with a point or an exponent.
@@ -286,9 +288,9 @@ mod tests {
 
         #[test]
         fn strings_read_back(string: String) {
-            let text = super::text(&Node::Text(string.clone().into())).unwrap();
+            let text = super::text(&Node::Text(string.as_str().into())).unwrap();
             let Node::Text(read) = parse::value(&text).unwrap() else { panic!("{text:?}") };
-            prop_assert_eq!(&*read, string);
+            prop_assert_eq!(read.to_str(), string);
         }
     }
 }

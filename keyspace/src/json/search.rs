@@ -4,6 +4,7 @@ use resp::Reply;
 
 use super::array::{clamped, index};
 use super::document_budget::{DocumentBudget, LimitExceeded};
+use super::items::Items;
 use super::matches::{no_key, read_each, wrong_type};
 use super::node::{Equality, Node};
 use super::path::{self, Path};
@@ -58,14 +59,14 @@ fn arrindex<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 
 /// The index of the first equal item. A start behind the end means the last item, and a stop of 0 the end.
 fn position(
-    items: &[Node],
+    items: &Items,
     value: &Node,
     (start, stop): (i64, i64),
     effort: &DocumentBudget<'_>,
 ) -> Result<Option<usize>, LimitExceeded> {
     let start = clamped(start, items.len()).min(items.len().saturating_sub(1));
     let end = if stop == 0 { items.len() } else { clamped(stop, items.len()) };
-    for (index, item) in items.iter().enumerate().take(end).skip(start) {
+    for (index, item) in (start..).zip(items.range(start..end)) {
         if item.equals(value, Equality::Exact, effort)? {
             return Ok(Some(index));
         }

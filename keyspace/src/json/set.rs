@@ -16,6 +16,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Coverage, Flags, KeyAccess, Keys, Merge, Run, Spec,
 };
 use crate::events::{Class, Events};
+use crate::psync::Repeat;
 use crate::value::Ttl;
 
 pub(super) const SET: Command = Command {
@@ -71,6 +72,7 @@ pub(super) const MSET: Command = Command {
             }
         }),
         coverage: Coverage::Split(Merge::Ok),
+        repeat: Repeat::By(super::repeat::mset),
         ..JSON
     },
     run: Run::Write(|txn, args| into_reply(mset(txn, args))),
@@ -122,7 +124,7 @@ enum Target {
     Key,
     Values(Locations),
     /// A new field of the object at the only location.
-    Field(Locations, Box<str>),
+    Field(Locations, Box<[u8]>),
 }
 
 impl<'k> Change<'k> {
@@ -219,7 +221,7 @@ impl Target {
                 let parents = path.locate_parents(root, effort)?;
                 Ok(match parents.is_empty() {
                     true => Target::Nothing,
-                    false => Target::Field(parents, name.into()),
+                    false => Target::Field(parents, name.as_bytes().into()),
                 })
             }
         }

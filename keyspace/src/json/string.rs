@@ -51,9 +51,9 @@ fn strappend(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     Ok(reply_each(&path, lengths, missing, |length| Reply::Integer(length as i64)))
 }
 
-fn read_string(argument: &[u8]) -> Result<Box<str>, Reply<'static>> {
+fn read_string(argument: &[u8]) -> Result<String, Reply<'static>> {
     match parse::whole_value(argument)? {
-        Node::Text(text) => Ok(text),
+        Node::Text(text) => Ok(text.to_str().into_owned()),
         other => Err(wrong_type("string", &String::from_utf8_lossy(&print::text(&other)?))),
     }
 }

@@ -60,6 +60,13 @@ impl<T> Directory<T> {
 }
 
 impl<T: Clone> Directory<T> {
+    /// The same page so many times, at least once. Equal nodes are shared too, so any number takes little time.
+    pub(crate) fn filled(len: usize, page: &Shared<[T]>) -> Directory<T> {
+        let bits = len.next_power_of_two().ilog2().next_multiple_of(LEVEL_BITS);
+        let root = Some(Node::filled(bits, len, page));
+        Directory { root, len: u32::try_from(len).expect("values are limited"), bits }
+    }
+
     /// A page for changes or for its replacement. The path to it is no longer shared, but the page itself may be.
     #[inline]
     pub(crate) fn page_mut(&mut self, number: usize) -> &mut Shared<[T]> {
@@ -111,6 +118,15 @@ impl<T: Clone> Directory<T> {
 }
 
 impl<T: Clone> Node<T> {
+    /// A node that decides `bits`, with the same page `len` times below it.
+    fn filled(bits: u32, len: usize, page: &Shared<[T]>) -> Node<T> {
+        let Some(below) = bits.checked_sub(LEVEL_BITS) else { return Node::Page(page.clone()) };
+        let mut children = vec![Node::filled(below, 1 << below, page); len >> below];
+        let rest = len % (1 << below);
+        children.extend((rest > 0).then(|| Node::filled(below, rest, page)));
+        Node::Inner(children.into())
+    }
+
     /// Adds the next page below an inner node that decides the lowest `bits` of its number.
     fn push(&mut self, bits: u32, number: usize, page: Shared<[T]>) {
         let Node::Inner(children) = self else { unreachable!("the tree has room for the page") };

@@ -71,6 +71,21 @@ impl<T> Paged<T> {
 }
 
 impl<T: Clone> Paged<T> {
+    /// So many copies of an item. All pages are the same allocation until they are changed.
+    pub(crate) fn filled(len: usize, item: T) -> Paged<T> {
+        let tail = vec![item.clone(); len % Self::PAGE_LEN];
+        let pages = match len / Self::PAGE_LEN {
+            0 => Directory::default(),
+            count => Directory::filled(count, &vec![item; Self::PAGE_LEN].into()),
+        };
+        Paged { pages, tail }
+    }
+
+    /// Frees spare capacity.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.tail.shrink_to_fit();
+    }
+
     /// [`Paged::run_at`] for changes.
     #[inline]
     pub(crate) fn run_at_mut(&mut self, position: usize) -> &mut [T] {

@@ -23,7 +23,7 @@ pub(super) fn put(filter: &Bloom, out: &mut Vec<u8>) {
             parts.unsigned(8 * layer.bits().len() as u64);
             // The logarithm of the size, if it were a power of two.
             parts.unsigned(0);
-            parts.string(layer.bits());
+            parts.string(&layer.bits().to_bytes());
             parts.unsigned(layer.len());
         }
     });
@@ -38,11 +38,11 @@ pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<Bloom, Fault> {
         let (hashes, bits_per_item) = (parts.unsigned()?, parts.double()?);
         let size = Size { capacity, error_rate, bits_per_item };
         let (bits, rounded) = (parts.unsigned()?, parts.unsigned()?);
-        let bytes = parts.string()?.into_owned();
+        let bytes = parts.string()?;
         if hashes != u64::from(size.hashes()) || bits != 8 * bytes.len() as u64 || rounded != 0 {
             return Err(DAMAGED);
         }
-        layers.push(Layer::from_parts(size, parts.unsigned()?, bytes).ok_or(DAMAGED)?);
+        layers.push(Layer::from_parts(size, parts.unsigned()?, bytes[..].into()).ok_or(DAMAGED)?);
     }
     let filter = Bloom::from_layers(expansion, layers);
     filter.filter(|filter| filter.len() == len).ok_or(DAMAGED)

@@ -20,7 +20,7 @@ pub(super) fn put(filter: &Cuckoo, out: &mut Vec<u8>) {
         parts.unsigned(options.expansion.into());
         for slots in filter.layers() {
             parts.unsigned(slots.len() as u64 / bucket_size);
-            parts.string(slots);
+            parts.string(&slots.to_bytes());
         }
     });
 }
@@ -42,7 +42,7 @@ pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<Cuckoo, Fault> {
     for _ in 0..count {
         // The number of buckets follows from the options.
         parts.unsigned()?;
-        layers.push(parts.string()?.into_owned());
+        layers.push(parts.string()?[..].into());
     }
     Cuckoo::from_parts(options, layers).ok_or(DAMAGED)
 }

@@ -17,7 +17,7 @@ pub(super) fn put(digest: &Tdigest, out: &mut Vec<u8>) {
         parts.unsigned(digest.capacity());
         parts.unsigned(merged.len() as u64);
         // A single observation is never merged. Redis does not write it, but it equals the extremes.
-        parts.unsigned((digest.centroids().len() - merged.len()) as u64);
+        parts.unsigned(digest.unmerged().len() as u64);
         parts.unsigned(digest.compressions());
         parts.double(digest.merged_weight());
         parts.double(digest.unmerged_weight());

@@ -3,6 +3,7 @@
 //! Redis writes its C structures, with addresses of items, which have no meaning to a reader.
 
 use super::module::{PartWriter, Parts};
+use crate::pages::Paged;
 use crate::topk::{Bucket, Entry, Shape, TopK};
 use crate::value::Kind;
 use crate::wire::Fault;
@@ -18,11 +19,11 @@ pub(super) fn put(top: &TopK, out: &mut Vec<u8>) {
         [shape.k, shape.width, shape.depth].into_iter().for_each(|number| parts.unsigned(number));
         parts.double(shape.decay);
         let (mut buckets, mut heap) = (Vec::new(), Vec::new());
-        for bucket in top.buckets() {
+        for bucket in top.buckets().iter() {
             buckets.extend_from_slice(&bucket.fingerprint.to_le_bytes());
             buckets.extend_from_slice(&bucket.count.to_le_bytes());
         }
-        for entry in top.entries() {
+        for entry in top.entries().iter() {
             let len = entry.item.as_ref().map_or(0, |item| item.len()) as u32;
             for number in [entry.fingerprint(), len, 0, 0, entry.count, 0] {
                 heap.extend_from_slice(&number.to_le_bytes());
@@ -30,7 +31,7 @@ pub(super) fn put(top: &TopK, out: &mut Vec<u8>) {
         }
         parts.string(&buckets);
         parts.string(&heap);
-        for entry in top.entries() {
+        for entry in top.entries().iter() {
             parts.string(&[entry.item.as_deref().unwrap_or_default(), b"\0"].concat());
         }
     });
@@ -51,7 +52,7 @@ pub(super) fn read(parts: &mut Parts<'_, '_>) -> Result<TopK, Fault> {
     let buckets = buckets
         .iter()
         .map(|bucket| Bucket { fingerprint: number(bucket, 0), count: number(bucket, 4) });
-    let mut entries = Vec::new();
+    let mut entries = Paged::default();
     for entry in heap {
         let (fingerprint, len, count) = (number(entry, 0), number(entry, 4), number(entry, 16));
         let text = parts.string()?;

@@ -8,6 +8,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
+use crate::psync::Repeat;
 use crate::sketch::ROW;
 use crate::value::Ttl;
 
@@ -28,6 +29,7 @@ pub(super) const TDIGEST_CREATE: Command = Command {
             Arg::key("key"),
             Arg::new("compression", ArgKind::Integer).after("COMPRESSION").optional(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(create(txn, args))),
@@ -104,6 +106,7 @@ pub(super) const TDIGEST_RESET: Command = Command {
         arity: 2,
         flags: FLAGS,
         args: &[Arg::key("key")],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(reset(txn, args))),

@@ -7,6 +7,7 @@ use super::sort::sort;
 use crate::number::ln;
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::pages::{COUNT_BYTES, Paged, Shared};
 use crate::sketch::SKETCH_BYTES_MAX;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
@@ -21,10 +22,11 @@ const WEIGHT_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 #[derive(Clone, Debug)]
 pub(crate) struct Tdigest {
     compression: u64,
-    /// Merged centroids in ascending order, then new ones in the order in which they were added.
-    centroids: Vec<Centroid>,
-    /// How many of them are merged, and the sums of the weights of these and of the others.
-    merged: usize,
+    /// In ascending order. They only change all at once.
+    merged: Shared<Vec<Centroid>>,
+    /// In the order in which they were added.
+    unmerged: Paged<Centroid>,
+    /// The sums of their weights.
     merged_weight: f64,
     unmerged_weight: f64,
     /// The extreme observations; the largest and the lowest double before the first one.
@@ -56,10 +58,10 @@ impl Tdigest {
     pub(super) fn new(compression: u64) -> Option<Tdigest> {
         let is_valid =
             compression > 0 && compression <= SKETCH_BYTES_MAX / (6 * size_of::<Centroid>() as u64);
-        is_valid.then_some(Tdigest {
+        is_valid.then(|| Tdigest {
             compression,
-            centroids: Vec::new(),
-            merged: 0,
+            merged: Shared::default(),
+            unmerged: Paged::default(),
             merged_weight: 0.0,
             unmerged_weight: 0.0,
             min: f64::MAX,
@@ -91,11 +93,10 @@ impl Tdigest {
         // Not `sum`, which is -0 without centroids.
         let weight = centroids.iter().fold(0.0, |sum, centroid| sum + centroid.weight);
         if weight > 1.0 {
-            (digest.merged, digest.merged_weight) = (centroids.len(), weight);
+            (digest.merged, digest.merged_weight) = (Shared::new(centroids), weight);
         } else {
-            digest.unmerged_weight = weight;
+            (digest.unmerged, digest.unmerged_weight) = (centroids[..].into(), weight);
         }
-        digest.centroids = centroids;
         Some(digest)
     }
 
@@ -108,12 +109,22 @@ impl Tdigest {
         6 * self.compression + 10
     }
 
-    pub(crate) fn centroids(&self) -> &[Centroid] {
-        &self.centroids
+    /// The number of centroids.
+    pub(super) fn len(&self) -> usize {
+        self.merged.len() + self.unmerged.len()
+    }
+
+    /// The merged centroids, then the others.
+    pub(super) fn centroids(&self) -> impl Iterator<Item = &Centroid> {
+        self.merged.iter().chain(self.unmerged.iter())
+    }
+
+    pub(crate) fn unmerged(&self) -> &Paged<Centroid> {
+        &self.unmerged
     }
 
     pub(crate) fn merged(&self) -> &[Centroid] {
-        &self.centroids[..self.merged]
+        &self.merged
     }
 
     pub(crate) fn merged_weight(&self) -> f64 {
@@ -143,12 +154,12 @@ impl Tdigest {
 
     /// Adds observations with this mean. Returns the steps that it took.
     pub(super) fn add(&mut self, centroid: Centroid) -> u64 {
-        let is_full = self.centroids.len() as u64 + 1 == self.capacity();
+        let is_full = self.len() as u64 + 1 == self.capacity();
         let steps = if is_full { self.merge() } else { 1 };
         self.min = self.min.min(centroid.mean);
         self.max = self.max.max(centroid.mean);
         self.unmerged_weight += centroid.weight;
-        self.centroids.push(centroid);
+        self.unmerged.push(centroid);
         steps
     }
 
@@ -163,7 +174,7 @@ impl Tdigest {
     }
 
     fn can_merge(&self) -> bool {
-        self.merged < self.centroids.len() && self.weight() > 1.0
+        !self.unmerged.is_empty() && self.weight() > 1.0
     }
 
     /// Merges adjacent centroids as far as the scale function k2 allows: the nearer to an end, the fewer. Returns the
@@ -172,30 +183,34 @@ impl Tdigest {
         if !self.can_merge() {
             return 0;
         }
-        let steps = sort(&mut self.centroids) + 2 * self.centroids.len() as u64;
+        let mut centroids = Vec::with_capacity(self.len());
+        centroids.extend_from_slice(&self.merged);
+        std::mem::take(&mut self.unmerged).runs().for_each(|run| centroids.extend_from_slice(run));
+        let steps = sort(&mut centroids) + 2 * centroids.len() as u64;
         let total = self.weight();
         let normalizer = self.compression as f64 / (2.0 * PI * total * ln(total));
         let (mut last, mut weight_before) = (0, 0.0);
-        for at in 1..self.centroids.len() {
-            let next = self.centroids[at];
-            let weight = self.centroids[last].weight + next.weight;
+        for at in 1..centroids.len() {
+            let next = centroids[at];
+            let weight = centroids[last].weight + next.weight;
             let step = weight * normalizer;
             let allows = |weight: f64| {
                 let quantile = weight / total;
                 step <= quantile * (1.0 - quantile)
             };
             if allows(weight_before) && allows(weight_before + weight) {
-                let centroid = &mut self.centroids[last];
+                let centroid = &mut centroids[last];
                 centroid.weight = weight;
                 centroid.mean += (next.mean - centroid.mean) * next.weight / weight;
             } else {
-                weight_before += self.centroids[last].weight;
+                weight_before += centroids[last].weight;
                 last += 1;
-                self.centroids[last] = next;
+                centroids[last] = next;
             }
         }
-        self.centroids.truncate(last + 1);
-        self.merged = last + 1;
+        centroids.truncate(last + 1);
+        centroids.shrink_to_fit();
+        self.merged = Shared::new(centroids);
         (self.merged_weight, self.unmerged_weight) = (total, 0.0);
         self.compressions += 1;
         steps
@@ -236,7 +251,9 @@ impl Data for Tdigest {
     }
 
     fn heap_bytes(&self) -> usize {
-        size_of::<Tdigest>() + self.centroids.capacity() * size_of::<Centroid>()
+        let merged_bytes =
+            size_of::<Vec<Centroid>>() + self.merged.capacity() * size_of::<Centroid>();
+        size_of::<Tdigest>() + COUNT_BYTES + merged_bytes + self.unmerged.heap_bytes()
     }
 
     fn is_empty(&self) -> bool {
@@ -244,18 +261,18 @@ impl Data for Tdigest {
     }
 
     fn content_bytes(&self) -> usize {
-        16 * self.centroids.len()
+        16 * self.len()
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
-        for number in [self.compression, self.compressions, self.merged as u64] {
+        for number in [self.compression, self.compressions, self.merged.len() as u64] {
             put_varint(out, number);
         }
         for number in [self.merged_weight, self.unmerged_weight, self.min, self.max] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        put_varint(out, self.centroids.len() as u64);
-        for centroid in &self.centroids {
+        put_varint(out, self.len() as u64);
+        for centroid in self.centroids() {
             out.extend_from_slice(&centroid.mean.to_le_bytes());
             put_varint(out, centroid.weight as u64);
         }
@@ -274,12 +291,32 @@ impl Data for Tdigest {
         if merged > count {
             return Err(DAMAGED);
         }
-        digest.merged = merged as usize;
-        for _ in 0..count {
-            let (mean, weight) = (f64::from_bits(reader.u64()?), reader.varint()? as f64);
-            digest.centroids.push(Centroid { mean, weight });
-        }
-        digest.centroids.shrink_to_fit();
+        let mut centroid = |_| {
+            Ok(Centroid { mean: f64::from_bits(reader.u64()?), weight: reader.varint()? as f64 })
+        };
+        let mut sorted: Vec<Centroid> =
+            (0..merged).map(&mut centroid).collect::<Result<_, Fault>>()?;
+        sorted.shrink_to_fit();
+        digest.merged = Shared::new(sorted);
+        digest.unmerged = (merged..count).map(centroid).collect::<Result<_, Fault>>()?;
         Ok(digest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let mut digest = Tdigest::new(2_000).unwrap();
+        for mean in 0..20_000 {
+            digest.add(Centroid { mean: mean.into(), weight: 1.0 });
+        }
+        let clone = digest.clone();
+        digest.add(Centroid { mean: 0.5, weight: 1.0 });
+        assert_eq!(digest.len(), clone.len() + 1);
+        assert!(Shared::ptr_eq(&digest.merged, &clone.merged));
+        assert!(crate::sketch::unshared_bytes(&digest.unmerged, &clone.unmerged) <= 4 << 10);
     }
 }

@@ -46,8 +46,8 @@ pub(super) fn quantile(digest: &Tdigest, share: f64) -> f64 {
 
 /// The centroids in order, and their weight. A single observation is never merged, and is in order as it is.
 fn centroids_and_weight(digest: &Tdigest) -> (&[Centroid], f64) {
-    match digest.centroids() {
-        single @ [only] => (single, only.weight),
+    match (digest.merged(), digest.unmerged().run_at(0)) {
+        (single @ [only], []) | ([], single @ [only]) => (single, only.weight),
         _ => (digest.merged(), digest.merged_weight()),
     }
 }

@@ -49,14 +49,14 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let Request { keys, compression, overrides } = Request::read(&args[2..])?;
     let destination = txn.data::<Tdigest>(args[1])?.filter(|_| !overrides);
     let mut sources: Vec<&Tdigest> = destination.into_iter().collect();
-    let mut distinct_centroids = destination.map_or(0, |digest| digest.centroids().len());
+    let mut distinct_centroids = destination.map_or(0, Tdigest::len);
     let mut named = BTreeSet::new();
     for key in keys {
         let source = txn.data::<Tdigest>(key)?.ok_or(NO_KEY)?;
         if named.insert(key) {
-            distinct_centroids += source.centroids().len();
+            distinct_centroids += source.len();
         } else {
-            txn.budget().spend_bytes(CENTROID_BYTES * source.centroids().len())?;
+            txn.budget().spend_bytes(CENTROID_BYTES * source.len())?;
         }
         sources.push(source);
     }
@@ -71,7 +71,7 @@ fn merge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         // Each source sorts all that came before it again.
         let mut source = source.clone();
         let mut steps = merged.merge() + source.merge();
-        steps += source.centroids().iter().map(|centroid| merged.add(*centroid)).sum::<u64>();
+        steps += source.centroids().map(|centroid| merged.add(*centroid)).sum::<u64>();
         txn.budget().spend_work(steps.saturating_sub(free_steps))?;
         free_steps = free_steps.saturating_sub(steps);
     }

@@ -5,7 +5,9 @@
 //! estimates are the same.
 //!
 //! In Redis, a read first merges the observations that were added since the last merge. Here, reads change nothing:
-//! they merge a copy. So TDIGEST.INFO still counts them as unmerged, and estimates may later differ a little.
+//! they merge a copy. So TDIGEST.INFO still counts them as unmerged, and estimates may later differ a little. For
+//! the same reason a Redis that follows by PSYNC would merge at other times, so after new observations it gets
+//! the value.
 
 mod change;
 mod digest;

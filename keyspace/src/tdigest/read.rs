@@ -251,7 +251,7 @@ fn describe<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         ("Compression", number(digest.compression())),
         ("Capacity", number(digest.capacity())),
         ("Merged nodes", number(merged as u64)),
-        ("Unmerged nodes", number((digest.centroids().len() - merged) as u64)),
+        ("Unmerged nodes", number(digest.unmerged().len() as u64)),
         ("Merged weight", number(digest.merged_weight() as u64)),
         ("Unmerged weight", number(digest.unmerged_weight() as u64)),
         ("Observations", number(digest.weight() as u64)),

@@ -1,4 +1,6 @@
 //! TOPK.RESERVE, TOPK.ADD, TOPK.INCRBY.
+//!
+//! Counts decay by chance, so a Redis that follows by PSYNC cannot repeat the counting, and gets the value.
 
 use resp::Reply;
 
@@ -7,6 +9,7 @@ use crate::access::Txn;
 use crate::argument::{Answer, into_reply, wrong_count};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Run, Spec};
 use crate::number::{parse_double, parse_i64};
+use crate::psync::Repeat;
 use crate::sketch::{self, EXPANDING, ROW, spend_or_copy};
 use crate::value::Ttl;
 
@@ -44,6 +47,7 @@ pub(super) const TOPK_RESERVE: Command = Command {
             )
             .optional(),
         ],
+        repeat: Repeat::Same,
         ..ROW
     },
     run: Run::Write(|txn, args| into_reply(reserve(txn, args))),
@@ -141,7 +145,7 @@ fn count<'a>(
         let count = |(item, increment): (&[u8], _)| match increment {
             Ok(increment) => {
                 let replaced = top.add(item, increment, &mut random, budget)?;
-                Ok(replaced.map_or(Reply::Null, |item| Reply::Bulk(item.into_vec().into())))
+                Ok(replaced.map_or(Reply::Null, |item| Reply::Bulk(item.to_vec().into())))
             }
             Err(error) => Ok(error),
         };

@@ -4,6 +4,7 @@
 
 use murmur2::murmur2;
 
+use crate::pages::{COUNT_BYTES, Paged, Shared};
 use crate::sketch::ITEM_STEPS_FREE;
 
 /// Redis' seed for fingerprints.
@@ -15,7 +16,7 @@ pub(crate) struct Entry {
     pub(crate) count: u32,
     fingerprint: u32,
     /// `None`: it is free.
-    pub(crate) item: Option<Box<[u8]>>,
+    pub(crate) item: Option<Shared<[u8]>>,
 }
 
 impl Entry {
@@ -37,26 +38,28 @@ pub(super) fn fingerprint(item: &[u8]) -> u32 {
 /// All places, free ones included.
 #[derive(Clone, Debug)]
 pub(super) struct List {
-    entries: Vec<Entry>,
+    entries: Paged<Entry>,
     /// Of all items.
     item_bytes: usize,
 }
 
 impl List {
     /// The caller makes sure that there is at least one entry.
-    pub(super) fn new(entries: Vec<Entry>) -> List {
+    pub(super) fn new(mut entries: Paged<Entry>) -> List {
         assert!(!entries.is_empty(), "a top-k has at least one place");
         let items = entries.iter().filter_map(|entry| entry.item.as_ref());
         let item_bytes = items.map(|item| item.len()).sum();
+        entries.shrink_to_fit();
         List { entries, item_bytes }
     }
 
-    pub(super) fn entries(&self) -> &[Entry] {
+    pub(super) fn entries(&self) -> &Paged<Entry> {
         &self.entries
     }
 
+    /// Estimated as if no place were free.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.entries.capacity() * size_of::<Entry>() + self.item_bytes
+        self.entries.heap_bytes() + self.entries.len() * COUNT_BYTES + self.item_bytes
     }
 
     /// The bytes of all items.
@@ -83,7 +86,7 @@ impl List {
     }
 
     /// Sets an item's count, which must not be below the smallest one. Returns the item that it replaces.
-    pub(super) fn set(&mut self, item: &[u8], count: u32) -> Option<Box<[u8]>> {
+    pub(super) fn set(&mut self, item: &[u8], count: u32) -> Option<Shared<[u8]>> {
         if let Some(at) = self.position(item) {
             self.entries[at].count = count;
             self.sift_down(at);
@@ -104,7 +107,8 @@ impl List {
             return;
         }
         while let Some(smaller) = child {
-            self.entries.swap(at, smaller);
+            let sinking = std::mem::take(&mut self.entries[at]);
+            self.entries[at] = std::mem::replace(&mut self.entries[smaller], sinking);
             at = smaller;
             child = self.smaller_child(at).filter(|child| self.entries[*child].count < count);
         }
@@ -113,7 +117,7 @@ impl List {
     /// The first one, if both are equal.
     fn smaller_child(&self, at: usize) -> Option<usize> {
         let (left, right) = (2 * at + 1, 2 * at + 2);
-        let count = |at: usize| self.entries.get(at).map(|entry| entry.count);
+        let count = |at: usize| (at < self.entries.len()).then(|| self.entries[at].count);
         let is_right = count(right).is_some_and(|right| Some(right) < count(left));
         count(left).map(|_| if is_right { right } else { left })
     }

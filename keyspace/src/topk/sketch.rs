@@ -10,6 +10,7 @@ use crate::budget::{Budget, BudgetExceeded};
 use crate::hashing::next_random;
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::pages::{Paged, Shared};
 use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, row_steps};
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
@@ -21,12 +22,17 @@ const RANDOM_NUMBERS: f64 = (1_u64 << RANDOM_BITS) as f64;
 /// The steps of [`power`]; a random draw is one.
 const POWER_STEPS: u64 = 4;
 
+/// What a bucket and a place in the list count as. They decide which commands are refused, so they stay if the types
+/// change.
+const BUCKET_BYTES: usize = 8;
+const ENTRY_BYTES: usize = 24;
+
 /// The counts of items, and a list of those with the highest ones.
 #[derive(Clone, Debug)]
 pub(crate) struct TopK {
     shape: Shape,
     /// Row after row.
-    buckets: Vec<Bucket>,
+    buckets: Paged<Bucket>,
     list: List,
 }
 
@@ -53,9 +59,9 @@ pub(crate) struct Bucket {
 impl Shape {
     /// Whether all of it is in range, and it is not too large.
     fn is_valid(&self) -> bool {
-        let list_bytes = self.k.checked_mul(size_of::<Entry>() as u64);
+        let list_bytes = self.k.checked_mul(ENTRY_BYTES as u64);
         let buckets = self.width.checked_mul(self.depth);
-        let bucket_bytes = buckets.and_then(|count| count.checked_mul(size_of::<Bucket>() as u64));
+        let bucket_bytes = buckets.and_then(|count| count.checked_mul(BUCKET_BYTES as u64));
         let bytes = list_bytes.zip(bucket_bytes).and_then(|(list, all)| list.checked_add(all));
         let is_small = bytes.is_some_and(|bytes| bytes <= SKETCH_BYTES_MAX);
         is_small && self.k > 0 && buckets > Some(0) && self.decay > 0.0 && self.decay <= 1.0
@@ -67,20 +73,21 @@ impl TopK {
     pub(super) fn new(shape: Shape) -> Option<TopK> {
         shape.is_valid().then(|| TopK {
             shape,
-            buckets: vec![Bucket::default(); (shape.width * shape.depth) as usize],
-            list: List::new(vec![Entry::default(); shape.k as usize]),
+            buckets: Paged::filled((shape.width * shape.depth) as usize, Bucket::default()),
+            list: List::new(Paged::filled(shape.k as usize, Entry::default())),
         })
     }
 
     /// A top-k from a dump; `None` if it is damaged.
     pub(crate) fn from_parts(
         shape: Shape,
-        buckets: Vec<Bucket>,
-        entries: Vec<Entry>,
+        mut buckets: Paged<Bucket>,
+        entries: Paged<Entry>,
     ) -> Option<TopK> {
         let is_valid = shape.is_valid()
             && buckets.len() as u64 == shape.width * shape.depth
             && entries.len() as u64 == shape.k;
+        buckets.shrink_to_fit();
         is_valid.then(|| TopK { shape, buckets, list: List::new(entries) })
     }
 
@@ -88,12 +95,12 @@ impl TopK {
         &self.shape
     }
 
-    pub(crate) fn buckets(&self) -> &[Bucket] {
+    pub(crate) fn buckets(&self) -> &Paged<Bucket> {
         &self.buckets
     }
 
     /// The list in the order of the heap, free places included.
-    pub(crate) fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &Paged<Entry> {
         self.list.entries()
     }
 
@@ -148,7 +155,7 @@ impl TopK {
         increment: u32,
         random: &mut u64,
         budget: &Budget,
-    ) -> Result<Option<Box<[u8]>>, BudgetExceeded> {
+    ) -> Result<Option<Shared<[u8]>>, BudgetExceeded> {
         budget.spend_work(row_steps(self.shape.depth, item))?;
         let (shape, fingerprint) = (self.shape, fingerprint(item));
         let mut highest = 0;
@@ -253,8 +260,7 @@ impl Data for TopK {
     }
 
     fn heap_bytes(&self) -> usize {
-        let buckets_bytes = self.buckets.capacity() * size_of::<Bucket>();
-        size_of::<TopK>() + buckets_bytes + self.list.heap_bytes()
+        size_of::<TopK>() + self.buckets.heap_bytes() + self.list.heap_bytes()
     }
 
     fn is_empty(&self) -> bool {
@@ -263,18 +269,20 @@ impl Data for TopK {
 
     /// A free place of the list takes memory, too.
     fn content_bytes(&self) -> usize {
-        8 * self.buckets.len() + 24 * self.list.entries().len() + self.list.item_bytes()
+        BUCKET_BYTES * self.buckets.len()
+            + ENTRY_BYTES * self.list.entries().len()
+            + self.list.item_bytes()
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
         let Shape { k, width, depth, decay } = self.shape;
         [k, width, depth].into_iter().for_each(|number| put_varint(out, number));
         out.extend_from_slice(&decay.to_le_bytes());
-        for bucket in &self.buckets {
+        for bucket in self.buckets.iter() {
             put_varint(out, bucket.count.into());
             out.extend_from_slice(&bucket.fingerprint.to_le_bytes());
         }
-        for entry in self.list.entries() {
+        for entry in self.list.entries().iter() {
             out.push(entry.item.is_some().into());
             if let Some(item) = &entry.item {
                 put_varint(out, entry.count.into());
@@ -293,11 +301,11 @@ impl Data for TopK {
         let count = |reader: &mut WireReader<'_>| {
             reader.varint().and_then(|count| u32::try_from(count).map_err(|_| DAMAGED))
         };
-        let mut buckets = Vec::new();
+        let mut buckets = Paged::default();
         for _ in 0..width * depth {
             buckets.push(Bucket { count: count(reader)?, fingerprint: reader.u32()? });
         }
-        let mut entries = Vec::new();
+        let mut entries = Paged::default();
         for _ in 0..k {
             entries.push(match reader.byte()? {
                 0 => Entry::default(),
@@ -307,8 +315,6 @@ impl Data for TopK {
                 }
             });
         }
-        buckets.shrink_to_fit();
-        entries.shrink_to_fit();
         TopK::from_parts(shape, buckets, entries).ok_or(DAMAGED)
     }
 }
@@ -354,5 +360,15 @@ mod tests {
                 assert!(estimate <= *count && estimate > count / 2, "{estimate} of {count}");
             }
         }
+    }
+
+    #[test]
+    fn a_write_after_a_clone_copies_a_few_pages() {
+        let mut top = TopK::new(Shape { k: 10_000, width: 100_000, depth: 3, decay: 0.9 }).unwrap();
+        let clone = top.clone();
+        top.add(b"a", 2, &mut 1, &Budget::new()).unwrap();
+        assert!(top.contains(b"a") && !clone.contains(b"a"));
+        assert!(crate::sketch::unshared_bytes(&top.buckets, &clone.buckets) <= 8 << 10);
+        assert!(crate::sketch::unshared_bytes(top.entries(), clone.entries()) <= 20 << 10);
     }
 }

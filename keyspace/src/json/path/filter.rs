@@ -11,6 +11,7 @@ use super::select::Search;
 use crate::budget::{Budget, BudgetExceeded};
 use crate::json::document_budget::LimitExceeded;
 use crate::json::node::{Equality, Node};
+use crate::json::text::Text;
 
 /// Memory of a compiled pattern: some hundred characters or repetitions. Each character of a text takes a time
 /// proportional to it.
@@ -77,6 +78,7 @@ impl Pattern {
     pub(super) fn new(operand: Operand) -> Pattern {
         match operand {
             Operand::Literal(Node::Text(pattern)) => {
+                let pattern = pattern.to_str();
                 Pattern::Fixed(compile(&pattern), character_steps(&pattern))
             }
             Operand::Literal(_) => Pattern::Fixed(None, 0),
@@ -167,7 +169,8 @@ impl<'d> Search<'d, '_> {
                         // Compiling takes longer than a short match.
                         self.effort.spend(PATTERN_BYTES_MAX, COMPILING_STEPS)?;
                         self.effort.spend_work(COMPILING_STEPS_PER_BYTE * pattern.len())?;
-                        self.is_match(compile(pattern).as_ref(), character_steps(pattern), text)
+                        let pattern = pattern.to_str();
+                        self.is_match(compile(&pattern).as_ref(), character_steps(&pattern), text)
                     }
                 }
             }
@@ -178,11 +181,11 @@ impl<'d> Search<'d, '_> {
         &self,
         regex: Option<&Regex>,
         character_steps: usize,
-        text: &str,
+        text: &Text,
     ) -> Result<bool, LimitExceeded> {
         let Some(regex) = regex else { return Ok(false) };
         self.effort.spend_work((text.len() + 1) * character_steps)?;
-        Ok(regex.is_match(text))
+        Ok(regex.is_match(&text.to_str()))
     }
 
     fn compare(
@@ -236,7 +239,7 @@ fn order(left: &Node, right: &Node) -> Option<Ordering> {
         (Node::Null, Node::Null) => Some(Ordering::Equal),
         (Node::Bool(left), Node::Bool(right)) => Some(left.cmp(right)),
         (Node::Integer(left), Node::Integer(right)) => Some(left.cmp(right)),
-        (Node::Text(left), Node::Text(right)) => Some(left.cmp(right)),
+        (Node::Text(left), Node::Text(right)) => Some(left.compare(right)),
         _ => left.as_double()?.partial_cmp(&right.as_double()?),
     }
 }

@@ -56,7 +56,7 @@ pub(super) enum Step<N> {
 }
 
 /// The way from a document's root to one of its values.
-pub(super) type Location<'l> = &'l [Step<Box<str>>];
+pub(super) type Location<'l> = &'l [Step<Box<[u8]>>];
 
 /// What a path that can select at most one value ends with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -290,7 +290,9 @@ impl Parser<'_> {
         const WORDS: [(&str, Node); 3] =
             [("true", Node::Bool(true)), ("false", Node::Bool(false)), ("null", Node::Null)];
         let word = WORDS.into_iter().find(|(word, _)| self.take(word)).map(|(_, node)| node);
-        let literal = word.or_else(|| self.string().map(Node::Text)).or_else(|| self.decimal());
+        let literal = word
+            .or_else(|| self.string().map(|text| Node::Text(text[..].into())))
+            .or_else(|| self.decimal());
         Ok(literal.map(|node| (Operand::Literal(node), Form::Literal)))
     }
 

@@ -14,7 +14,7 @@ const STEP_BYTES: usize = 24;
 #[derive(Default)]
 pub(in crate::json) struct Locations {
     /// Those of all locations.
-    steps: Vec<Step<Box<str>>>,
+    steps: Vec<Step<Box<[u8]>>>,
     /// Where in `steps` each location ends.
     ends: Vec<usize>,
 }
@@ -94,14 +94,14 @@ pub(super) fn locations(
 }
 
 /// Gets each found value and its location.
-type Found<'f, 'd> = &'f mut dyn FnMut(&'d Node, &[Step<&'d str>]) -> Result<(), LimitExceeded>;
+type Found<'f, 'd> = &'f mut dyn FnMut(&'d Node, &[Step<&'d [u8]>]) -> Result<(), LimitExceeded>;
 
 /// A search in one document.
 pub(super) struct Search<'d, 'e> {
     pub(super) root: &'d Node,
     pub(super) effort: &'e DocumentBudget<'e>,
     /// The location of the value that is being visited.
-    steps: Vec<Step<&'d str>>,
+    steps: Vec<Step<&'d [u8]>>,
 }
 
 impl<'d> Search<'d, '_> {
@@ -119,8 +119,8 @@ impl<'d> Search<'d, '_> {
         match (selector, node) {
             (Selector::Names(names), Node::Object(fields)) => {
                 for name in names {
-                    self.effort.look_up(name)?;
-                    if let Some(field) = fields.get(name) {
+                    self.effort.look_up(name.as_bytes())?;
+                    if let Some(field) = fields.get(name.as_bytes()) {
                         self.enter(Step::Name(&field.name), &field.value, rest, found)?;
                     }
                 }
@@ -139,8 +139,8 @@ impl<'d> Search<'d, '_> {
             (Selector::Slice { start, end, step }, Node::Array(items)) => {
                 let start = from_end(*start, items.len());
                 let end = end.map_or(items.len(), |end| from_end(end, items.len()));
-                let range = items.iter().enumerate().take(end).skip(start).step_by(*step);
-                for (index, item) in range {
+                for index in (start..end.min(items.len())).step_by(*step) {
+                    let item = items.get(index).expect("it is below the length");
                     self.enter(Step::Index(index), item, rest, found)?;
                 }
                 Ok(())
@@ -168,7 +168,7 @@ impl<'d> Search<'d, '_> {
     /// Continues in a value inside of the current one.
     fn enter(
         &mut self,
-        step: Step<&'d str>,
+        step: Step<&'d [u8]>,
         node: &'d Node,
         selectors: &[Selector],
         found: Found<'_, 'd>,
