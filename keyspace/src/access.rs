@@ -17,13 +17,14 @@ use crate::hashing::next_random;
 use crate::keyspace::Keyspace;
 use crate::limits::Limits;
 use crate::locks::Locks;
+use crate::long_string::StoredString;
 use crate::lookups;
 use crate::object::Data;
 use crate::packed::{Packed, Value};
 use crate::script::{Catalog, CurrentScript};
 use crate::slot_data::{data_of, is_live, string_of};
 pub use crate::txn::Txn;
-use crate::value::{EMBSTR_BYTES_MAX, Kind, StringValue, WrongType};
+use crate::value::{EMBSTR_BYTES_MAX, Kind, WrongType};
 
 /// Bytes of a key in its table: 12 for each bucket, at a load of at least 70 %.
 const TABLE_BYTES_PER_KEY: usize = 16;
@@ -171,7 +172,7 @@ impl<'a> View<'a> {
     }
 
     /// The string at `key`; counts as an access.
-    pub fn string(&self, key: &[u8]) -> Result<Option<StringValue<'_>>, WrongType> {
+    pub(crate) fn string(&self, key: &[u8]) -> Result<Option<StoredString<'_>>, WrongType> {
         self.find(key).map(|found| found.string()).transpose()
     }
 
@@ -262,7 +263,7 @@ impl<'v> Found<'v> {
     }
 
     /// The string, if it is one.
-    pub fn string(&self) -> Result<StringValue<'v>, WrongType> {
+    pub(crate) fn string(&self) -> Result<StoredString<'v>, WrongType> {
         string_of(self.packed)
     }
 

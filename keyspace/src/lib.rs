@@ -49,6 +49,7 @@ mod list;
 mod listpack;
 mod locks;
 mod log_time;
+mod long_string;
 mod long_work;
 mod lookups;
 mod members;

@@ -7,6 +7,7 @@ use crate::cuckoo::Cuckoo;
 use crate::hash::Hash;
 use crate::json::Document;
 use crate::list::List;
+use crate::long_string::LongString;
 use crate::packed::Value;
 use crate::set::Set;
 use crate::stream::Stream;
@@ -20,7 +21,7 @@ use crate::zset::Zset;
 #[derive(Clone, Debug)]
 pub(crate) enum Object {
     /// A long string, or a string that was changed in place and outgrew its key's allocation.
-    String(Vec<u8>),
+    String(LongString),
     /// A list.
     List(List),
     /// A set.
@@ -140,23 +141,26 @@ impl Object {
 
     /// Bytes on the heap, besides the object itself.
     pub(crate) fn heap_bytes(&self) -> usize {
-        each!(self, bytes => bytes.capacity(), data => data.heap_bytes())
+        each!(self, string => string.heap_bytes(), data => data.heap_bytes())
     }
 
     /// See [`Data::content_bytes`].
     pub(crate) fn content_bytes(&self) -> usize {
-        each!(self, bytes => bytes.len(), data => data.content_bytes())
+        each!(self, string => string.view().len(), data => data.content_bytes())
     }
 
     /// Appends its serialized form, for a checkpoint or a digest.
     pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
-        each!(self, bytes => crate::wire::put_string(out, bytes), data => data.encode(out));
+        each!(self, string => string.encode(out), data => data.encode(out));
     }
 
     /// Decodes an object of a given type.
     pub(crate) fn decode(kind: Kind, reader: &mut WireReader<'_>) -> Result<Object, Fault> {
         Ok(match kind {
-            Kind::String => Object::String(reader.string()?.to_vec()),
+            Kind::String => {
+                let len = reader.string_len()?;
+                Object::String(LongString::decode(reader, len, false)?)
+            }
             Kind::List => List::decode(reader)?.into_object(),
             Kind::Set => Set::decode(reader)?.into_object(),
             Kind::Hash => Hash::decode(reader)?.into_object(),
@@ -175,6 +179,6 @@ impl Object {
 impl Default for Object {
     /// The placeholder that stays when a value is moved out.
     fn default() -> Object {
-        Object::String(Vec::new())
+        Object::String(LongString::Empty)
     }
 }

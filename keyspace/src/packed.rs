@@ -397,7 +397,7 @@ impl<'v> Value<'v> {
             Value::Int(number) => NewValue::Int(number),
             // With the spare capacity from rounding up it may have grown a little past the limit.
             Value::Bytes(bytes) if bytes.len() > EMBEDDED_BYTES_MAX => {
-                NewValue::Object(Object::String(bytes.to_vec()))
+                NewValue::Object(Object::String(bytes.into()))
             }
             Value::Bytes(bytes) => NewValue::Bytes(bytes),
             Value::Hash(hash) => NewValue::Object(Object::Hash(hash.to_hash())),
@@ -453,7 +453,7 @@ mod tests {
     fn new_value(kind: u8, bytes: &[u8]) -> NewValue<'_> {
         match kind {
             0 => NewValue::Int(bytes.len() as i64 - 100),
-            1 => NewValue::Object(Object::String(bytes.to_vec())),
+            1 => NewValue::Object(Object::String(bytes.into())),
             _ => NewValue::Bytes(bytes),
         }
     }
@@ -462,7 +462,7 @@ mod tests {
         match packed.value() {
             Value::Int(number) => number.to_string().into_bytes(),
             Value::Bytes(bytes) => bytes.to_vec(),
-            Value::Object(Object::String(bytes)) => bytes.clone(),
+            Value::Object(Object::String(string)) => string.view().to_bytes().into_owned(),
             Value::Hash(_) | Value::Object(_) => unreachable!("only strings are packed here"),
         }
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use crate::access_data;
 use crate::hashing::hash;
+use crate::long_string::{LongString, StoredString, StringMut};
 use crate::object::{Data, Object};
 use crate::packed::{EMBEDDED_BYTES_MAX, NewValue, Packed, Value};
 use crate::pin::Epochs;
@@ -236,16 +237,11 @@ impl SlotData {
     pub(crate) fn set_raw(
         &mut self,
         hashed: Hashed<'_>,
-        bytes: Vec<u8>,
+        bytes: &[u8],
         ttl: Ttl,
-        context: AccessContext,
+        now_ms: u64,
     ) -> Option<Packed> {
-        let before = match bytes.len() {
-            0..=EMBEDDED_BYTES_MAX => {
-                self.set(hashed, StringValue::Bytes(&bytes), ttl, context.now_ms)
-            }
-            _ => self.put(hashed, Object::String(bytes), ttl, context),
-        };
+        let before = self.set(hashed, StringValue::Bytes(bytes), ttl, now_ms);
         let bucket = self.table.find(hashed.hash, hashed.key).expect("set just now");
         self.table.at_mut(bucket).set_raw(true);
         before
@@ -268,16 +264,13 @@ impl SlotData {
         hashed: Hashed<'_>,
         len_min: usize,
         now_ms: u64,
-    ) -> Result<&mut [u8], WrongType> {
+    ) -> Result<StringMut<'_>, WrongType> {
         if self.get(hashed).is_none() {
             self.set(hashed, StringValue::Bytes(b""), Ttl::Clear, now_ms);
         }
         let bucket =
             self.table.find(hashed.hash, hashed.key).expect("inserted just now if missing");
-        let len = match string_of(self.table.at(bucket))? {
-            StringValue::Bytes(bytes) => bytes.len().max(len_min),
-            value @ StringValue::Int(_) => value.len().max(len_min),
-        };
+        let len = string_of(self.table.at(bucket))?.len().max(len_min);
         self.recount(bucket, |table| {
             if !resize_in_place(table.at_mut(bucket), len) {
                 let before = table.at(bucket);
@@ -293,12 +286,13 @@ impl SlotData {
         if packed.embedded_mut(len).is_some() {
             // Called twice, since the borrow checker does not accept returning the first borrow
             // from one branch and taking another one in the other.
-            return Ok(packed.embedded_mut(len).expect("it had the capacity just now"));
+            let bytes = packed.embedded_mut(len).expect("it had the capacity just now");
+            return Ok(StringMut::Bytes(bytes));
         }
-        let Some(Object::String(bytes)) = packed.object_mut() else {
+        let Some(Object::String(string)) = packed.object_mut() else {
             unreachable!("a resized string is embedded or an object");
         };
-        Ok(bytes)
+        Ok(string.parts_mut())
     }
 
     /// Changes the collection at a key. Returns the result and whether something changed; `None` if
@@ -462,11 +456,11 @@ pub(crate) fn is_live(packed: &Packed, now_ms: u64) -> bool {
 }
 
 /// The string, if the value is one.
-pub(crate) fn string_of(packed: &Packed) -> Result<StringValue<'_>, WrongType> {
+pub(crate) fn string_of(packed: &Packed) -> Result<StoredString<'_>, WrongType> {
     match packed.value() {
-        Value::Int(number) => Ok(StringValue::Int(number)),
-        Value::Bytes(bytes) => Ok(StringValue::Bytes(bytes)),
-        Value::Object(Object::String(bytes)) => Ok(StringValue::Bytes(bytes)),
+        Value::Int(number) => Ok(StoredString::Int(number)),
+        Value::Bytes(bytes) => Ok(StoredString::Bytes(bytes)),
+        Value::Object(Object::String(string)) => Ok(string.view()),
         Value::Hash(_) | Value::Object(_) => Err(WrongType),
     }
 }
@@ -481,12 +475,11 @@ pub(crate) fn new_value(value: StringValue<'_>) -> NewValue<'_> {
     match value {
         StringValue::Int(number) => NewValue::Int(number),
         StringValue::Bytes(bytes) if bytes.len() <= EMBEDDED_BYTES_MAX => NewValue::Bytes(bytes),
-        StringValue::Bytes(bytes) => NewValue::Object(Object::String(bytes.to_vec())),
+        StringValue::Bytes(bytes) => NewValue::Object(Object::String(bytes.into())),
     }
 }
 
-/// Overwrites the value with a new string, if its capacity suffices and at most half of it is
-/// wasted.
+/// Overwrites the value with a new string, if it fits: a short one may waste half of the capacity.
 fn overwrite(packed: &mut Packed, value: StringValue<'_>) -> bool {
     let done = match value {
         StringValue::Int(number) => packed.set_integer(number),
@@ -502,13 +495,7 @@ fn overwrite(packed: &mut Packed, value: StringValue<'_>) -> bool {
             })
         }
         StringValue::Bytes(bytes) => match packed.object_mut() {
-            Some(Object::String(buffer))
-                if (bytes.len()..=bytes.len() * 2).contains(&buffer.capacity()) =>
-            {
-                buffer.clear();
-                buffer.extend_from_slice(bytes);
-                true
-            }
+            Some(Object::String(string)) => string.overwrite(bytes),
             _ => false,
         },
     };
@@ -521,8 +508,8 @@ fn overwrite(packed: &mut Packed, value: StringValue<'_>) -> bool {
 /// Resizes the string to `len` bytes in place, if possible.
 fn resize_in_place(packed: &mut Packed, len: usize) -> bool {
     match packed.object_mut() {
-        Some(Object::String(bytes)) => {
-            bytes.resize(len, 0);
+        Some(Object::String(string)) => {
+            string.prepare_change(len);
             true
         }
         Some(_) => unreachable!("the caller checked that it is a string"),
@@ -538,13 +525,11 @@ fn resized_entry(
     expires_at_ms: Option<u64>,
     access: u32,
 ) -> Packed {
-    // From here on the string is a vector, which grows by doubling, so appending is amortised.
-    // Before that at most EMBEDDED_BYTES_MAX are copied.
-    let mut longer = Vec::with_capacity(len);
-    longer.extend_from_slice(bytes);
-    longer.resize(len, 0);
-    if len <= EMBEDDED_BYTES_MAX {
-        return Packed::new(key, NewValue::Bytes(&longer), expires_at_ms, access);
+    if len > EMBEDDED_BYTES_MAX {
+        let object = Object::String(LongString::padded(bytes, len));
+        return Packed::new(key, NewValue::Object(object), expires_at_ms, access);
     }
-    Packed::new(key, NewValue::Object(Object::String(longer)), expires_at_ms, access)
+    let mut longer = [0; EMBEDDED_BYTES_MAX];
+    longer[..bytes.len()].copy_from_slice(bytes);
+    Packed::new(key, NewValue::Bytes(&longer[..len]), expires_at_ms, access)
 }

@@ -11,6 +11,7 @@ use crate::command::{Flags, Spec};
 use crate::events::Event;
 use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
+use crate::long_string::StringMut;
 use crate::object::{Data, Object};
 use crate::packed::{Packed, Value};
 use crate::script::Catalog;
@@ -149,53 +150,50 @@ impl<'a> Txn<'a> {
             self.set(key, StringValue::encode(bytes), Ttl::Clear);
             return Ok(bytes.len());
         };
-        let len = value.len();
-        let longer = self.string_mut(key, len + bytes.len())?;
-        longer[len..].copy_from_slice(bytes);
-        Ok(longer.len())
+        self.write_string(key, value.len(), bytes)
     }
 
-    /// The string at `key`, for changes in place. A missing key is created, and the string padded
-    /// with zero bytes to `len_min`. Its TTL stays, its encoding becomes `raw` (SETRANGE, SETBIT).
-    /// Growing is amortised.
-    pub fn string_mut(&mut self, key: &[u8], len_min: usize) -> Result<&mut [u8], WrongType> {
-        self.remove_expired(key);
-        let len = self.view.string(key)?.map_or(0, |value| value.len());
-        self.grow_by_padding(len, len_min);
-        let key_ref = self.key_ref(key);
-        let (hashed, now_ms) = (self.view.keyspace.hashed(key), self.view.now_ms());
-        self.change(key_ref, |data, _| data.string_mut(hashed, len_min, now_ms).map(|_| ()))?;
-        // The counts are up to date now; this second call finds the string long enough and changes
-        // nothing.
-        let held = self.view.locks.get_mut(self.view.keyspace, key_ref);
-        held.expect("locked for the change above").data.string_mut(hashed, len_min, now_ms)
+    /// Overwrites a part of the string at `key`, as [`Txn::edit_string`] does, and returns the new length.
+    pub(crate) fn write_string(
+        &mut self,
+        key: &[u8],
+        at: usize,
+        bytes: &[u8],
+    ) -> Result<usize, WrongType> {
+        self.edit_string(key, at + bytes.len(), |string, _| {
+            string.write(at, bytes);
+            (string.len(), true)
+        })
     }
 
-    /// Changes the string that [`Txn::string_mut`] returns. `edit` gets its previous length, and
-    /// returns whether the string is different now: watchers are notified only then. Redis, too,
-    /// pads a string or makes it `raw` without a notification if no bit was set (SETBIT, BITFIELD).
+    /// Changes the string at `key` in place. A missing key is created, and the string padded with zero bytes to
+    /// `len_min`. Its TTL stays, and its encoding becomes `raw`.
+    ///
+    /// `edit` gets the previous length, and returns whether the string is different now: watchers are notified only
+    /// then. Redis, too, pads a string or makes it `raw` without a notification if no bit was set (SETBIT, BITFIELD).
     pub(crate) fn edit_string<R>(
         &mut self,
         key: &[u8],
         len_min: usize,
-        edit: impl FnOnce(&mut [u8], usize) -> (R, bool),
+        edit: impl FnOnce(&mut StringMut<'_>, usize) -> (R, bool),
     ) -> Result<R, WrongType> {
         self.remove_expired(key);
         let before = self.view.string(key)?.map_or(0, |value| value.len());
         self.grow_by_padding(before, len_min);
         let now_ms = self.view.now_ms();
         let result = self.edit_by(key, |data, hashed| {
-            data.string_mut(hashed, len_min, now_ms).map(|bytes| Some(edit(bytes, before)))
+            data.string_mut(hashed, len_min, now_ms)
+                .map(|mut string| Some(edit(&mut string, before)))
         })?;
         Ok(result.expect("the closure above returns Some"))
     }
 
     /// Sets `key` to a string that is encoded as `raw` however short it is (BITOP).
-    pub(crate) fn set_raw(&mut self, key: &[u8], bytes: Vec<u8>, ttl: Ttl) {
+    pub(crate) fn set_raw(&mut self, key: &[u8], bytes: &[u8], ttl: Ttl) {
         let key_ref = self.key_ref(key);
         self.grow_by_replacing(key_ref, || bytes.len());
-        let context = self.access_context();
-        let before = self.change(key_ref, |data, hashed| data.set_raw(hashed, bytes, ttl, context));
+        let now_ms = self.view.now_ms();
+        let before = self.change(key_ref, |data, hashed| data.set_raw(hashed, bytes, ttl, now_ms));
         self.discard(before);
     }
 

@@ -10,8 +10,9 @@ use std::sync::atomic::Ordering;
 use crate::hashing::{Hasher, hash};
 use crate::limits::{ConfiguredLimits, Limits};
 use crate::log_time::TimeJumps;
+use crate::long_string::{LongString, StoredString};
 use crate::object::Object;
-use crate::packed::{NewValue, Packed, Value};
+use crate::packed::{EMBEDDED_BYTES_MAX, NewValue, Packed, Value};
 use crate::pages::SharedBytes;
 use crate::pin::KeyVisitor;
 use crate::script::Catalog;
@@ -277,7 +278,13 @@ fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
     }
     let value = match form & KIND_MASK {
         KIND_INTEGER => new_value(StringValue::Int(reader.u64()? as i64)),
-        KIND_STRING => new_value(StringValue::Bytes(reader.string()?)),
+        KIND_STRING => match reader.string_len()? {
+            len @ ..=EMBEDDED_BYTES_MAX => NewValue::Bytes(reader.bytes(len)?),
+            len => {
+                let string = LongString::decode(reader, len, form & FLAG_RAW != 0)?;
+                NewValue::Object(Object::String(string))
+            }
+        },
         byte => {
             let (_, kind) = COLLECTIONS
                 .into_iter()
@@ -312,6 +319,11 @@ pub(crate) fn digest_key(packed: &Packed) -> u64 {
     let seed = hash(hash(DIGEST_SEED, packed.key()), &expiry);
     let seed = seed ^ u64::from(encoding);
     match (string_of(packed), packed.value()) {
+        (Ok(string @ StoredString::Paged(_)), _) => {
+            let mut hasher = Hasher::new(seed, string.len());
+            string.for_each_piece(0..string.len(), |_, piece| hasher.add(piece));
+            hasher.finish()
+        }
         (Ok(value), _) => hash(seed, &value.to_bytes()),
         (Err(_), Value::Hash(hash)) => hash_written(seed, packed, &|out| {
             out.extend_from_slice(hash.encoding().as_bytes());

@@ -12,7 +12,8 @@ use crate::command::{
 };
 use crate::events::{Class, Destination, Events};
 use crate::listpack::PASSES_FREE;
-use crate::value::{StringValue, Ttl};
+use crate::long_string::StoredString;
+use crate::value::Ttl;
 
 pub(super) const BITOP: Command = Command {
     spec: Spec {
@@ -116,7 +117,7 @@ fn bitop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     }
     let mut sources = Vec::with_capacity(keys.len());
     for key in keys {
-        sources.push(txn.string(key)?.unwrap_or(StringValue::Bytes(b"")));
+        sources.push(txn.string(key)?.unwrap_or(StoredString::EMPTY));
     }
     if keys.len() > PASSES_FREE {
         sources = without_idle_repeats(keys, &sources);
@@ -126,14 +127,14 @@ fn bitop(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     if result.is_empty() {
         txn.remove(destination);
     } else {
-        txn.set_raw(destination, result, Ttl::Clear);
+        txn.set_raw(destination, &result, Ttl::Clear);
     }
     Ok(Reply::Integer(length as i64))
 }
 
 /// Leaves out pairs of repeats that change no result. Of the sources after the first, operations depend only on which
 /// come an odd number of times (XOR), and which more than once (ONE).
-fn without_idle_repeats<'v>(keys: &[&[u8]], sources: &[StringValue<'v>]) -> Vec<StringValue<'v>> {
+fn without_idle_repeats<'v>(keys: &[&[u8]], sources: &[StoredString<'v>]) -> Vec<StoredString<'v>> {
     let mut counts: HashMap<&[u8], usize> = HashMap::new();
     keys[1..].iter().for_each(|key| *counts.entry(key).or_default() += 1);
     let mut kept = vec![sources[0]];
@@ -145,7 +146,7 @@ fn without_idle_repeats<'v>(keys: &[&[u8]], sources: &[StringValue<'v>]) -> Vec<
 }
 
 /// The result is as long as the longest source. There must be at least one.
-fn combined(operation: Operation, sources: &[StringValue<'_>]) -> Vec<u8> {
+fn combined(operation: Operation, sources: &[StoredString<'_>]) -> Vec<u8> {
     let others = || fold(&sources[1..], |all, byte| all | byte);
     match operation {
         Operation::And => fold(sources, |all, byte| all & byte),
@@ -158,28 +159,29 @@ fn combined(operation: Operation, sources: &[StringValue<'_>]) -> Vec<u8> {
         }
         Operation::Diff => fold(sources, |all, byte| all & !byte),
         Operation::Diff1 => {
-            fold(&[StringValue::Bytes(&others()), sources[0]], |others, first| others & !first)
+            fold(&[StoredString::Bytes(&others()), sources[0]], |others, first| others & !first)
         }
         Operation::AndOr => {
-            fold(&[sources[0], StringValue::Bytes(&others())], |first, others| first & others)
+            fold(&[sources[0], StoredString::Bytes(&others())], |first, others| first & others)
         }
         Operation::One => in_exactly_one(sources),
     }
 }
 
 /// Combines the strings byte by byte, as if zeros followed the shorter ones.
-fn fold(sources: &[StringValue<'_>], combine: impl Fn(u8, u8) -> u8) -> Vec<u8> {
+fn fold(sources: &[StoredString<'_>], combine: impl Fn(u8, u8) -> u8) -> Vec<u8> {
     let longest = longest(sources);
     let mut result = Vec::with_capacity(longest);
-    result.extend_from_slice(sources[0].as_bytes(&mut itoa::Buffer::new()));
+    sources[0].for_each_piece(0..sources[0].len(), |_, piece| result.extend_from_slice(piece));
     result.resize(longest, 0);
     // Zeros either change nothing or clear the result. It is cleared only once, so that many short strings are cheap.
     let (zeros_clear, mut cleared_from) = (combine(u8::MAX, 0) == 0, longest);
     for source in &sources[1..] {
-        let mut digits = itoa::Buffer::new();
-        let source = source.as_bytes(&mut digits);
-        // A simple loop, so that the compiler can vectorize it.
-        result.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+        source.for_each_piece(0..source.len(), |at, piece| {
+            // A simple loop, so that the compiler can vectorize it.
+            let pairs = result[at..].iter_mut().zip(piece);
+            pairs.for_each(|(byte, other)| *byte = combine(*byte, *other));
+        });
         if zeros_clear && source.len() < cleared_from {
             result[source.len()..cleared_from].fill(0);
             cleared_from = source.len();
@@ -189,23 +191,23 @@ fn fold(sources: &[StringValue<'_>], combine: impl Fn(u8, u8) -> u8) -> Vec<u8> 
 }
 
 /// The bits that exactly one of the strings has.
-fn in_exactly_one(sources: &[StringValue<'_>]) -> Vec<u8> {
+fn in_exactly_one(sources: &[StoredString<'_>]) -> Vec<u8> {
     let longest = longest(sources);
     let (mut any, mut several) = (vec![0; longest], vec![0; longest]);
     for source in sources {
-        let mut digits = itoa::Buffer::new();
-        let source = source.as_bytes(&mut digits);
-        for ((any, several), byte) in any.iter_mut().zip(&mut several).zip(source) {
-            *several |= *any & byte;
-            *any |= byte;
-        }
+        source.for_each_piece(0..source.len(), |at, piece| {
+            for ((any, several), byte) in any[at..].iter_mut().zip(&mut several[at..]).zip(piece) {
+                *several |= *any & byte;
+                *any |= byte;
+            }
+        });
     }
     any.iter_mut().zip(several).for_each(|(any, several)| *any &= !several);
     any
 }
 
-fn longest(sources: &[StringValue<'_>]) -> usize {
-    sources.iter().map(StringValue::len).max().unwrap_or(0)
+fn longest(sources: &[StoredString<'_>]) -> usize {
+    sources.iter().map(|source| source.len()).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -234,8 +236,8 @@ mod tests {
         fn shorter_sources_are_padded_with_zeros(
             strings in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 2..6),
         ) {
-            let sources: Vec<StringValue<'_>> =
-                strings.iter().map(|bytes| StringValue::Bytes(bytes)).collect();
+            let sources: Vec<StoredString<'_>> =
+                strings.iter().map(|bytes| StoredString::Bytes(bytes)).collect();
             let bit = |bytes: &[u8], at: usize| {
                 bytes.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1)
             };

@@ -12,7 +12,9 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::{Class, Events};
+use crate::long_string::{StoredString, StringMut};
 use crate::number::parse_i64;
+use crate::psync::Repeat;
 
 const ENCODING: Arg = Arg::new("field-encoding", ArgKind::String);
 const OFFSET: Arg = Arg::new("bit-offset", ArgKind::Integer);
@@ -64,6 +66,7 @@ pub(super) const BITFIELD: Command = Command {
         access: AccessRule::ByOptions(access_of_bitfield, KeyAccess::Exchanges),
         events: Events::change(Class::String, |_| "setbit"),
         misses: Misses::If(|_, changed| !changed),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(bitfield(txn, args))),
@@ -74,10 +77,10 @@ fn bitfield(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let Some(last) = last_written(&operations) else {
         return values(txn, args[1], &operations);
     };
-    let replies = txn.edit_string(args[1], byte_of(last) + 1, |bytes, len_before| {
+    let replies = txn.edit_string(args[1], byte_of(last) + 1, |string, len_before| {
         let mut changed = false;
-        let grown = bytes.len() > len_before;
-        let run = |operation: &Operation| operation.run(bytes, grown, &mut changed);
+        let grown = string.len() > len_before;
+        let run = |operation: &Operation| operation.run(string, grown, &mut changed);
         let replies = operations.iter().map(run).collect();
         (replies, changed)
     })?;
@@ -115,10 +118,8 @@ fn bitfield_ro<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 
 /// Runs operations that only read.
 fn values(view: &View<'_>, key: &[u8], operations: &[Operation]) -> Answer<'static> {
-    let value = view.string(key)?;
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.as_ref().map_or(&b""[..], |value| value.as_bytes(&mut digits));
-    let reply = |operation: &Operation| Reply::Integer(operation.field.get(bytes));
+    let string = view.string(key)?.unwrap_or(StoredString::EMPTY);
+    let reply = |operation: &Operation| Reply::Integer(operation.field.get(string));
     Ok(Reply::Array(operations.iter().map(reply).collect()))
 }
 
@@ -181,18 +182,18 @@ impl Operation {
         Ok(operations)
     }
 
-    /// Runs the operation. A field that it writes must be within `bytes`. If the string has just
+    /// Runs the operation. A field that it writes must be within the string. If that has just
     /// `grown`, any write counts as a change, as in Redis.
-    fn run(&self, bytes: &mut [u8], grown: bool, changed: &mut bool) -> Reply<'static> {
+    fn run(&self, string: &mut StringMut<'_>, grown: bool, changed: &mut bool) -> Reply<'static> {
         let field = &self.field;
-        let before = field.get(bytes);
+        let before = field.get(string.view());
         let (number, overflow) = match self.action {
             Action::Get => return Reply::Integer(before),
             Action::Set(number, overflow) => (field.widened(number), overflow),
             Action::Increase(by, overflow) => (i128::from(before) + i128::from(by), overflow),
         };
         let Some(after) = field.fitted(number, overflow) else { return Reply::Null };
-        bits::set_field(bytes, field.offset, field.bits, after as u64);
+        bits::set_field(string, field.offset, field.bits, after as u64);
         *changed |= grown || after != before;
         Reply::Integer(if let Action::Set(..) = self.action { before } else { after })
     }
@@ -238,8 +239,8 @@ impl Field {
         self.offset + u64::from(self.bits) - 1
     }
 
-    fn get(&self, bytes: &[u8]) -> i64 {
-        self.extended(bits::field(bytes, self.offset, self.bits))
+    fn get(&self, string: StoredString<'_>) -> i64 {
+        self.extended(bits::field(string, self.offset, self.bits))
     }
 
     /// Interprets the lowest bits of a number according to the field's type.

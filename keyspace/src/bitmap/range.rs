@@ -55,10 +55,8 @@ fn bitcount<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Integer(0));
     }
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.as_bytes(&mut digits);
-    let range = unit.range(start, end, bytes.len());
-    Ok(Reply::Integer(bits::count(bytes, range) as i64))
+    let range = unit.range(start, end, value.len());
+    Ok(Reply::Integer(bits::count(value, range) as i64))
 }
 
 pub(super) const BITPOS: Command = Command {
@@ -111,11 +109,9 @@ fn bitpos<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let Some(value) = view.string(args[1])? else {
         return Ok(Reply::Integer(if set { -1 } else { 0 }));
     };
-    let mut digits = itoa::Buffer::new();
-    let bytes = value.as_bytes(&mut digits);
-    let range = unit.range(start, end, bytes.len());
+    let range = unit.range(start, end, value.len());
     let (is_empty, behind) = (range.is_empty(), range.end);
-    Ok(Reply::Integer(match bits::find(bytes, set, range) {
+    Ok(Reply::Integer(match bits::find(value, set, range) {
         Some(at) => at as i64,
         // Without an end, the string counts as padded with infinitely many zeros.
         None if !set && rest.len() < 2 && !is_empty => behind as i64,

@@ -29,8 +29,7 @@ pub(super) const GETBIT: Command = Command {
 fn getbit<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let offset = bit_offset(args[2])?;
     let Some(value) = view.string(args[1])? else { return Ok(Reply::Integer(0)) };
-    let mut digits = itoa::Buffer::new();
-    Ok(Reply::Integer(bits::field(value.as_bytes(&mut digits), offset, 1) as i64))
+    Ok(Reply::Integer(bits::field(value, offset, 1) as i64))
 }
 
 pub(super) const SETBIT: Command = Command {
@@ -60,10 +59,10 @@ fn setbit(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let value = parse_i64(args[3]).and_then(|value| u64::try_from(value).ok());
     let value = value.filter(|value| *value <= 1);
     let value = value.ok_or(Reply::error("ERR bit is not an integer or out of range"))?;
-    let before = txn.edit_string(args[1], byte_of(offset) + 1, |bytes, len_before| {
-        let before = bits::field(bytes, offset, 1);
-        bits::set_field(bytes, offset, 1, value);
-        (before, bytes.len() > len_before || before != value)
+    let before = txn.edit_string(args[1], byte_of(offset) + 1, |string, len_before| {
+        let before = bits::field(string.view(), offset, 1);
+        bits::set_field(string, offset, 1, value);
+        (before, string.len() > len_before || before != value)
     })?;
     Ok(Reply::Integer(before as i64))
 }

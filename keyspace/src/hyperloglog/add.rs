@@ -14,6 +14,7 @@ use crate::command::{
 };
 use crate::events::{Class, Events};
 use crate::limits::Limit;
+use crate::psync::Repeat;
 use crate::value::Ttl;
 
 pub(super) const PFADD: Command = Command {
@@ -29,6 +30,7 @@ pub(super) const PFADD: Command = Command {
         args: &[Arg::key("key"), Arg::new("element", ArgKind::String).optional().multiple()],
         access: AccessRule::All(KeyAccess::Inserts),
         events: Events::change(Class::String, |_| "pfadd"),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(pfadd(txn, args))),
@@ -42,7 +44,7 @@ fn pfadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         None => build(&new_header(), &[0; REGISTERS], Some(usize::MAX)),
         Some(value) => {
             let bytes = bytes_of(value)?;
-            let sketch = Sketch::of(bytes).expect("checked just now");
+            let sketch = Sketch::of(&bytes).expect("checked just now");
             // Usually no register changes. Then the string is neither copied nor marked as changed.
             elements = &elements[count_unchanged(sketch, elements)?..];
             if elements.is_empty() {
@@ -52,15 +54,14 @@ fn pfadd(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
                 add_in_place(txn, key, elements)?;
                 return Ok(Reply::Integer(1));
             }
-            bytes.to_vec()
+            bytes.into_owned()
         }
     };
     for (_, update) in updates(elements) {
         raise(&mut grown, update, sparse_bytes_max)?;
     }
     mark_estimate_stale(&mut grown);
-    grown.shrink_to_fit();
-    txn.set_raw(key, grown, Ttl::Keep);
+    txn.set_raw(key, &grown, Ttl::Keep);
     Ok(Reply::Integer(1))
 }
 
@@ -93,13 +94,15 @@ fn updates(elements: &[&[u8]]) -> impl Iterator<Item = (usize, RegisterUpdate)> 
 
 /// Adds to a dense HyperLogLog, whose length never changes.
 fn add_in_place(txn: &mut Txn<'_>, key: &[u8], elements: &[&[u8]]) -> Result<(), Reply<'static>> {
-    txn.edit_string(key, 0, |bytes, _| {
-        let registers = dense_mut(bytes).expect("the caller checked the encoding");
-        for element in elements {
-            let update = register_update(element);
-            dense::raise(registers, update.register, update.rank);
-        }
-        mark_estimate_stale(bytes);
+    txn.edit_string(key, 0, |string, _| {
+        string.window(0..string.len(), |bytes| {
+            let registers = dense_mut(bytes).expect("the caller checked the encoding");
+            for element in elements {
+                let update = register_update(element);
+                dense::raise(registers, update.register, update.rank);
+            }
+            mark_estimate_stale(bytes);
+        });
         ((), true)
     })?;
     Ok(())

@@ -36,10 +36,10 @@ fn pfcount<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     if let [_, key] = args {
         let Some(value) = view.string(key)? else { return Ok(Reply::Integer(0)) };
         let bytes = bytes_of(value)?;
-        if let Some(estimate) = cached_estimate(bytes) {
+        if let Some(estimate) = cached_estimate(&bytes) {
             return Ok(Reply::Integer(estimate));
         }
-        let sketch = Sketch::of(bytes).expect("checked just now");
+        let sketch = Sketch::of(&bytes).expect("checked just now");
         return Ok(Reply::Integer(sketch.histogram()?.estimate()));
     }
     let mut registers = [0; REGISTERS];
@@ -48,7 +48,8 @@ fn pfcount<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
         if let Some(value) = view.string(key)?
             && merged.insert(key)
         {
-            let sketch = Sketch::of(bytes_of(value)?).expect("checked just now");
+            let bytes = bytes_of(value)?;
+            let sketch = Sketch::of(&bytes).expect("checked just now");
             sketch.merge_into(&mut registers)?;
         }
     }

@@ -37,7 +37,7 @@ fn pfdebug(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return Err(Reply::error("ERR The specified key does not exist"));
     };
     let bytes = bytes_of(value)?;
-    let sketch = Sketch::of(bytes).expect("checked just now");
+    let sketch = Sketch::of(&bytes).expect("checked just now");
     if is(subcommand, "ENCODING") {
         return Ok(Reply::Status(Cow::Borrowed(match sketch {
             Sketch::Dense(_) => "dense",
@@ -61,8 +61,8 @@ fn pfdebug(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return Err(Reply::Error(Cow::Owned(format!("ERR Unknown PFDEBUG subcommand '{name}'"))));
     };
     if let Sketch::Sparse(_) = sketch {
-        let packed = to_dense(bytes)?;
-        txn.set_raw(key, packed, Ttl::Keep);
+        let packed = to_dense(&bytes)?;
+        txn.set_raw(key, &packed, Ttl::Keep);
     }
     Ok(reply)
 }

@@ -48,7 +48,7 @@ fn pfmerge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
             continue;
         }
         let bytes = bytes_of(value)?;
-        let sketch = Sketch::of(bytes).expect("checked just now");
+        let sketch = Sketch::of(&bytes).expect("checked just now");
         if let Sketch::Dense(_) = sketch {
             sparse_bytes_max = None;
         }
@@ -61,7 +61,6 @@ fn pfmerge(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     }
     let mut merged = build(&header, &registers, sparse_bytes_max);
     mark_estimate_stale(&mut merged);
-    merged.shrink_to_fit();
-    txn.set_raw(destination, merged, Ttl::Keep);
+    txn.set_raw(destination, &merged, Ttl::Keep);
     Ok(Reply::OK)
 }

@@ -3,13 +3,15 @@
 //! Header, 16 bytes: `HYLL`, the encoding, three unused bytes, and the cached estimate in
 //! little-endian, whose highest bit marks it as stale.
 
+use std::borrow::Cow;
+
 use resp::Reply;
 
 use super::dense::{self, DENSE_BYTES};
 use super::estimate::Histogram;
 use super::hash::RegisterUpdate;
 use super::sparse;
-use crate::value::StringValue;
+use crate::long_string::StoredString;
 
 /// The number of registers.
 pub(super) const REGISTERS: usize = 1 << 14;
@@ -49,12 +51,12 @@ pub(super) enum Sketch<'s> {
 }
 
 /// The bytes of a HyperLogLog; an error if the string is not one.
-pub(super) fn bytes_of<'s>(value: StringValue<'s>) -> Result<&'s [u8], Reply<'static>> {
-    let none = Reply::error("WRONGTYPE Key is not a valid HyperLogLog string value.");
-    match value {
-        StringValue::Bytes(bytes) if Sketch::of(bytes).is_some() => Ok(bytes),
-        _ => Err(none),
-    }
+pub(super) fn bytes_of(value: StoredString<'_>) -> Result<Cow<'_, [u8]>, Reply<'static>> {
+    // Another string may be long and in pages, so it is refused before it is copied.
+    let bytes = (*value.range(0..MAGIC.len()) == *MAGIC).then(|| value.to_bytes());
+    bytes
+        .filter(|bytes| Sketch::of(bytes).is_some())
+        .ok_or(Reply::error("WRONGTYPE Key is not a valid HyperLogLog string value."))
 }
 
 impl<'s> Sketch<'s> {

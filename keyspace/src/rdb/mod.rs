@@ -38,6 +38,7 @@ use std::borrow::Cow;
 use crate::access::Found;
 use crate::budget::{Budget, BudgetExceeded};
 use crate::limits::Limits;
+use crate::long_string::StoredString;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::StringValue;
@@ -179,6 +180,16 @@ fn put_text(text: StringValue<'_>, out: &mut Vec<u8>) {
     writer::put_value(out, text);
 }
 
+fn put_stored(string: StoredString<'_>, out: &mut Vec<u8>) {
+    let StoredString::Paged(_) = string else {
+        return put_text(StringValue::Bytes(&string.to_bytes()), out);
+    };
+    out.push(kind::STRING);
+    writer::put_length(out, string.len() as u64);
+    out.reserve(string.len());
+    string.for_each_piece(0..string.len(), |_, piece| out.extend_from_slice(piece));
+}
+
 /// Appends the type and the value of a key, as Ringfort reads it.
 fn put_found(found: &Found<'_>, out: &mut Vec<u8>) {
     match found.value() {
@@ -192,7 +203,7 @@ fn put_found(found: &Found<'_>, out: &mut Vec<u8>) {
 /// The same for an object.
 fn put(object: &Object, out: &mut Vec<u8>) {
     match object {
-        Object::String(text) => put_text(StringValue::Bytes(text), out),
+        Object::String(string) => put_stored(string.view(), out),
         Object::List(data) => list::put(data, out),
         Object::Set(data) => set::put(data, out),
         Object::Hash(data) => hash::put(data.view(), out),

@@ -2,8 +2,9 @@
 //! DELEX. Some compare digests, which DIGEST returns, so that clients need not send long strings.
 
 use resp::Reply;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use super::repeat;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::level::NEW;
@@ -11,7 +12,8 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::events::Events;
-use crate::value::StringValue;
+use crate::long_string::StoredString;
+use crate::psync::Repeat;
 
 /// The conditions, for the rows.
 pub(super) const IFEQ: Arg = Arg::new("ifeq-value", ArgKind::String).after("IFEQ");
@@ -52,9 +54,9 @@ impl<'a> Comparison<'a> {
     }
 
     /// Whether the string at a key meets the condition. A missing key differs from every string.
-    pub(super) fn is_met_by(self, found: Option<StringValue<'_>>) -> bool {
+    pub(super) fn is_met_by(self, found: Option<StoredString<'_>>) -> bool {
         let is_equal = found.is_some_and(|found| match self.with {
-            Expected::String(expected) => found.as_bytes(&mut itoa::Buffer::new()) == expected,
+            Expected::String(expected) => found.compare(StoredString::Bytes(expected)).is_eq(),
             Expected::Digest(expected) => digest_of(found) == expected,
         });
         is_equal == self.equal
@@ -64,8 +66,11 @@ impl<'a> Comparison<'a> {
 /// The digits of a digest, which has 64 bits.
 const DIGEST_DIGITS: usize = 16;
 
-fn digest_of(value: StringValue<'_>) -> u64 {
-    xxh3_64(value.as_bytes(&mut itoa::Buffer::new()))
+fn digest_of(value: StoredString<'_>) -> u64 {
+    let StoredString::Paged(_) = value else { return xxh3_64(&value.to_bytes()) };
+    let mut hasher = Xxh3::new();
+    value.for_each_piece(0..value.len(), |_, piece| hasher.update(piece));
+    hasher.digest()
 }
 
 /// A mistyped digest would differ from every string, and IFDNE would always be true. So it is refused.
@@ -117,6 +122,7 @@ pub(super) const DELEX: Command = Command {
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::DELETED,
         needs_level: NEW,
+        repeat: Repeat::By(repeat::delete),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(delex(txn, args))),
@@ -146,6 +152,7 @@ pub(super) const DELIFEQ: Command = Command {
         access: AccessRule::All(KeyAccess::Removes),
         events: Events::DELETED,
         needs_level: NEW,
+        repeat: Repeat::By(repeat::delete),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(delifeq(txn, args))),

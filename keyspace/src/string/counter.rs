@@ -2,10 +2,12 @@
 
 use resp::Reply;
 
+use super::repeat;
 use crate::access::Txn;
 use crate::argument::{Answer, NOT_AN_INTEGER, integer, into_reply};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::events::{Class, Events};
+use crate::long_string::StoredString;
 use crate::number::{Extended, parse_i64};
 use crate::psync::Repeat;
 use crate::value::{StringValue, Ttl};
@@ -108,9 +110,10 @@ pub(super) const OVERFLOW: Reply<'static> =
 pub(super) fn integer_at(txn: &Txn<'_>, key: &[u8]) -> Result<i64, Reply<'static>> {
     match txn.string(key)? {
         None => Ok(0),
-        Some(StringValue::Int(number)) => Ok(number),
+        Some(StoredString::Int(number)) => Ok(number),
         // APPEND and INCRBYFLOAT leave some integers stored as text.
-        Some(StringValue::Bytes(bytes)) => parse_i64(bytes).ok_or(NOT_AN_INTEGER),
+        Some(StoredString::Bytes(bytes)) => parse_i64(bytes).ok_or(NOT_AN_INTEGER),
+        Some(StoredString::Paged(_)) => Err(NOT_AN_INTEGER),
     }
 }
 
@@ -126,6 +129,7 @@ pub(super) const INCRBYFLOAT: Command = Command {
         flags: FLAGS,
         args: &[Arg::key("key"), Arg::new("increment", ArgKind::Double)],
         events: Events::change(Class::String, |_| "incrbyfloat"),
+        repeat: Repeat::By(repeat::set_sum),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(incrbyfloat(txn, args))),
@@ -143,9 +147,12 @@ fn incrbyfloat(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
 pub(super) const NOT_FINITE: Reply<'static> =
     Reply::error("ERR increment would produce NaN or Infinity");
 
+/// More than the longest text that is a number, so that a longer string is refused without copying all of it.
+const FLOAT_BYTES_MAX: usize = 8 << 10;
+
 /// The floating point number at a key, 0 if there is none.
 pub(super) fn float_at(txn: &Txn<'_>, key: &[u8]) -> Result<Extended, Reply<'static>> {
-    txn.string(key)?.map_or(Ok(Extended::ZERO), |value| float(&value.to_bytes()))
+    txn.string(key)?.map_or(Ok(Extended::ZERO), |value| float(&value.range(0..FLOAT_BYTES_MAX)))
 }
 
 /// Parses a floating point number.

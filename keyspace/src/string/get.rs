@@ -11,6 +11,7 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::Events;
+use crate::psync::{Commands, Executed, Repeat, command};
 
 pub(super) const GET: Command = Command {
     spec: Spec {
@@ -50,6 +51,7 @@ pub(super) const GETDEL: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::DELETED,
         misses: Misses::First,
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(getdel),
@@ -83,6 +85,7 @@ pub(super) const GETEX: Command = Command {
         ],
         events: Events::changed(|notifier, _| notifier.notify_expiry()),
         misses: Misses::First,
+        repeat: Repeat::By(repeat_getex),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(getex(txn, args))),
@@ -112,6 +115,22 @@ fn getex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         }
     }
     Ok(value)
+}
+
+/// The change of the expiry, with an absolute time.
+fn repeat_getex(executed: &Executed<'_>) -> Option<Commands> {
+    let (key, now_ms) = (executed.args[1], executed.now_ms);
+    if executed.reply.is_null() {
+        return Some(Vec::new());
+    }
+    Some(match read_options(&executed.args[2..]).ok()? {
+        TtlOption::None => Vec::new(),
+        TtlOption::Keyword => vec![command(&[b"PERSIST", key])],
+        TtlOption::Time(expiration) => match expiration.unix_ms(now_ms, "getex").ok()? {
+            time_ms if time_ms <= now_ms => vec![command(&[b"DEL", key])],
+            time_ms => vec![command(&[b"PEXPIREAT", key, time_ms.to_string().as_bytes()])],
+        },
+    })
 }
 
 fn read_options<'a>(mut rest: &[&'a [u8]]) -> Result<TtlOption<'a>, Reply<'static>> {

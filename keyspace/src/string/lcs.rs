@@ -10,6 +10,7 @@ use resp::Reply;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
+use crate::long_string::StoredString;
 
 pub(super) const LCS: Command = Command {
     spec: Spec {
@@ -44,14 +45,14 @@ fn lcs<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let first = view.string(args[1]).map_err(|_| WRONG_TYPE)?;
     let second = view.string(args[2]).map_err(|_| WRONG_TYPE)?;
     let options = Options::read(&args[3..])?;
-    let first = first.map(|value| value.to_bytes()).unwrap_or_default();
-    let second = second.map(|value| value.to_bytes()).unwrap_or_default();
+    let [first, second] = [first, second].map(|value| value.unwrap_or(StoredString::EMPTY));
     if (first.len() as u64 + 1).saturating_mul(second.len() as u64 + 1) > CELLS_MAX {
         return Err(Reply::error(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         ));
     }
     view.budget().spend_work((first.len() * second.len()) as u64)?;
+    let (first, second) = (first.to_bytes(), second.to_bytes());
     let table = Table::fill(&first, &second, options.form != Form::Length);
     Ok(match options.form {
         Form::Length => Reply::Integer(i64::from(table.length)),

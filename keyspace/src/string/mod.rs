@@ -10,6 +10,7 @@ mod increx;
 mod lcs;
 mod multi_key;
 mod range;
+mod repeat;
 mod set;
 
 use resp::Reply;

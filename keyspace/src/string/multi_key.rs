@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use resp::Reply;
 
+use super::repeat;
 use super::set::{Condition, EXPIRATION, NX, Options, XX, set_expiry};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply};
@@ -13,7 +14,8 @@ use crate::command::{
     Spec,
 };
 use crate::events::{Class, Events, Notifier};
-use crate::psync::Repeat;
+use crate::long_string::StoredString;
+use crate::psync::{Commands, Executed, Repeat};
 use crate::value::{StringValue, Ttl};
 
 const DATA: Arg =
@@ -41,11 +43,25 @@ pub(super) const MGET: Command = Command {
 
 /// Returns null for a key of another type, as for a missing one.
 fn mget<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
-    let value = |key: &&[u8]| match view.string(key) {
+    let (keys, mut paged) = (&args[1..], Vec::new());
+    let value = |(index, key): (usize, &&[u8])| match view.string(key) {
+        // Its reply is a copy, which is made only after it was spent.
+        Ok(Some(value @ StoredString::Paged(_))) => {
+            paged.push((index, value));
+            Reply::Null
+        }
         Ok(Some(value)) => value.reply(),
         Ok(None) | Err(_) => Reply::Null,
     };
-    values_reply(view, &args[1..], args[1..].iter().map(value).collect())
+    let mut values: Vec<Reply<'v>> = keys.iter().enumerate().map(value).collect();
+    if paged.is_empty() {
+        return values_reply(view, keys, values);
+    }
+    let mut lens: Vec<usize> = values.iter().map(bulk_len).collect();
+    paged.iter().for_each(|(index, value)| lens[*index] = value.len());
+    view.budget().spend_repeats(keys.iter().zip(lens))?;
+    paged.into_iter().for_each(|(index, value)| values[index] = value.reply());
+    Ok(Reply::Array(values))
 }
 
 /// The reply with the value of each name. The values are only borrowed so far, so those that repeat are spent here.
@@ -54,9 +70,12 @@ pub(crate) fn values_reply<'v>(
     names: &[&[u8]],
     values: Vec<Reply<'v>>,
 ) -> Answer<'v> {
-    let bytes = |value: &Reply<'_>| if let Reply::Bulk(bytes) = value { bytes.len() } else { 0 };
-    view.budget().spend_repeats(names.iter().zip(values.iter().map(bytes)))?;
+    view.budget().spend_repeats(names.iter().zip(values.iter().map(bulk_len)))?;
     Ok(Reply::Array(values))
+}
+
+fn bulk_len(value: &Reply<'_>) -> usize {
+    if let Reply::Bulk(bytes) = value { bytes.len() } else { 0 }
 }
 
 pub(super) const MSET: Command = Command {
@@ -165,6 +184,7 @@ pub(super) const MSETEX: Command = Command {
         ),
         needs_level: NEW,
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
+        repeat: Repeat::By(repeat_msetex),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(msetex(txn, args))),
@@ -184,6 +204,15 @@ fn msetex(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         set_all(txn, pairs, ttl);
     }
     Ok(Reply::Integer(is_met.into()))
+}
+
+fn repeat_msetex(executed: &Executed<'_>) -> Option<Commands> {
+    if matches!(executed.reply, Reply::Integer(0)) {
+        return Some(Vec::new());
+    }
+    let MsetexArgs { pairs, options, .. } = MsetexArgs::read(executed.args).ok()?;
+    let ttl = options.ttl(executed.now_ms, "msetex").ok()?;
+    Some(pairs.iter().map(|[key, value]| repeat::set(key, value, ttl)).collect())
 }
 
 struct MsetexArgs<'a> {

@@ -1,6 +1,5 @@
 //! Parts of strings: APPEND, GETRANGE and SUBSTR, SETRANGE.
 
-use std::borrow::Cow;
 use std::ops::Range;
 
 use resp::Reply;
@@ -12,8 +11,8 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
 use crate::events::{Class, Events};
+use crate::long_string::StoredString;
 use crate::psync::Repeat;
-use crate::value::StringValue;
 
 pub(super) const APPEND: Command = Command {
     spec: Spec {
@@ -79,17 +78,8 @@ pub(super) const SUBSTR: Command = Command {
 
 fn getrange<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
     let (start, end) = (integer(args[2])?, integer(args[3])?);
-    let part = match view.string(args[1])? {
-        None => Cow::Borrowed(&b""[..]),
-        Some(StringValue::Bytes(bytes)) => {
-            Cow::Borrowed(&bytes[byte_range(start, end, bytes.len())])
-        }
-        Some(number @ StringValue::Int(_)) => {
-            let digits = number.to_bytes();
-            Cow::Owned(digits[byte_range(start, end, digits.len())].to_vec())
-        }
-    };
-    Ok(Reply::Bulk(part))
+    let string = view.string(args[1])?.unwrap_or(StoredString::EMPTY);
+    Ok(Reply::Bulk(string.range(byte_range(start, end, string.len()))))
 }
 
 /// The bytes from `start` to `end`, both inclusive; negative positions count from the end. As in
@@ -140,9 +130,7 @@ fn setrange(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     }
     check_length(offset, value.len())?;
     let offset = usize::try_from(offset).expect("the length limit is far below 32 bits");
-    let bytes = txn.string_mut(key, offset + value.len())?;
-    bytes[offset..offset + value.len()].copy_from_slice(value);
-    Ok(Reply::Integer(bytes.len() as i64))
+    Ok(Reply::Integer(txn.write_string(key, offset, value)? as i64))
 }
 
 #[cfg(test)]

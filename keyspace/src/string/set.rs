@@ -6,6 +6,7 @@ use super::comparison::{Comparison, IFDEQ, IFDNE, IFEQ, IFNE};
 use super::expiration::{
     Expiration, Form, MILLISECONDS, SECONDS, TtlOption, UNIX_MILLISECONDS, UNIX_SECONDS,
 };
+use super::repeat;
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, option_value};
 use crate::command::level::with_option;
@@ -13,6 +14,8 @@ use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
 use crate::events::{Class, Events, Notifier};
+use crate::long_string::StoredString;
+use crate::psync::{Commands, Executed, Repeat, text};
 use crate::value::{StringValue, Ttl};
 
 /// The options that MSETEX has too, for the rows.
@@ -53,6 +56,7 @@ pub(super) const SET: Command = Command {
         }),
         misses: Misses::If(|args, _| returns_old_value(args)),
         needs_level: Some(|args| with_option(keywords(&args[3..]).any(Comparison::is_named))),
+        repeat: Repeat::By(repeat_set),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(set(txn, args))),
@@ -82,6 +86,22 @@ fn set(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
         return Ok(Reply::Null);
     }
     Ok(before)
+}
+
+/// The reply tells whether the condition was met: with GET it is the string that was there.
+fn repeat_set(executed: &Executed<'_>) -> Option<Commands> {
+    let Executed { args, reply, now_ms, .. } = *executed;
+    let options = Options::read(&args[3..]).ok()?;
+    let is_met = match options.condition {
+        Condition::Always => true,
+        Condition::Missing if options.get => reply.is_null(),
+        Condition::Compared(comparison) if options.get => {
+            comparison.is_met_by(text(reply).as_deref().map(StoredString::Bytes))
+        }
+        Condition::Missing | Condition::Present | Condition::Compared(_) => !reply.is_null(),
+    };
+    let ttl = options.ttl(now_ms, "set").ok()?;
+    Some(is_met.then(|| repeat::set(args[1], args[2], ttl)).into_iter().collect())
 }
 
 /// The options of SET and MSETEX.
@@ -193,6 +213,7 @@ pub(super) const SETEX: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Overwrites),
         events: Events::changed(|notifier, _| notify_set(notifier, true)),
+        repeat: Repeat::By(|executed| repeat_set_for(executed, Form::Seconds)),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(set_for(txn, args, Form::Seconds, "setex"))),
@@ -215,6 +236,7 @@ pub(super) const PSETEX: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Overwrites),
         events: Events::changed(|notifier, _| notify_set(notifier, true)),
+        repeat: Repeat::By(|executed| repeat_set_for(executed, Form::Milliseconds)),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(set_for(txn, args, Form::Milliseconds, "psetex"))),
@@ -224,6 +246,12 @@ fn set_for(txn: &mut Txn<'_>, args: Args<'_>, form: Form, command: &str) -> Answ
     let time_ms = Expiration { form, amount: args[2] }.unix_ms(txn.now_ms(), command)?;
     txn.set(args[1], StringValue::encode(args[3]), Ttl::At(time_ms));
     Ok(Reply::OK)
+}
+
+fn repeat_set_for(executed: &Executed<'_>, form: Form) -> Option<Commands> {
+    let [_, key, amount, value] = executed.args else { return None };
+    let time_ms = Expiration { form, amount }.unix_ms(executed.now_ms, "setex").ok()?;
+    Some(vec![repeat::set(key, value, Ttl::At(time_ms))])
 }
 
 pub(super) const SETNX: Command = Command {
@@ -239,6 +267,7 @@ pub(super) const SETNX: Command = Command {
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         access: AccessRule::All(KeyAccess::Creates),
         events: Events::change(Class::String, |_| "set"),
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(setnx),
@@ -265,6 +294,7 @@ pub(super) const GETSET: Command = Command {
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         events: Events::changed(|notifier, _| notify_set(notifier, false)),
         misses: Misses::First,
+        repeat: Repeat::Same,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(getset(txn, args))),

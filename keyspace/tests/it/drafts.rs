@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use keyspace::{Call, Clock, lookup};
 use resp::{Protocol, Reply};
 
-use crate::generator::{GeneratedCall, Generator, Random};
+use crate::generator::{GeneratedCall, Generator};
 use crate::world::World;
 
 const DATABASES: u8 = 2;
@@ -85,78 +85,4 @@ fn commands_on_a_draft_have_the_same_replies_and_effects() {
         assert_eq!(digests, drafted.all_digests(), "drafted:\n{}", all.join("\n"));
         assert_eq!(digests, replica.all_digests(), "replica:\n{}", all.join("\n"));
     }
-}
-
-/// Copies of large values are cached from script to script. Whatever changes the keys in between
-/// must be visible to the next script.
-#[test]
-fn cached_copies_are_never_stale() {
-    let mut random = Random::new(3);
-    let [mut plain, mut drafted] = [(); 2].map(|()| World::new(1));
-    let member = |n: usize| format!("a-member-of-some-length-{n:04}");
-    for n in 0..800 {
-        for line in [
-            format!("zadd z {n} {}", member(n)),
-            format!("sadd s {}", member(n)),
-            format!("hset h {} {n}", member(n)),
-            format!("rpush l {}", member(n)),
-        ] {
-            plain.words(&line);
-            drafted.words(&line);
-        }
-    }
-    for world in [&mut plain, &mut drafted] {
-        world.words("setrange b 20000 x");
-    }
-    for turn in 0..600 {
-        let (m, n) = (member(random.below(900)), random.below(900));
-        let line = match random.below(19) {
-            0 => format!("zadd z {n} {m}"),
-            1 => format!("zrem z {m}"),
-            2 => format!("zrank z {m}"),
-            3 => "zpopmin z".into(),
-            4 => format!("sadd s {m}"),
-            5 => "spop s".into(),
-            6 => format!("sismember s {m}"),
-            7 => format!("hincrby h {m} {n}"),
-            8 => format!("hdel h {m}"),
-            9 => format!("hget h {m}"),
-            10 => format!("lpush l {m}"),
-            11 => "rpop l".into(),
-            12 => format!("lindex l {n}"),
-            13 => "pexpire z 100000".into(),
-            14 if turn % 50 == 0 => "rename l l2".into(),
-            14 => "rename l2 l".into(),
-            15 => format!("setbit b {n} 1"),
-            16 => format!("append b {n}"),
-            // Makes the string longer without setting a bit.
-            17 => format!("bitfield b overflow fail incrby u8 #{} 300", 20_100 + 100 * turn),
-            _ => format!("copy z s{n}"),
-        };
-        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        let call = Call { command: lookup(&args).expect("a command"), args: &args, db: 0 };
-        let expected = plain.entry(&[args.iter().map(|arg| arg.to_vec()).collect()]);
-        // Half of the time outside of scripts, as other clients do.
-        let answers = match random.once_in(2) {
-            true => drafted.entry(&[args.iter().map(|arg| arg.to_vec()).collect()]),
-            false => drafted.script(&[call]),
-        };
-        assert_eq!(bytes(&answers[0]), bytes(&expected[0]), "{line}");
-        for key in ["z", "s", "h", "l", "b"] {
-            let slot = keyspace::slot::slot_of(key.as_bytes());
-            let (ours, theirs) = (drafted.keyspace.digest(0, slot), plain.keyspace.digest(0, slot));
-            assert_eq!(ours, theirs, "{key} after {line}");
-        }
-    }
-}
-
-#[test]
-fn a_script_that_changes_a_long_string_does_not_copy_it() {
-    let cost = |len: usize| {
-        let mut world = World::new(1);
-        world.words(&format!("setrange b {len} x"));
-        world.cost(&["eval", "return redis.call('setbit', KEYS[1], 5, 1)", "1", "b"])
-    };
-    let (short, long) = (cost(1_000), cost(50_000_000));
-    assert!(long < short * 10, "{long:?} against {short:?}");
 }

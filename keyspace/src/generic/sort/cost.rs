@@ -1,14 +1,10 @@
 //! What the patterns of SORT spend from its budget. They multiply elements by patterns, and many elements may lead to
 //! the same long value.
-//!
-//! Values are told apart by their addresses, which are equal exactly if the key and the field are.
 
 use std::collections::{BTreeSet, HashSet};
 
-use resp::Reply;
-
-use super::{Options, Pattern, Source};
-use crate::access::View;
+use super::{Options, Pattern, PatternValue, Source};
+use crate::access::{Found, View};
 use crate::budget::{BYTES_MAX, Budget, BudgetExceeded};
 use crate::value::StringValue;
 
@@ -27,6 +23,30 @@ const BYTES_PER_STEP: usize = 2;
 /// What a draft takes for the name of a key, besides its bytes.
 const NAME_BYTES: usize = 64;
 
+/// Tells values apart: it is equal exactly if the key and the field are. The address of the bytes alone would not do,
+/// since a copy of a key shares them on some replicas and not on others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Place {
+    key: *const u8,
+    bytes: *const u8,
+}
+
+impl Place {
+    /// The place of a key's string.
+    pub(super) fn of_key(found: Found<'_>) -> Place {
+        Place { key: std::ptr::from_ref(found.access()).cast(), bytes: std::ptr::null() }
+    }
+
+    /// The place of a field's value in this key, or without a key that of an element that is sorted.
+    pub(super) fn of_part(key: Option<Found<'_>>, value: StringValue<'_>) -> Place {
+        let bytes = match value {
+            StringValue::Int(_) => std::ptr::null(),
+            StringValue::Bytes(bytes) => bytes.as_ptr(),
+        };
+        Place { key: key.map_or(std::ptr::null(), |found| Place::of_key(found).key), bytes }
+    }
+}
+
 /// Spends the elements of the result that the GET options after the first add.
 pub(super) fn spend_results(
     budget: &Budget,
@@ -41,12 +61,10 @@ pub(super) fn spend_results(
 /// Spends the values that are in the result more than once.
 pub(super) fn spend_repeated_values(
     budget: &Budget,
-    values: &[Reply<'_>],
+    values: &[Option<PatternValue<'_>>],
 ) -> Result<(), BudgetExceeded> {
-    budget.spend_repeats(values.iter().filter_map(|value| match value {
-        Reply::Bulk(bytes) => Some((bytes.as_ptr(), bytes.len())),
-        _ => None,
-    }))
+    let texts = values.iter().flatten().filter(|value| value.is_text());
+    budget.spend_repeats(texts.map(|value| (value.place, value.string.len())))
 }
 
 /// Spends the lookup of a key and a field whose names have this many bytes together, if they are long.
@@ -61,20 +79,20 @@ pub(super) fn spend_field(budget: &Budget, steps: u64) -> Result<(), BudgetExcee
 
 /// The long values that BY has found.
 #[derive(Default)]
-pub(super) struct LongWeights(HashSet<*const u8>);
+pub(super) struct LongWeights(HashSet<Place>);
 
 impl LongWeights {
     /// Spends the work on a long weight that another element has, too.
     pub(super) fn spend(
         &mut self,
         budget: &Budget,
-        weight: Option<StringValue<'_>>,
+        weight: Option<PatternValue<'_>>,
     ) -> Result<(), BudgetExceeded> {
         match weight {
-            Some(StringValue::Bytes(bytes))
-                if bytes.len() > ORDINARY_BYTES_MAX && !self.0.insert(bytes.as_ptr()) =>
+            Some(PatternValue { string, place })
+                if string.len() > ORDINARY_BYTES_MAX && !self.0.insert(place) =>
             {
-                budget.spend_work((bytes.len() / BYTES_PER_STEP) as u64)
+                budget.spend_work((string.len() / BYTES_PER_STEP) as u64)
             }
             _ => Ok(()),
         }

@@ -11,14 +11,13 @@
 
 mod cost;
 
-use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use resp::Reply;
 
-use self::cost::{KeyPatterns, LongWeights};
-use crate::access::{Txn, View};
+use self::cost::{KeyPatterns, LongWeights, Place};
+use crate::access::{Found, Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::BudgetExceeded;
 use crate::command::{
@@ -28,6 +27,7 @@ use crate::events::{Class, Destination, Events};
 use crate::hash::Hash;
 use crate::keyspace::Call;
 use crate::list::{List, ListBuilder, NodeLimit};
+use crate::long_string::StoredString;
 use crate::number::parse_weight;
 use crate::set::Set;
 use crate::slot::{has_hash_tag, slot_of};
@@ -91,13 +91,13 @@ fn sort(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     };
     let mut builder = ListBuilder::new(NodeLimit::of(&txn.limits()));
     let mut count = 0;
-    let mut push = |value: Reply<'_>| {
-        let mut digits = itoa::Buffer::new();
-        builder.push(match &value {
-            Reply::Bulk(bytes) => bytes,
-            Reply::BulkInteger(number) => digits.format(*number).as_bytes(),
-            _ => b"",
-        });
+    let mut push = |value: Option<PatternValue<'_>>| {
+        match value.map_or(StoredString::EMPTY, |value| value.string) {
+            StoredString::Int(number) => {
+                builder.push(itoa::Buffer::new().format(number).as_bytes())
+            }
+            string => builder.push(&string.to_bytes()),
+        }
         count += 1;
     };
     let sorted = sorted(txn, args[1], &options)?;
@@ -203,7 +203,13 @@ fn sort_ro<'v>(view: &'v View<'_>, args: Args<'_>) -> Answer<'v> {
 }
 
 fn answer<'v>(view: &'v View<'_>, key: &[u8], options: &Options<'_>) -> Answer<'v> {
-    Ok(Reply::Array(sorted(view, key, options)?.values(view, options)?))
+    let sorted = sorted(view, key, options)?;
+    if options.get.is_empty() {
+        return Ok(Reply::Array(sorted.0.iter().map(StringValue::reply).collect()));
+    }
+    let reply =
+        |value: Option<PatternValue<'v>>| value.map_or(Reply::Null, |value| value.string.reply());
+    Ok(Reply::Array(sorted.values(view, options)?.into_iter().map(reply).collect()))
 }
 
 /// The options after the key.
@@ -309,19 +315,41 @@ impl<'a> Pattern<'a> {
         self,
         view: &'v View<'_>,
         element: StringValue<'v>,
-    ) -> Result<Option<StringValue<'v>>, BudgetExceeded> {
+    ) -> Result<Option<PatternValue<'v>>, BudgetExceeded> {
         let (before, after, field) = match self {
-            Pattern::Element => return Ok(Some(element)),
+            Pattern::Element => return Ok(Some(PatternValue::of_part(None, element))),
             Pattern::Constant => return Ok(None),
             Pattern::Key { before, after, field } => (before, after, field),
         };
         let mut digits = itoa::Buffer::new();
         let key = [before, element.as_bytes(&mut digits), after].concat();
         cost::spend_name(view.budget(), key.len() + field.map_or(0, <[u8]>::len))?;
-        let Some(field) = field else { return Ok(view.string(&key).ok().flatten()) };
+        let Some(field) = field else { return Ok(view.find(&key).and_then(PatternValue::of_key)) };
         let Ok(Some(hash)) = view.data::<Hash>(&key) else { return Ok(None) };
         cost::spend_field(view.budget(), hash.scan_size().steps())?;
-        Ok(hash.get(field, view.now_ms()))
+        let value = hash.get(field, view.now_ms());
+        Ok(value.map(|value| PatternValue::of_part(view.peek(&key), value)))
+    }
+}
+
+/// What a pattern stands for, borrowed.
+#[derive(Clone, Copy)]
+struct PatternValue<'v> {
+    string: StoredString<'v>,
+    place: Place,
+}
+
+impl<'v> PatternValue<'v> {
+    fn of_key(found: Found<'v>) -> Option<PatternValue<'v>> {
+        Some(PatternValue { string: found.string().ok()?, place: Place::of_key(found) })
+    }
+
+    fn of_part(key: Option<Found<'_>>, value: StringValue<'v>) -> PatternValue<'v> {
+        PatternValue { string: value.into(), place: Place::of_part(key, value) }
+    }
+
+    fn is_text(&self) -> bool {
+        !matches!(self.string, StoredString::Int(_))
     }
 }
 
@@ -365,18 +393,16 @@ pub(crate) fn pattern_keys(view: &View<'_>, args: Args<'_>) -> Vec<Vec<u8>> {
 struct Sorted<'v>(Vec<StringValue<'v>>);
 
 impl<'v> Sorted<'v> {
-    /// All values, which are borrowed, once they are spent.
+    /// The values for GET, which are borrowed, once they are spent.
     fn values(
         &self,
         view: &'v View<'_>,
         options: &Options<'_>,
-    ) -> Result<Vec<Reply<'v>>, BudgetExceeded> {
+    ) -> Result<Vec<Option<PatternValue<'v>>>, BudgetExceeded> {
         cost::spend_results(view.budget(), self.0.len(), options.get.len())?;
-        let mut values = Vec::with_capacity(self.0.len() * options.get.len().max(1));
+        let mut values = Vec::with_capacity(self.0.len() * options.get.len());
         self.each_value(view, options, |value| values.push(value))?;
-        if !options.get.is_empty() {
-            cost::spend_repeated_values(view.budget(), &values)?;
-        }
+        cost::spend_repeated_values(view.budget(), &values)?;
         Ok(values)
     }
 
@@ -385,14 +411,14 @@ impl<'v> Sorted<'v> {
         &self,
         view: &'v View<'_>,
         options: &Options<'_>,
-        mut emit: impl FnMut(Reply<'v>),
+        mut emit: impl FnMut(Option<PatternValue<'v>>),
     ) -> Result<(), BudgetExceeded> {
         for element in &self.0 {
             if options.get.is_empty() {
-                emit(element.reply());
+                emit(Some(PatternValue::of_part(None, *element)));
             }
             for pattern in &options.get {
-                emit(pattern.value(view, *element)?.map_or(Reply::Null, |value| value.reply()));
+                emit(pattern.value(view, *element)?);
             }
         }
         Ok(())
@@ -429,14 +455,17 @@ fn by_text<'v>(
     options: &Options<'_>,
     range: Range<usize>,
 ) -> Result<Vec<StringValue<'v>>, BudgetExceeded> {
-    let mut weighted: Vec<(Option<Cow<'v, [u8]>>, StringValue<'v>)> = Vec::new();
+    let mut weighted: Vec<(Option<StoredString<'v>>, StringValue<'v>)> = Vec::new();
     let mut long = LongWeights::default();
     for element in source.all() {
-        let weight = weight(view, by, element, &mut long)?;
-        weighted.push((weight.map(|weight| weight.to_bytes()), element));
+        weighted.push((weight(view, by, element, &mut long)?, element));
     }
-    // Elements without a value come first.
-    Ok(sort_and_limit(weighted, range, options.descending, |left, right| left.0.cmp(&right.0)))
+    Ok(sort_and_limit(weighted, range, options.descending, |left, right| match (left.0, right.0) {
+        (Some(StoredString::Bytes(left)), Some(StoredString::Bytes(right))) => left.cmp(right),
+        (Some(left), Some(right)) => left.compare(right),
+        // Elements without a value come first.
+        (left, right) => left.is_some().cmp(&right.is_some()),
+    }))
 }
 
 /// Sorted as numbers: by the values for BY, or by the elements themselves. A missing value is 0.
@@ -451,8 +480,8 @@ fn by_number<'v>(
     for element in source.all() {
         let weight = match weight(view, options.by, element, &mut long)? {
             None => Some(0.0),
-            Some(StringValue::Int(number)) => Some(number as f64),
-            Some(StringValue::Bytes(text)) => parse_weight(text),
+            Some(StoredString::Int(number)) => Some(number as f64),
+            Some(text) => parse_weight(&text.to_bytes()),
         };
         weighted.push((weight.ok_or(NOT_A_NUMBER)?, element));
     }
@@ -473,11 +502,11 @@ fn weight<'v>(
     by: Option<Pattern<'_>>,
     element: StringValue<'v>,
     long: &mut LongWeights,
-) -> Result<Option<StringValue<'v>>, BudgetExceeded> {
-    let Some(by) = by else { return Ok(Some(element)) };
+) -> Result<Option<StoredString<'v>>, BudgetExceeded> {
+    let Some(by) = by else { return Ok(Some(element.into())) };
     let weight = by.value(view, element)?;
     long.spend(view.budget(), weight)?;
-    Ok(weight)
+    Ok(weight.map(|weight| weight.string))
 }
 
 const NOT_A_NUMBER: Reply<'static> =

@@ -1,0 +1,49 @@
+//! A global allocator that counts the bytes each thread allocates, for tests that limit
+//! allocations.
+//!
+//! Safety rule: every call is forwarded unchanged to the system's allocator.
+#![allow(unsafe_code)]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+
+thread_local! {
+    static ALLOCATED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+#[global_allocator]
+static COUNTING: Counting = Counting;
+
+// SAFETY: all memory comes from and returns to `System`, with the caller's layout; counting only
+// accesses a thread-local that needs neither allocation nor a destructor.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(layout.size());
+        // SAFETY: the caller keeps `GlobalAlloc::alloc`'s contract, which is the same.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        // SAFETY: the caller keeps `GlobalAlloc::dealloc`'s contract, which is the same.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        count(new_size);
+        // SAFETY: the caller keeps `GlobalAlloc::realloc`'s contract, which is the same.
+        unsafe { System.realloc(pointer, layout, new_size) }
+    }
+}
+
+fn count(bytes: usize) {
+    ALLOCATED_BYTES.set(ALLOCATED_BYTES.get() + bytes);
+}
+
+/// Runs `work` and returns how many bytes this thread allocated meanwhile, freed or not.
+pub(super) fn allocated_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
+    let before = ALLOCATED_BYTES.get();
+    let result = work();
+    (ALLOCATED_BYTES.get() - before, result)
+}
