@@ -4,9 +4,11 @@ pub mod atomic_file;
 mod backoff;
 mod clock;
 pub mod long_work;
+mod memory;
 pub mod random;
 mod supervisor;
 
 pub use backoff::Backoff;
 pub use clock::unix_ms;
+pub use memory::resident_bytes;
 pub use supervisor::Supervisor;

@@ -156,6 +156,9 @@ impl Allowance {
     pub(crate) const EACH_ALONE: Allowance =
         Allowance { work_left: u64::MAX - 1, ..Allowance::UNLIMITED };
 
+    /// What the commands of an entry have left at worst. One that is within this runs in any entry.
+    pub(crate) const LEAST: Allowance = Allowance { work_left: 0, ..Allowance::UNLIMITED };
+
     /// For the commands on a draft, which may add this many bytes. Like those of a transaction they are refused only
     /// far beyond that.
     pub(crate) fn of_draft(room_bytes: Option<i64>) -> Allowance {

@@ -1,6 +1,6 @@
 //! Strings that are not embedded in their key's allocation, and the access of handlers to any stored string.
 //!
-//! Most long strings are only set and read as a whole, so they are one shared allocation. The first change of a part
+//! Most long strings are only set and read as a whole, so they are one allocation. The first change of a part
 //! moves a string into pages (decision 0038), which costs as much as the command that stored it. After that a change
 //! copies at most the pages that it touches.
 //!
@@ -12,14 +12,15 @@ use std::ops::Range;
 
 use resp::Reply;
 
-use crate::pages::{COUNT_BYTES, Paged, Shared, unshared};
+use crate::pages::{COUNT_BYTES, Paged, Shared};
 use crate::size_class::size_class;
 use crate::value::StringValue;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
-/// The longest string that stays in one piece when a part of it is overwritten. A dense HyperLogLog (12 KiB) is below,
+/// The longest string that is copied for a clone, and stays in one piece when a part of it is overwritten.
+/// A dense HyperLogLog (12 KiB) is below,
 /// since its commands need it in one piece.
-const CHANGED_WHOLE_BYTES_MAX: usize = 16 << 10;
+const OWNED_BYTES_MAX: usize = 16 << 10;
 
 /// The largest size class of mimalloc. It rounds larger allocations up to pages of the system.
 const SIZE_CLASS_BYTES_MAX: usize = 128 << 10;
@@ -28,9 +29,10 @@ const SYSTEM_PAGE_BYTES: usize = 4096;
 /// A string that is stored as an object. Its clone takes constant time.
 #[derive(Clone, Debug)]
 pub(crate) enum LongString {
-    /// Takes no allocation: the placeholder for an object that was moved out.
-    Empty,
-    Whole(Shared<[u8]>),
+    /// Up to [`OWNED_BYTES_MAX`], which a clone copies.
+    Owned(Box<[u8]>),
+    /// The count of references has an allocation of its own: in front of 64 KiB, it would cost a size class more.
+    Shared(Shared<Box<[u8]>>),
     Paged(Box<Paged<u8>>),
 }
 
@@ -62,16 +64,20 @@ impl LongString {
     #[inline]
     pub(crate) fn view(&self) -> StoredString<'_> {
         match self {
-            LongString::Empty => StoredString::Bytes(&[]),
-            LongString::Whole(bytes) => StoredString::Bytes(bytes),
+            LongString::Owned(bytes) => StoredString::Bytes(bytes),
+            LongString::Shared(bytes) => StoredString::Bytes(bytes),
             LongString::Paged(paged) => StoredString::of_pages(paged),
         }
     }
 
     /// Replaces it in place, if it is one unshared allocation of the same length.
     pub(crate) fn overwrite(&mut self, bytes: &[u8]) -> bool {
-        let LongString::Whole(whole) = self else { return false };
-        let place = Shared::get_mut(whole).filter(|place| place.len() == bytes.len());
+        let place = match self {
+            LongString::Owned(bytes) => Some(bytes),
+            LongString::Shared(bytes) => Shared::get_mut(bytes),
+            LongString::Paged(_) => None,
+        };
+        let place = place.filter(|place| place.len() == bytes.len());
         place.map(|place| place.copy_from_slice(bytes)).is_some()
     }
 
@@ -79,17 +85,17 @@ impl LongString {
     pub(crate) fn prepare_change(&mut self, len: usize) {
         match self {
             LongString::Paged(paged) => paged.pad(len, 0),
-            LongString::Whole(bytes) if bytes.len() == len && len <= CHANGED_WHOLE_BYTES_MAX => {}
-            LongString::Whole(bytes) => *self = LongString::padded(bytes, len),
-            LongString::Empty => *self = LongString::padded(&[], len),
+            LongString::Owned(bytes) if bytes.len() == len => {}
+            LongString::Owned(bytes) => *self = LongString::padded(bytes, len),
+            LongString::Shared(bytes) => *self = LongString::padded(bytes, len),
         }
     }
 
     /// Its bytes for changes, which do not affect [`LongString::heap_bytes`].
     pub(crate) fn parts_mut(&mut self) -> StringMut<'_> {
         match self {
-            LongString::Empty => StringMut::Bytes(&mut []),
-            LongString::Whole(bytes) => StringMut::Bytes(unshared(bytes)),
+            LongString::Owned(bytes) => StringMut::Bytes(bytes),
+            LongString::Shared(bytes) => StringMut::Bytes(&mut Shared::make_mut(bytes)[..]),
             LongString::Paged(paged) => StringMut::Paged(paged),
         }
     }
@@ -97,11 +103,14 @@ impl LongString {
     /// Allocated bytes. Shared ones count in full.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
-            LongString::Empty => 0,
-            LongString::Whole(bytes) => match COUNT_BYTES + bytes.len() {
-                bytes @ ..=SIZE_CLASS_BYTES_MAX => size_class(bytes),
-                bytes => bytes.next_multiple_of(SYSTEM_PAGE_BYTES),
-            },
+            LongString::Owned(bytes) => size_class(bytes.len()),
+            LongString::Shared(bytes) => {
+                size_class(COUNT_BYTES + size_of::<Box<[u8]>>())
+                    + match bytes.len() {
+                        bytes @ ..=SIZE_CLASS_BYTES_MAX => size_class(bytes),
+                        bytes => bytes.next_multiple_of(SYSTEM_PAGE_BYTES),
+                    }
+            }
             LongString::Paged(paged) => size_class(size_of::<Paged<u8>>()) + paged.heap_bytes(),
         }
     }
@@ -120,7 +129,7 @@ impl LongString {
         len: usize,
         were_changed: bool,
     ) -> Result<LongString, Fault> {
-        if len <= CHANGED_WHOLE_BYTES_MAX {
+        if len <= OWNED_BYTES_MAX {
             return reader.bytes(len).map(LongString::from);
         }
         if were_changed {
@@ -128,19 +137,18 @@ impl LongString {
             reader.pieces(len, |piece| paged.extend_from_slice(piece))?;
             return Ok(LongString::Paged(Box::new(paged)));
         }
-        let mut whole: Shared<[u8]> = std::iter::repeat_n(0, len).collect();
-        let (bytes, mut at) = (unshared(&mut whole), 0);
-        reader.pieces(len, |piece| {
-            bytes[at..at + piece.len()].copy_from_slice(piece);
-            at += piece.len();
-        })?;
-        Ok(LongString::Whole(whole))
+        let mut whole = Vec::with_capacity(len);
+        reader.pieces(len, |piece| whole.extend_from_slice(piece))?;
+        Ok(LongString::Shared(Shared::new(whole.into())))
     }
 }
 
 impl From<&[u8]> for LongString {
     fn from(bytes: &[u8]) -> LongString {
-        LongString::Whole(bytes.into())
+        match bytes.len() {
+            ..=OWNED_BYTES_MAX => LongString::Owned(bytes.into()),
+            _ => LongString::Shared(Shared::new(bytes.into())),
+        }
     }
 }
 

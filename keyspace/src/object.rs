@@ -179,6 +179,6 @@ impl Object {
 impl Default for Object {
     /// The placeholder that stays when a value is moved out.
     fn default() -> Object {
-        Object::String(LongString::Empty)
+        Object::String(LongString::Owned(Box::default()))
     }
 }

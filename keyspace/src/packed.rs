@@ -24,6 +24,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::hash::HashRef;
+use crate::long_string::LongString;
 use crate::object::Object;
 use crate::size_class::size_class;
 use crate::value::Kind;
@@ -296,6 +297,20 @@ impl Packed {
             Packed::new(key, self.value().to_new_value(), self.expires_at_ms(), access);
         packed.set_raw(self.is_raw());
         packed
+    }
+
+    /// The address and the size of its own allocation, and of its string's if a clone copies that.
+    pub(crate) fn allocations(&self) -> impl Iterator<Item = (usize, usize)> {
+        let header = self.header();
+        let own =
+            (self.header.addr().get(), layout(header.form, header.key_len, header.capacity).size());
+        let string = match self.object() {
+            Some(Object::String(LongString::Owned(bytes))) => {
+                Some((bytes.as_ptr().addr(), size_class(bytes.len())))
+            }
+            _ => None,
+        };
+        std::iter::once(own).chain(string)
     }
 
     /// Bytes on the heap.

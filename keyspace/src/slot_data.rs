@@ -389,6 +389,14 @@ impl SlotData {
         self.insert(hashed.hash, packed)
     }
 
+    /// Moves the first key with this hash to new memory, and returns it. Only spare capacity changes.
+    pub(crate) fn reallocate(&mut self, hash: u32) -> Option<&Packed> {
+        let clone = self.table.iter_from(hash).next()?.1.clone();
+        let bucket = self.table.find(hash, clone.key()).ok()?;
+        self.recount(bucket, |table| table.replace(bucket, clone));
+        Some(self.table.at(bucket))
+    }
+
     /// Sets the bound on the next expiry, for a pass over the slot (`expired`).
     pub(crate) fn set_next_expiry_ms(&mut self, next_expiry_ms: u64) {
         self.next_expiry_ms = next_expiry_ms;

@@ -119,7 +119,7 @@ impl Router {
             return Some((Home::At(leader), asked.await?));
         }
         let term = self.shard.group().term();
-        self.shard.confirm_leadership().await.ok()?;
+        self.shard.read_barrier().await.ok()?;
         if let Some(deletion) = self.shard.deletion_of_expired(keys)
             && self.shard.execute(&TaskReplySink, deletion).await.response.outcome != Outcome::Done
         {

@@ -65,6 +65,7 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Does what the command line asks for.
 pub fn main() -> ExitCode {
+    process::resident::allow_huge_pages(false);
     match run(cli::command()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -94,6 +95,7 @@ fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
     if config.startup.daemonize && !daemon::is_daemon() {
         return Ok(daemon::start()?);
     }
+    process::resident::keep_small()?;
     log::start(config.startup.logfile.as_deref(), config.startup.loglevel.as_deref())?;
     config.settings.log_settings_without_effect();
     if config.startup.is_redis && config.settings.fsync() != Fsync::Always {

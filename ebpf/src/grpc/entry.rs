@@ -11,8 +11,8 @@ const HEADER_BYTES: usize = 2 + 4 * 8;
 
 /// A term and a table of receipts follow the header.
 const FLAG_FENCED: u8 = 2;
-/// Header flag: eight bytes follow the records.
-const FLAG_GROWTH_MAX: u8 = 4;
+/// Header flags: for each, eight bytes follow the records.
+const FLAGS_OF_TRAILER: u8 = 4 | 8;
 
 const TAG_COMMAND: u8 = 1;
 const TAG_TRANSACTION: u8 = 2;
@@ -34,7 +34,7 @@ pub fn commands(payload: &[u8], emit: Emit<'_>) -> Option<()> {
         reader.number()?;
         reader.bytes()?;
     }
-    if header[1] & FLAG_GROWTH_MAX != 0 {
+    for _ in 0..(header[1] & FLAGS_OF_TRAILER).count_ones() {
         reader.rest = reader.rest.split_last_chunk::<8>()?.0;
     }
     records_of(reader.rest, emit)

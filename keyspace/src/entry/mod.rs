@@ -6,16 +6,19 @@
 //! effects of scripts (tag, seed, commands), or concerns blocked clients: a waiter (tag, number,
 //! database, arguments) or a ready key (tag, database, key). Numbers in records are LEB128 varints.
 //! If a flag says so, a fence stands between header and records: a term, and a table of receipts (`receipts`).
-//! If another says so, the last eight bytes are a limit for the growth of the data.
+//! Other flags announce numbers of eight bytes after the records: a limit for the growth of the data, and then the seed of
+//! the entry before.
 //! Counts and lengths are checked against the remaining bytes before anything is allocated.
 //!
 //! Leaves out: checksums; the log has one for each entry.
 
+mod in_flight;
 mod receipts;
 
 use bytes::Bytes;
 use resp::ArgVec;
 
+pub use self::in_flight::EntriesInFlight;
 pub use self::receipts::{Execution, ReceiptReader, ReceiptWriter, RequestId, ScriptReplies};
 use crate::keyspace::Clock;
 use crate::wire::{NEWER, check_version};
@@ -32,8 +35,11 @@ const FLAG_FENCED: u8 = 2;
 /// Header flag: [`EntryReader::growth_max`] follows the records. From feature level 3 on.
 const FLAG_GROWTH_MAX: u8 = 4;
 
-/// Its size.
-const TRAILER_BYTES: usize = 8;
+/// Header flag: [`EntryReader::follows`] ends the entry. From feature level 3 on.
+const FLAG_FOLLOWS: u8 = 8;
+
+/// The size of both together.
+const TRAILER_BYTES: usize = 16;
 
 /// Version, flags, boot, batch, time, seed.
 const HEADER_BYTES: usize = 2 + 4 * 8;
@@ -151,6 +157,15 @@ impl BadEntry {
     pub fn is_newer(&self) -> bool {
         self.0 == NEWER
     }
+}
+
+/// What an entry may have after its records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trailer {
+    /// [`EntryReader::growth_max`]
+    pub growth_max: Option<i64>,
+    /// [`EntryReader::follows`]
+    pub follows: Option<u64>,
 }
 
 /// Builds a payload, or a series of records to append to one.
@@ -273,7 +288,7 @@ impl EntryWriter {
 
     /// Gives a writer back the records that another one took, from the payload that it built.
     pub fn restore(&mut self, payload: &[u8]) {
-        let trailer = if payload[1] & FLAG_GROWTH_MAX == 0 { 0 } else { TRAILER_BYTES };
+        let trailer = (payload[1] & (FLAG_GROWTH_MAX | FLAG_FOLLOWS)).count_ones() as usize * 8;
         self.buffer = payload[..payload.len() - trailer].to_vec();
     }
 
@@ -312,23 +327,20 @@ impl EntryWriter {
 
     /// Returns the payload and empties the writer.
     pub fn finish(&mut self, origin: Origin, clock: Clock) -> Bytes {
-        self.finish_limited(origin, clock, None)
+        self.finish_with(origin, clock, Trailer::default())
     }
 
-    /// The same with an [`EntryReader::growth_max`].
-    pub fn finish_limited(
-        &mut self,
-        origin: Origin,
-        clock: Clock,
-        growth_max: Option<i64>,
-    ) -> Bytes {
+    /// The same with a trailer.
+    pub fn finish_with(&mut self, origin: Origin, clock: Clock, trailer: Trailer) -> Bytes {
+        let Trailer { growth_max, follows } = trailer;
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.watched, FLAG_WATCHED)
             | flag(self.fenced, FLAG_FENCED)
-            | flag(growth_max.is_some(), FLAG_GROWTH_MAX);
-        if let Some(growth_max) = growth_max {
-            self.open().reserve_exact(TRAILER_BYTES);
-            self.buffer.extend(growth_max.to_le_bytes());
+            | flag(growth_max.is_some(), FLAG_GROWTH_MAX)
+            | flag(follows.is_some(), FLAG_FOLLOWS);
+        for number in growth_max.map(i64::cast_unsigned).into_iter().chain(follows) {
+            self.open().reserve_exact(8);
+            self.buffer.extend(number.to_le_bytes());
         }
         let header = &mut self.open()[..HEADER_BYTES];
         header[..2].copy_from_slice(&[VERSION, flags]);
@@ -381,7 +393,7 @@ pub struct EntryReader<'a> {
     clock: Clock,
     watched: bool,
     fence: Option<u64>,
-    growth_max: Option<i64>,
+    trailer: Trailer,
     receipts: &'a [u8],
     records: &'a [u8],
 }
@@ -392,16 +404,20 @@ impl<'a> EntryReader<'a> {
         let (header, records) =
             payload.split_at_checked(HEADER_BYTES).ok_or(BadEntry("shorter than its header"))?;
         check_version(header[0], VERSION).map_err(BadEntry)?;
-        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX) != 0 {
+        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX | FLAG_FOLLOWS) != 0 {
             return Err(BadEntry(NEWER));
         }
-        let (records, growth_max) = match header[1] & FLAG_GROWTH_MAX {
-            0 => (records, None),
-            _ => {
-                let (records, trailer) = records.split_last_chunk().ok_or(BadEntry("cut short"))?;
-                (records, Some(i64::from_le_bytes(*trailer)))
+        let mut records = records;
+        let mut last_number = |flag| {
+            if header[1] & flag == 0 {
+                return Ok(None);
             }
+            let number;
+            (records, number) = records.split_last_chunk().ok_or(BadEntry("cut short"))?;
+            Ok(Some(u64::from_le_bytes(*number)))
         };
+        let follows = last_number(FLAG_FOLLOWS)?;
+        let growth_max = last_number(FLAG_GROWTH_MAX)?.map(u64::cast_signed);
         let mut rest = RecordReader { rest: records };
         let (fence, receipts) = match header[1] & FLAG_FENCED {
             0 => (None, &[][..]),
@@ -416,7 +432,7 @@ impl<'a> EntryReader<'a> {
             clock: Clock { now_ms: number(2), seed: number(3) },
             watched: header[1] & FLAG_WATCHED != 0,
             fence,
-            growth_max,
+            trailer: Trailer { growth_max, follows },
             receipts,
             records: rest.rest,
         })
@@ -446,7 +462,14 @@ impl<'a> EntryReader<'a> {
     /// The [`Keyspace::growth`](crate::Keyspace::growth) at which the data would reach `maxmemory`, by the leader's
     /// memory.
     pub fn growth_max(&self) -> Option<i64> {
-        self.growth_max
+        self.trailer.growth_max
+    }
+
+    /// The [`Keyspace::last_seed`](crate::Keyspace::last_seed) that the leader expects before this entry. If the entry
+    /// finds another one, or does not run as its leader expected, it leaves another seed than its own behind. So the
+    /// effects of scripts that counted on it, or on any entry before it, are dropped (decision 0039).
+    pub fn follows(&self) -> Option<u64> {
+        self.trailer.follows
     }
 
     /// The forwarded requests that the entry executes.
@@ -633,146 +656,4 @@ impl<'a> RecordReader<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const ORIGIN: Origin = Origin { boot: 7, batch: 9 };
-    const CLOCK: Clock = Clock { now_ms: 1_700_000_000_000, seed: u64::MAX };
-
-    type Args = Vec<Vec<u8>>;
-
-    fn slices(args: &Args) -> Vec<&[u8]> {
-        args.iter().map(Vec::as_slice).collect()
-    }
-
-    fn args() -> impl Strategy<Value = Args> {
-        prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..12)
-    }
-
-    proptest! {
-        #[test]
-        fn records_are_read_back_as_written(
-            commands in prop::collection::vec((0..16_u8, args()), 0..8),
-            watched in prop::collection::vec((0..16_u8, prop::collection::vec(any::<u8>(), 0..9)), 0..4),
-            term: u64,
-        ) {
-            let mut first = EntryWriter::default();
-            for (db, args) in &commands {
-                first.command(*db, &slices(args));
-            }
-            let mut blocked = EntryWriter::default();
-            blocked.command(3, &[b"blpop", b"k", b"0"]);
-            let mut writer = EntryWriter::default();
-            writer.waiter(term, &blocked);
-            writer.ready(3, b"k");
-            writer.append(&first);
-            let queued: Vec<(u8, Vec<&[u8]>)> =
-                commands.iter().map(|(db, args)| (*db, slices(args))).collect();
-            writer.transaction(
-                term,
-                watched.iter().map(|(db, key)| (*db, &key[..])),
-                queued.iter().map(|(db, args)| (*db, &args[..])),
-            );
-            prop_assert_eq!(writer.records(), commands.len() + 3);
-            let copy = EntryWriter::from_raw(writer.raw()).unwrap();
-            prop_assert_eq!(copy.records(), writer.records());
-            let payload = writer.finish(ORIGIN, CLOCK);
-            prop_assert_eq!(writer.bytes(), 0);
-
-            let reader = EntryReader::new(&payload).unwrap();
-            prop_assert_eq!(reader.origin(), ORIGIN);
-            prop_assert_eq!(reader.clock().now_ms, CLOCK.now_ms);
-            prop_assert_eq!(reader.clock().seed, CLOCK.seed);
-            prop_assert_eq!(reader.has_watched(), !watched.is_empty());
-            let mut records = reader.records();
-            prop_assert!(records.next_is_about_waiters());
-            let args = [&b"blpop"[..], b"k", b"0"][..].into();
-            let waiter = records.next_record().unwrap();
-            prop_assert_eq!(waiter, Some(Record::Waiter { waiter: term, db: 3, args }));
-            prop_assert!(records.next_is_about_waiters());
-            let ready = records.next_record().unwrap();
-            prop_assert_eq!(ready, Some(Record::Ready { db: 3, key: b"k" }));
-            prop_assert!(!records.next_is_about_waiters());
-            for (db, args) in &commands {
-                let args = slices(args).into();
-                let record = records.next_record().unwrap();
-                prop_assert_eq!(record, Some(Record::Command { db: *db, args }));
-            }
-            let transaction = records.next_record().unwrap();
-            prop_assert_eq!(transaction, Some(Record::Transaction {
-                term,
-                watched: watched.iter().map(|(db, key)| (*db, &key[..])).collect(),
-                commands: queued.into_iter().map(|(db, args)| (db, args.into())).collect(),
-            }));
-            prop_assert_eq!(records.next_record().unwrap(), None);
-        }
-
-        #[test]
-        fn skipping_a_command_returns_its_database_and_key(
-            commands in prop::collection::vec((0..16_u8, args()), 1..8),
-        ) {
-            let mut writer = EntryWriter::default();
-            for (db, args) in &commands {
-                writer.command(*db, &slices(args));
-            }
-            writer.ready(0, b"k");
-            let mut reader = writer.reader();
-            for (db, args) in &commands {
-                let key = args.get(1).map_or(&b""[..], Vec::as_slice);
-                prop_assert_eq!(reader.skip_command(), Some((*db, key)));
-            }
-            prop_assert_eq!(reader.skip_command(), None);
-            prop_assert!(reader.next_is_about_waiters(), "a failed skip must not advance the reader");
-        }
-
-        #[test]
-        fn decoding_garbage_never_panics(
-            mut bytes in prop::collection::vec(any::<u8>(), 0..300),
-            tag in 1..5_u8,
-        ) {
-            if let Some(first) = bytes.first_mut() {
-                *first = tag;
-            }
-            let mut reader = RecordReader { rest: &bytes };
-            while let Ok(Some(_)) = reader.next_record() {}
-            // The same bytes as a whole payload.
-            let _ = EntryReader::new(&bytes);
-        }
-
-        #[test]
-        fn a_payload_cut_short_is_refused(args in args(), cut in 1..20_usize) {
-            let mut writer = EntryWriter::default();
-            writer.command(0, &slices(&args));
-            let payload = writer.finish(ORIGIN, CLOCK);
-            let cut = &payload[..payload.len() - cut.min(payload.len() - HEADER_BYTES - 1)];
-            let mut records = EntryReader::new(cut).unwrap().records();
-            prop_assert!(records.next_record().is_err());
-        }
-    }
-
-    #[test]
-    fn records_that_were_taken_can_be_restored() {
-        let mut first = EntryWriter::default();
-        first.command(3, &[b"set", b"k", b"v"]);
-        let records = first.raw().to_vec();
-        let mut writer = EntryWriter::default();
-        writer.take(&mut first);
-        assert_eq!((first.records(), first.bytes(), writer.records()), (1, 0, 1));
-        let payload = writer.finish_limited(ORIGIN, CLOCK, Some(-7));
-        let reader = EntryReader::new(&payload).unwrap();
-        assert_eq!((reader.records, reader.growth_max()), (&records[..], Some(-7)));
-        first.restore(&payload);
-        assert_eq!((first.records(), first.raw()), (1, &records[..]));
-        // It can become a payload again.
-        assert_eq!(first.finish_limited(ORIGIN, CLOCK, Some(-7)), payload);
-    }
-
-    #[test]
-    fn a_huge_declared_count_allocates_nothing() {
-        let bytes = [TAG_COMMAND, 0, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F];
-        let mut reader = RecordReader { rest: &bytes };
-        assert_eq!(reader.next_record(), Err(BadEntry("cut short")));
-    }
-}
+mod tests;

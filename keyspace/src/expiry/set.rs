@@ -42,7 +42,7 @@ const fn spec(
         args,
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(|notifier, _| notifier.notify_expiry()),
-        repeat: Repeat::After(psync::set_expiry),
+        repeat: Repeat::By(psync::set_expiry),
         ..Spec::BASE
     }
 }
@@ -202,7 +202,7 @@ pub(super) const PERSIST: Command = Command {
         args: &[Arg::key("key")],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::change(Class::Generic, |_| "persist"),
-        repeat: Repeat::After(psync::set_expiry),
+        repeat: Repeat::By(psync::set_expiry),
         ..Spec::BASE
     },
     run: Run::Write(persist),

@@ -37,7 +37,7 @@ pub(crate) static SLOT_COMMANDS: &[Command] = &[
                 .and(Flags::NAMES_SLOTS),
             args: &[SLOTS, Arg::keyword("all", "ALL").optional()],
             needs_level: Some(|args| with_option(args.len() > 2)),
-            repeat: Repeat::After(repeat_flush),
+            repeat: Repeat::By(repeat_flush),
             ..BASE
         },
         run: Run::Write(|txn, args| into_reply(flush(txn, args))),

@@ -31,7 +31,7 @@ pub(super) const DEL: Command = Command {
                 notifier.send(Class::Module, "json.del", key.key_ref);
             }
         }),
-        repeat: Repeat::After(super::repeat::del),
+        repeat: Repeat::By(super::repeat::del),
         ..JSON
     },
     run: Run::Write(|txn, args| into_reply(del(txn, args))),

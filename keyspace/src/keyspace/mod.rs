@@ -99,7 +99,7 @@ impl Corrupt {
 
 /// The data of one shard: databases of 16,384 slots, each slot with its own table and lock.
 ///
-/// Lock order: the writer, then slots in ascending order of units. Never wait for the writer's lock
+/// Lock order: the entry, the writer, then slots in ascending order of units. Never wait for the writer's lock
 /// while holding a slot's.
 pub struct Keyspace {
     /// In storage order: SWAPDB swaps entries of `map` and leaves the databases in place.
@@ -133,6 +133,8 @@ pub struct Keyspace {
     random_reads: AtomicU64,
     census: Census,
     pub(crate) access_notes: AccessNotes,
+    /// Held while an entry is applied.
+    entry: Mutex<()>,
     writer: Mutex<Writer>,
 }
 
@@ -189,6 +191,7 @@ impl Keyspace {
             expiry_progress: ExpiryProgress::default(),
             random_reads: AtomicU64::new(0),
             census: Census::default(),
+            entry: Mutex::new(()),
             writer: Mutex::new(Writer {
                 pins: Pins::new(),
                 entry_seed: 0,
@@ -476,6 +479,16 @@ impl Keyspace {
         self.writer.lock().entry_seed
     }
 
+    /// Sets [`Keyspace::last_seed`] at the end of an entry, whether that ran a command or not.
+    pub fn end_entry(&self, seed: u64) {
+        self.writer.lock().enter(Clock { now_ms: 0, seed });
+    }
+
+    /// Held while an entry is applied, so that a draft can begin between two entries.
+    pub fn lock_entry(&self) -> MutexGuard<'_, ()> {
+        self.entry.lock()
+    }
+
     /// The loaded scripts and function libraries.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.catalog.lock().clone()
@@ -510,18 +523,21 @@ impl Keyspace {
         self.is_draft.load(Ordering::Relaxed)
     }
 
-    /// Makes this keyspace a draft of `base`, with `clock`'s random numbers and this much room. Keeps the keys that
-    /// are here.
-    pub(crate) fn begin_like(&self, base: &Keyspace, clock: Clock, room_bytes: Option<i64>) {
+    /// Makes this keyspace a draft of `base`: takes over its state besides the keys.
+    pub(crate) fn become_draft_of(&self, base: &Keyspace) {
         self.is_draft.store(true, Ordering::Relaxed);
-        let mut writer = self.writer.lock();
-        (writer.entry_seed, writer.random) = (clock.seed, clock.seed);
-        (writer.allowance, writer.growth) = (Allowance::of_draft(room_bytes), 0);
         self.last_now_ms.store(base.last_now_ms(), Ordering::Relaxed);
         self.set_limits(base.limits());
         self.set_lfu(base.lfu());
         self.set_level(base.level());
         *self.catalog.lock() = base.catalog();
+    }
+
+    /// Gives the commands of a draft `clock`'s random numbers and this much room.
+    pub(crate) fn begin_draft(&self, clock: Clock, room_bytes: Option<i64>) {
+        let mut writer = self.writer.lock();
+        (writer.entry_seed, writer.random) = (clock.seed, clock.seed);
+        (writer.allowance, writer.growth) = (Allowance::of_draft(room_bytes), 0);
     }
 
     /// The feature level; a new keyspace understands everything.

@@ -79,18 +79,23 @@ impl Keyspace {
             for call in calls {
                 let before = recording.before(txn, call);
                 // `None`: nothing is to be repeated.
-                let mut kept = None;
+                let (mut kept, changes) = (None, txn.changes());
                 let mut keep = |answer: Reply<'_>| {
                     kept = match (&answer, call.command.spec.repeat) {
                         (Reply::Error(_), _) => None,
-                        (_, Repeat::By(_) | Repeat::After(_)) => Some(answer.clone().into_owned()),
+                        (_, Repeat::By(_)) => Some(answer.clone().into_owned()),
                         _ => Some(Reply::Null),
                     };
                     reply(answer);
                 };
                 self.run_call(txn, call, calls.len() > 1, &mut keep, &mut |_, _| {});
-                if let Some((before, answer)) = before.zip(kept) {
-                    recording.after(txn, call, before, &answer);
+                match (before, kept) {
+                    (Some(before), Some(answer)) => recording.after(txn, call, before, &answer),
+                    // JSON commands keep what they changed before a match that failed.
+                    (Some(before), None) if txn.changes() > changes => {
+                        recording.after_failure(txn, before)
+                    }
+                    _ => {}
                 }
             }
             recording.put_deferred(txn);

@@ -111,9 +111,7 @@ impl<'a> Recording<'a> {
         let commands = match spec.repeat {
             _ if before.needs_values => None,
             Repeat::Same => Some(vec![command(args)]),
-            Repeat::By(repeat) | Repeat::After(repeat) => {
-                repeat(&Executed { view, db, args, reply, now_ms })
-            }
+            Repeat::By(repeat) => repeat(&Executed { view, db, args, reply, now_ms }),
             Repeat::Values | Repeat::ValuesOf(_) | Repeat::Expired => None,
         };
         let Some(commands) = commands else {
@@ -130,6 +128,11 @@ impl<'a> Recording<'a> {
             self.stream.needs.add(needs);
             self.repeated.push((db, commands));
         }
+    }
+
+    /// Sends the values of a call that has failed, but changed a key.
+    pub(super) fn after_failure(&mut self, view: &View<'_>, before: Before<'a>) {
+        self.put_or_defer(view, before.keys);
     }
 
     fn put_or_defer(&mut self, view: &View<'_>, mut keys: Vec<Key<'a>>) {

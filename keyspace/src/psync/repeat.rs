@@ -20,10 +20,9 @@ pub enum Repeat {
     /// It runs the same command. For commands that depend on nothing but their arguments and keys, and
     /// do the same in every Redis since 7.0.
     Same,
-    /// It runs the commands that this function returns, or gets the values if there are none.
+    /// It runs the commands that this function returns, or gets the values if there are none. The function sees the
+    /// data as the command left them, also in a transaction.
     By(fn(&Executed<'_>) -> Option<Commands>),
-    /// The same for functions that look at the data. They see them as the command left them, also in a transaction.
-    After(fn(&Executed<'_>) -> Option<Commands>),
     /// It gets the values of the keys that this function finds in the arguments. `None`: other keys may have
     /// changed too, so it needs all data again.
     ValuesOf(for<'a> fn(Args<'a>) -> Option<Vec<&'a [u8]>>),

@@ -174,6 +174,11 @@ impl EngineContext {
         self.killed.clone()
     }
 
+    /// Whether the running script has to end.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.killed.is_set()
+    }
+
     /// Whether the script has written and published more than it may.
     pub(crate) fn has_written_too_much(&self) -> bool {
         self.bytes() - self.bytes_before > WRITTEN_BYTES_MAX

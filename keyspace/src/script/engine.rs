@@ -1,23 +1,26 @@
 //! Runs scripts on a draft, with the other commands of their segments.
 //!
 //! Leaves out threads and scheduling: from [`Engine::begin`] until the effects are applied, the
-//! caller must not let anything else write to the keyspace.
+//! caller must not let anything write to the keyspace but the entries in flight that it names.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use resp::Reply;
+use resp::{ArgVec, Reply};
+use smallvec::SmallVec;
 
 use super::catalog::Libraries;
 use super::context::{EngineContext, RunningScript, ScriptHost, ScriptRun};
 use super::draft::Draft;
 use super::flags::ScriptFlags;
 use super::lua::{FIRST_PROTOCOL, Interpreter};
+use crate::access::KeyRef;
 use crate::command::{Args, Run};
-use crate::entry::Effects;
+use crate::entry::{Effects, EntriesInFlight, EntryWriter};
 use crate::keyspace::{Call, Clock, Keyspace};
 use crate::number::parse_i64;
+use crate::prefetch::PREFETCH_KEYS_MAX;
 use crate::slot::slot_of;
 
 /// A message that a script published. It is sent once the script's effects are applied.
@@ -78,13 +81,18 @@ impl Engine {
 
     /// Starts a draft of the keyspace's current state, with the time and the seed of `clock`.
     pub fn begin(&mut self, clock: Clock) {
+        self.begin_after(clock, &EntriesInFlight::default());
+    }
+
+    /// The same for the state after entries that may not be applied yet.
+    pub fn begin_after(&mut self, clock: Clock, in_flight: &EntriesInFlight) {
         let redis_version = self.keyspace.redis_version();
         if redis_version != self.redis_version {
             (self.redis_version, self.scripts, self.functions) = (redis_version, None, None);
         }
         let mut context = self.context.borrow_mut();
         let room_bytes = context.host.room_bytes();
-        context.draft.begin(clock, room_bytes);
+        context.draft.begin(clock, room_bytes, in_flight);
         context.published.clear();
         context.published_bytes = 0;
         // Any seed will do: scripts that need a certain one call `math.randomseed`.
@@ -92,18 +100,49 @@ impl Engine {
     }
 
     /// Runs one command, which may run a script, on the draft. The caller has checked its arity.
-    /// Returns `false` if the script was killed: the whole draft must then be thrown away.
+    /// Returns `false` if the script was killed or [`Engine::must_wait`]: the whole draft must then be thrown away.
     #[must_use]
     pub fn call(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
         let Run::Draft(run) = call.command.run else {
             self.context.borrow_mut().draft.call(call, reply);
-            return true;
+            return !self.must_wait();
         };
         self.db = call.db;
         // The kill flag may still be set from an earlier script.
         self.context.borrow_mut().start_script();
         reply(run(self, call.args));
-        !self.context.borrow().killed().is_set()
+        !self.context.borrow().is_killed() && !self.must_wait()
+    }
+
+    /// Whether the draft is useless, since a command has to wait until the entries in flight are applied.
+    pub fn must_wait(&self) -> bool {
+        self.context.borrow().draft.must_wait()
+    }
+
+    /// Prefetches the keys that the first few requests declare.
+    pub fn prefetch<'r>(&self, requests: impl Iterator<Item = &'r EntryWriter>) {
+        let mut keys: SmallVec<[KeyRef<'_>; PREFETCH_KEYS_MAX]> = SmallVec::new();
+        let mut args = ArgVec::new();
+        for records in requests.take(PREFETCH_KEYS_MAX / 2) {
+            // The first key of EVAL and FCALL.
+            if let Some(db) = records.reader().next_command(&mut args)
+                && let Some(key) = args.get(3).filter(|_| self.keyspace.should_prefetch(db))
+            {
+                keys.push(KeyRef { db, key });
+            }
+        }
+        self.keyspace.prefetch(&keys);
+        self.context.borrow().draft.overlay().prefetch(&keys);
+    }
+
+    /// Whether these records would have to wait, as far as the keys that they name tell.
+    pub fn would_wait(&self, records: &EntryWriter) -> bool {
+        let draft = &self.context.borrow().draft;
+        let mut waits = draft.must_wait();
+        if draft.is_ahead() {
+            records.reader().each_key(&mut |db, key| waits |= draft.is_unknown(db, key));
+        }
+        waits
     }
 
     /// Whether the draft changed one of these keys, or one of them has expired.

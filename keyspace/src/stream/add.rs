@@ -62,7 +62,7 @@ pub(super) const XADD: Command = Command {
         events: Events::always(notify_add),
         needs_level: Some(|args| level::with_option(has_new_option(args))),
         tips: &["nondeterministic_output"],
-        repeat: Repeat::After(repeat_xadd),
+        repeat: Repeat::By(repeat_xadd),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xadd(txn, args))),
@@ -319,7 +319,7 @@ pub(super) const XSETID: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xsetid"))
         }),
-        repeat: Repeat::After(repeat::set_id),
+        repeat: Repeat::By(repeat::set_id),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xsetid(txn, args))),

@@ -54,7 +54,7 @@ pub(super) const XCLAIM: Command = Command {
         events: Events::always(|notifier, reply| notifier.notify_consumers(reply)),
         misses: Misses::First,
         tips: &["nondeterministic_output"],
-        repeat: Repeat::After(repeat::claim),
+        repeat: Repeat::By(repeat::claim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xclaim(txn, args))),
@@ -285,7 +285,7 @@ pub(super) const XAUTOCLAIM: Command = Command {
         events: Events::always(|notifier, reply| notifier.notify_consumers(reply)),
         misses: Misses::First,
         tips: &["nondeterministic_output"],
-        repeat: Repeat::After(repeat::auto_claim),
+        repeat: Repeat::By(repeat::auto_claim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xautoclaim(txn, args))),

@@ -76,7 +76,7 @@ pub(super) const XDELEX: Command = Command {
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::change(Class::Stream, |_| "xdel"),
         needs_level: level::NEW,
-        repeat: Repeat::After(|executed| {
+        repeat: Repeat::By(|executed| {
             let Options { ids, references } = Options::read(&executed.args[2..]).ok()?;
             repeat::delete(executed, None, ids, references)
         }),
@@ -110,7 +110,7 @@ pub(super) const XACKDEL: Command = Command {
         events: Events::change(Class::Stream, |_| "xdel"),
         misses: Misses::First,
         needs_level: level::NEW,
-        repeat: Repeat::After(|executed| {
+        repeat: Repeat::By(|executed| {
             let Options { ids, references } = Options::read(&executed.args[3..]).ok()?;
             repeat::delete(executed, Some(executed.args[2]), ids, references)
         }),

@@ -60,7 +60,7 @@ const CREATE: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xgroup-create"));
         }),
-        repeat: Repeat::After(repeat::create_group),
+        repeat: Repeat::By(repeat::create_group),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(create(txn, args))),
@@ -174,7 +174,7 @@ const SETID: Command = Command {
         events: Events::always(|notifier, reply| {
             notifier.notify_streams(reply, |_, _| Some("xgroup-setid"));
         }),
-        repeat: Repeat::After(repeat::move_group),
+        repeat: Repeat::By(repeat::move_group),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(setid(txn, args))),

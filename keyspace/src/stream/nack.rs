@@ -43,7 +43,7 @@ pub(super) const XNACK: Command = Command {
         access: AccessRule::All(KeyAccess::Updates),
         misses: Misses::First,
         needs_level: level::NEW,
-        repeat: Repeat::After(|executed| {
+        repeat: Repeat::By(|executed| {
             let ids = Options::read(&executed.args[4..]).ok()?.ids;
             repeat::release(executed, id_list::parse(ids).ok()?)
         }),

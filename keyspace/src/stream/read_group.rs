@@ -61,7 +61,7 @@ pub(super) const XREADGROUP: Command = Command {
             at_ms: next_claim_ms,
         }),
         misses: Misses::All,
-        repeat: Repeat::After(repeat::read_group),
+        repeat: Repeat::By(repeat::read_group),
         ..Spec::BASE
     },
     run: Run::Block(&Block {

@@ -59,7 +59,7 @@ pub(super) const XTRIM: Command = Command {
             level::with_option(options.any(|option| References::parse(option).is_some()))
         }),
         tips: &["nondeterministic_output"],
-        repeat: Repeat::After(repeat::trim),
+        repeat: Repeat::By(repeat::trim),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(xtrim(txn, args))),

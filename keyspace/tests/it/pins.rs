@@ -252,3 +252,19 @@ fn a_large_slot_that_changes_before_it_is_digested_keeps_its_digest() {
     assert_eq!(digests(pin)[&unit], before);
     assert_ne!(world.keyspace.digest(0, unit as u16 - 1), before);
 }
+
+#[test]
+fn defragmenting_changes_neither_the_data_nor_what_a_pin_sees() {
+    let mut world = World::new(2);
+    for n in 0..300 {
+        world.words(&format!("set {{t}}{n} {}", "v".repeat(n * 7)));
+        world.words(&format!("rpush l{n} a"));
+    }
+    let (before, expected) = (world.all_digests(), digests(world.keyspace.pin_digests(None)));
+    let (pin, mut defragmenter) =
+        (world.keyspace.pin_digests(None), keyspace::Defragmenter::default());
+    for _ in 0..3 {
+        while !defragmenter.step(&world.keyspace, 20_000) {}
+    }
+    assert_eq!((world.all_digests(), digests(pin)), (before, expected));
+}

@@ -27,7 +27,7 @@ pub(crate) struct World {
 }
 
 /// The environment of scripts in tests: a single shard, no limits, enough memory.
-struct TestScriptHost;
+pub(crate) struct TestScriptHost;
 
 impl ScriptHost for TestScriptHost {
     fn refuses(&self, _: &Call<'_>) -> Option<String> {

@@ -51,6 +51,7 @@ use crate::checkpoint::{Checkpoints, Stores};
 use crate::clocks::Clocks;
 use crate::legacy::PackMigration;
 use crate::level::{self, GroupLevel};
+use crate::network::Distances;
 use crate::network::SnapshotTransfers;
 use crate::times::COMMITS;
 use crate::types::{LogId, Payload, TypeConfig};
@@ -236,6 +237,7 @@ struct Inner {
     failed: watch::Sender<Option<String>>,
     /// The wall clocks of the other replicas.
     clocks: Arc<Clocks>,
+    distances: Arc<Distances>,
     /// Shared with the network. Read through [`Inner::condition`], which takes the data folder into account.
     condition: Arc<Mutex<Condition>>,
     /// The last node that contacted this replica as its leader while the data folder was lost.
@@ -380,6 +382,12 @@ impl Group {
         self.inner.clocks.agreed_ms(own_ms, log_ms, || {
             self.inner.metrics.borrow_watched().membership_config.voter_ids().collect()
         })
+    }
+
+    /// The network's share of the time that a leader needs for a commit.
+    pub fn quorum_round_trip(&self) -> Duration {
+        let metrics = self.inner.metrics.borrow_watched();
+        self.inner.distances.of_quorum(metrics.membership_config.voter_ids())
     }
 
     pub(crate) fn clocks(&self) -> &Clocks {

@@ -130,6 +130,7 @@ pub(super) async fn start(
         growth: Arc::clone(&growth),
         log: log.reader(),
         clocks: Arc::new(Clocks::new(options.node)),
+        distances: Arc::default(),
         reversions: Arc::default(),
         condition: Arc::new(Mutex::new(Condition::at_start(lost_state.is_some()))),
     };
@@ -194,6 +195,7 @@ fn assemble(
         kept_for_archive: Mutex::new(kept_at_start(storage.stores(), options.group)),
         runtime: tokio::runtime::Handle::current(),
         clocks: Arc::clone(&network.clocks),
+        distances: Arc::clone(&network.distances),
         level: Arc::clone(checkpoints.level()),
         checkpoints,
         sequencer,

@@ -34,7 +34,7 @@ use super::commit_piggyback::CommitPiggyback;
 use super::follower_backlog::FollowerBacklog;
 use super::in_flight::InFlight;
 use super::limits;
-use super::{Peers, Reversions, SnapshotTransfers};
+use super::{Distances, Peers, Reversions, SnapshotTransfers};
 use crate::checkpoint::{self, Checkpoint, Unit};
 use crate::checksum::crc32c;
 use crate::clocks::Clocks;
@@ -62,6 +62,7 @@ pub(crate) struct Network {
     pub(crate) growth: Arc<LogGrowth>,
     pub(crate) log: GroupReader,
     pub(crate) clocks: Arc<Clocks>,
+    pub(crate) distances: Arc<Distances>,
     pub(crate) reversions: Arc<Reversions>,
     /// Nothing is sent while the replica is withdrawn; see `group::withdrawal`.
     pub(crate) condition: Arc<Mutex<Condition>>,
@@ -160,6 +161,7 @@ impl Link {
         let reply = client.heartbeat(request).await.map_err(|status| failed(&status))?.into_inner();
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
+        self.network.distances.record(self.target, asked_at, uptime());
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
         // A heartbeat names the last entry that the follower has acknowledged.
         if matches!(result, Ok(Err(StreamAppendError::Conflict(_)))) {

@@ -15,6 +15,7 @@
 mod append_body;
 mod client;
 mod commit_piggyback;
+mod distances;
 mod folders;
 mod follower_backlog;
 mod heartbeat;
@@ -29,6 +30,7 @@ mod snapshot_transfers;
 mod tests;
 
 pub(crate) use client::Network;
+pub(crate) use distances::Distances;
 pub(crate) use folders::{Formation, ask_formation, introduce, last_entry};
 pub(crate) use identity::of_another_founding;
 pub use identity::{Caller, Identity};

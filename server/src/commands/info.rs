@@ -14,11 +14,11 @@ use keyspace::{Args, Lookups};
 use resp::Reply;
 use shard::MoveProgress;
 
-use super::process::{Process, main_thread_seconds, os, process_seconds};
 use super::{info_commands, info_keys, replication};
 use crate::acl::Reason;
 use crate::node::Node;
 use crate::process::systemd;
+use crate::process::usage::{Process, main_thread_seconds, os, process_seconds};
 use crate::pubsub::Kind;
 
 /// A section: its title, when it is shown, and the function that writes its lines. The order is

@@ -8,10 +8,10 @@ use keyspace::command::Flags;
 use keyspace::{Args, Spec};
 use resp::Reply;
 
-use super::process::Process;
 use super::server::BASE;
 use super::{ServerCommand, ServerRun, errors};
 use crate::node::Node;
+use crate::process::usage::Process;
 
 /// The server's subcommands of MEMORY.
 pub(super) const SUBCOMMANDS: &[ServerCommand] = &[

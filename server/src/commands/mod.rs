@@ -37,7 +37,6 @@ mod lolwut;
 mod lookup_errors;
 mod memory;
 mod module;
-mod process;
 mod psync;
 mod pubsub;
 mod refused;

@@ -247,15 +247,13 @@ fn certificate(node: &Node) -> Option<Metric> {
 /// Process statistics from the operating system, under the names that Prometheus' client libraries
 /// use. Without procfs, most are missing.
 fn process() -> impl Iterator<Item = Metric> {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kilobytes = resident.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
+    let resident = Some(base::resident_bytes()).filter(|bytes| *bytes > 0);
     let open = std::fs::read_dir("/proc/self/fd").map(|files| files.count() as u64).ok();
     let gauge = |name, help, value: Option<u64>| {
         value.map(|value| Metric { name, kind: Kind::Gauge, help, value: value as f64 })
     };
     let all = [
-        gauge("process_resident_memory_bytes", "Resident memory.", kilobytes.map(|kb| kb * 1024)),
+        gauge("process_resident_memory_bytes", "Resident memory.", resident),
         gauge("process_open_fds", "Open file descriptors, including client connections.", open),
         gauge("process_max_fds", "Limit of open file descriptors.", files::limit()),
     ];

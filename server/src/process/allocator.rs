@@ -16,6 +16,13 @@ const ALIGNMENT: usize = 16;
 /// See the module's documentation.
 pub(crate) struct Allocator;
 
+/// Returns the memory that has been free for a second to the system. By itself, mimalloc does that only while the
+/// process allocates.
+pub(super) fn release() {
+    // SAFETY: it may be called at any time, on any thread.
+    unsafe { mi::mi_collect(false) };
+}
+
 fn is_aligned_anyway(layout: Layout) -> bool {
     layout.align() <= ALIGNMENT && layout.align() <= layout.size()
 }

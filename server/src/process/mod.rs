@@ -5,10 +5,12 @@
 pub mod allocator;
 pub mod daemon;
 pub mod log;
+pub mod resident;
 pub mod restart;
 mod signals;
 pub mod systemd;
 mod tasks;
+pub mod usage;
 
 pub use self::signals::Signals;
 pub use self::tasks::Tasks;

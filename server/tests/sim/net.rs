@@ -24,6 +24,10 @@ const WINDOW_BYTES: usize = 256 << 10;
 const TICK_NS: u64 = 50_000;
 /// Latency of a packet on an idle network.
 const LATENCY_NS: (u64, u64) = (50_000, 400_000);
+/// With one seed in this many, the machines are in different zones, so that several entries are in flight.
+const ZONES_ONE_IN: u64 = 3;
+/// What that adds to the latency.
+const ZONES_LATENCY_NS: u64 = 1_000_000;
 /// Delay before a lost packet is sent again.
 const RETRANSMIT_NS: u64 = 200_000_000;
 /// Longest pause between two attempts to send again into a link that was cut.
@@ -51,6 +55,8 @@ pub struct LinkQuality {
 pub struct Net {
     now_ns: u64,
     random: Random,
+    /// Added to the latency of every packet.
+    distance_ns: u64,
     /// On all links.
     pub link_quality: LinkQuality,
     /// Links that are cut, as sender and receiver.
@@ -140,6 +146,7 @@ impl Net {
     /// A network without sockets.
     pub fn new(seed: u64) -> Net {
         Net {
+            distance_ns: if seed.is_multiple_of(ZONES_ONE_IN) { ZONES_LATENCY_NS } else { 0 },
             now_ns: 0,
             random: Random::new(seed ^ 0x6e65_7477_6f72_6b00),
             link_quality: LinkQuality::default(),
@@ -286,7 +293,7 @@ impl Net {
     }
 
     fn send_packet(&mut self, number: u64, side: usize, packet: Packet) {
-        let mut latency = self.random.between(LATENCY_NS.0, LATENCY_NS.1);
+        let mut latency = self.random.between(LATENCY_NS.0, LATENCY_NS.1) + self.distance_ns;
         if self.link_quality.delay_ns_max > 0 {
             latency += self.random.below(self.link_quality.delay_ns_max);
         }

@@ -8,6 +8,7 @@ use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::{Allowance, Call, Clock, KeyRef, PREFETCH_KEYS_MAX};
 use metrics::Meter;
 use metrics::stats::count;
+use parking_lot::MutexGuard;
 use raft::Unreadable;
 use resp::ArgVec;
 use smallvec::SmallVec;
@@ -58,6 +59,10 @@ pub(super) struct Applying<'a> {
     prefetched: usize,
     /// Records begun so far.
     position: usize,
+    /// Whether the entry has found the state that its leader expected, and all its writes have run; `None` if it does
+    /// not say what it follows.
+    pub(super) is_as_expected: Option<bool>,
+    _entry_lock: MutexGuard<'a, ()>,
     /// Whether the entry has effects of scripts, and they were applied.
     pub(super) has_applied_effects: bool,
     /// The client of this node whose scripts alone made the effects in another leader's entry, or 0.
@@ -76,6 +81,7 @@ impl<'a> Applying<'a> {
         term: u64,
         is_own: bool,
     ) -> Applying<'a> {
+        let entry_lock = machine.keyspace.lock_entry();
         let changes = Changes::new(machine, reader.has_watched());
         Applying {
             machine,
@@ -88,6 +94,8 @@ impl<'a> Applying<'a> {
             commands: 0,
             prefetched: 0,
             position: 0,
+            is_as_expected: reader.follows().map(|seed| seed == machine.keyspace.last_seed()),
+            _entry_lock: entry_lock,
             has_applied_effects: false,
             effects_writer: 0,
             forwarded_waiters: BTreeMap::new(),
@@ -117,6 +125,11 @@ impl<'a> Applying<'a> {
     pub(super) fn end(mut self) -> Result<(Applied, Deliveries), Unreadable> {
         match self.records.next_record() {
             Ok(None) => {
+                if let Some(is_as_expected) = self.is_as_expected {
+                    // See `EntryReader::follows`.
+                    let seed = self.clock.seed;
+                    self.machine.keyspace.end_entry(if is_as_expected { seed } else { !seed });
+                }
                 let Changes { awaited_changes, client_events, count: changes, stream, .. } =
                     self.changes;
                 if let Some(stream) = stream {
@@ -129,6 +142,21 @@ impl<'a> Applying<'a> {
             Ok(Some(_)) => Err("the entry has more records than its batch".into()),
             Err(bad) => Err(of_entry(bad)),
         }
+    }
+
+    /// Runs calls as one write; returns whether they ran.
+    #[inline]
+    pub(super) fn run(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> bool {
+        let ran = self.machine.write(self.term, calls, self.clock, &mut self.changes, reply);
+        if !ran {
+            self.note_unexpected();
+        }
+        ran
+    }
+
+    /// Notes that a write did not run, though scripts may have counted on it.
+    pub(super) fn note_unexpected(&mut self) {
+        self.is_as_expected = self.is_as_expected.map(|_| false);
     }
 
     /// The next record. Fails if there is none.
@@ -233,7 +261,7 @@ impl<'a> Store<'a> for Applying<'a> {
     #[inline]
     fn write(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), Unreadable> {
         self.commands += calls.len() as u64;
-        self.machine.write(self.term, calls, self.clock, &mut self.changes, reply);
+        self.run(calls, reply);
         Ok(())
     }
 

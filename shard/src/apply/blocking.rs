@@ -30,7 +30,7 @@ impl<'a> Applying<'a> {
         let mut is_null = false;
         self.commands += 1;
         let mut timed = Timed::begin(meter, &calls);
-        self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |reply| {
+        self.run(&calls, &mut |reply| {
             is_null = reply.is_null();
             let before = out.len();
             reply.encode(protocol, out);

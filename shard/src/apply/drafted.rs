@@ -1,13 +1,17 @@
 //! Applies the effects of scripts, which ran on the leader before their entry existed.
 
-use keyspace::Allowance;
 use keyspace::entry::Record;
+use keyspace::{Allowance, KeyRef, PREFETCH_KEYS_MAX};
 use raft::Unreadable;
 use resp::ArgVec;
+use smallvec::SmallVec;
 
 use super::applying::Applying;
 use crate::interpreter::calls;
 use crate::request::{Outcome, Segment};
+
+/// Effects are one write, so their keys are prefetched before it: as many as stay in the cache.
+const PREFETCHED_CHUNKS_MAX: usize = 16;
 
 impl<'a> Applying<'a> {
     /// Applies the effects of segments that ran on a draft, and delivers them: they already have their replies.
@@ -25,7 +29,7 @@ impl<'a> Applying<'a> {
             _ => 0,
         };
         let ran = self.write_effects(after, &commands)?;
-        self.machine.batcher.note_effects(ran);
+        self.has_applied_effects = ran;
         self.serve(None)?;
         // If not, the data had changed since the scripts ran, and they run again.
         let outcome = if ran { Outcome::Done } else { Outcome::NotLeader };
@@ -44,12 +48,20 @@ impl<'a> Applying<'a> {
         commands: &[(u8, ArgVec<'_>)],
     ) -> Result<bool, Unreadable> {
         if self.machine.keyspace.last_seed() != after {
+            self.note_unexpected();
             return Ok(false);
         }
         let calls = calls(commands, false)?;
         self.commands += calls.len() as u64;
+        // The script thread has them in another processor's cache.
+        for calls in calls.chunks(PREFETCH_KEYS_MAX).take(PREFETCHED_CHUNKS_MAX) {
+            let keyspace = &self.machine.keyspace;
+            let keys = calls.iter().filter(|call| keyspace.should_prefetch(call.db));
+            let keys = keys.filter_map(|call| Some(KeyRef { db: call.db, key: call.args.get(1)? }));
+            keyspace.prefetch(&keys.collect::<SmallVec<[_; PREFETCH_KEYS_MAX]>>());
+        }
         let allowance = self.machine.keyspace.replace_allowance(Allowance::UNLIMITED);
-        let ran = self.machine.write(self.term, &calls, self.clock, &mut self.changes, &mut |_| {});
+        let ran = self.run(&calls, &mut |_| {});
         self.machine.keyspace.replace_allowance(allowance);
         Ok(ran)
     }
@@ -59,7 +71,7 @@ impl<'a> Applying<'a> {
 mod tests {
     use std::sync::Arc;
 
-    use keyspace::entry::{EntryReader, EntryWriter, Origin};
+    use keyspace::entry::{EntriesInFlight, EntryReader, EntryWriter, Origin, Trailer};
     use keyspace::script::{Engine, ScriptHost};
     use keyspace::{Args, Call, Clock};
     use raft::{Committed, Machine};
@@ -97,8 +109,15 @@ mod tests {
 
     /// A segment whose script has run on this machine's state, and the receiver of its reply.
     fn drafted(machine: &ShardMachine) -> (Contents, oneshot::Receiver<Box<Segment>>) {
+        drafted_after(machine, &EntriesInFlight::default())
+    }
+
+    fn drafted_after(
+        machine: &ShardMachine,
+        in_flight: &EntriesInFlight,
+    ) -> (Contents, oneshot::Receiver<Box<Segment>>) {
         let mut engine = Engine::new(machine.keyspace.clone(), Arc::new(Alone));
-        engine.begin(CLOCK);
+        engine.begin_after(CLOCK, in_flight);
         let args: [&[u8]; 3] = [b"eval", b"return redis.call('incr', 'n')", b"0"];
         let command = keyspace::lookup(&args).unwrap();
         assert!(engine.call(&Call { command, args: &args, db: 0 }, &mut |_| {}));
@@ -152,5 +171,29 @@ mod tests {
         lead(&leader, contents);
         assert_eq!(answer.blocking_recv().unwrap().response.outcome, Outcome::NotLeader);
         assert!(n(&leader).is_none() && n(&follower).is_none());
+    }
+
+    #[test]
+    fn effects_are_dropped_if_any_entry_that_they_counted_on_is_missing() {
+        for (is_first_lost, runs) in [(false, true), (true, false)] {
+            let machine = machine();
+            let entry = |seed: u64, args: &[&[u8]]| {
+                let mut writer = EntryWriter::default();
+                writer.command(0, args);
+                let trailer = Trailer { growth_max: None, follows: Some(seed - 1) };
+                writer.finish_with(
+                    Origin { boot: 99, batch: seed },
+                    Clock { seed, ..CLOCK },
+                    trailer,
+                )
+            };
+            let in_flight = vec![entry(1, &[b"set", b"a", b"1"]), entry(2, &[b"set", b"b", b"1"])];
+            let (contents, _) = drafted_after(&machine, &EntriesInFlight(in_flight.clone()));
+            for payload in &in_flight[usize::from(is_first_lost)..] {
+                machine.apply(Committed { index: 1, term: 1, payload }).unwrap();
+            }
+            apply(&machine, &contents.effects, CLOCK);
+            assert_eq!(n(&machine).is_some(), runs);
+        }
     }
 }

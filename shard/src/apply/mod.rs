@@ -20,6 +20,7 @@ use settings::Settings;
 
 use self::applying::{Applying, Disposition};
 use self::changes::Changes;
+use self::pacing::Pacing;
 pub(crate) use self::skipping::SkippingMachine;
 use crate::blocked::{Blocked, Listed};
 use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
@@ -36,6 +37,7 @@ mod blocking;
 mod changes;
 mod drafted;
 mod own_receipts;
+mod pacing;
 mod serving;
 mod skipping;
 
@@ -61,6 +63,8 @@ pub(crate) struct ShardMachine {
     pub consistency: Arc<Consistency>,
     /// The measurements.
     pub metrics: Arc<Metrics>,
+    /// Slows writes down for checkpoints.
+    pub pacing: Pacing,
 }
 
 impl Machine for ShardMachine {
@@ -73,6 +77,7 @@ impl Machine for ShardMachine {
             self.apply_commands(&entry)?;
         }
         self.tracking.end(entry.index);
+        self.pacing.after_entry(&self.keyspace, entry.payload.len());
         Ok(())
     }
 
@@ -133,6 +138,7 @@ impl ShardMachine {
         let blocked = Arc::new(Blocked::new(metrics.clone()));
         let shared = (keyspace.clone(), slots.clone(), blocked.clone());
         ShardMachine {
+            pacing: Pacing::new(settings.clone()),
             batcher: Arc::new(Batcher::new(boot, shared, settings, metrics.clone())),
             consistency: Arc::new(Consistency::new(keyspace.clone(), slots.clone())),
             keyspace,
@@ -160,6 +166,7 @@ impl ShardMachine {
         let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
         applying.begin(reader.growth_max());
         let mut meter = Meter::new(self.metrics.clone());
+        let mut published = Vec::new();
         let listed = match flight {
             None if self.batcher.receipts().any() => {
                 applying.run_forwarded(reader.receipts(), entry.index, &mut meter)?;
@@ -169,10 +176,15 @@ impl ShardMachine {
                 applying.run_all()?;
                 None
             }
-            Some(InFlight { evictions, drafted, plain, listed, .. }) => {
+            Some(InFlight { evictions, drafted, plain, listed, messages, .. }) => {
                 applying.run_preamble(evictions)?;
                 if !drafted.is_empty() {
                     applying.apply_drafted(drafted, entry.index)?;
+                    match applying.has_applied_effects {
+                        true => published = messages,
+                        // Later scripts would be dropped too, for as long as entries follow each other.
+                        false => self.batcher.drain(),
+                    }
                 }
                 for mut segment in plain {
                     let disposition = applying.run_segment(&mut segment, &mut meter)?;
@@ -203,6 +215,7 @@ impl ShardMachine {
         if !applied.client_events.is_empty() {
             self.notifier.notify(&applied.client_events, is_ours);
         }
+        self.batcher.publish(&published);
         deliveries.flush();
         Ok(())
     }
@@ -269,8 +282,7 @@ impl ShardMachine {
         awaited_changes.dedup();
         let batch = listed.as_ref().map(|(batch, _)| *batch);
         let update = |(db, key): &(u8, Vec<u8>), is_changed| {
-            let kind = self.keyspace.kind(*db, key);
-            self.blocked.update_ready_key((*db, key), kind, batch, is_changed);
+            self.blocked.update_ready_key((*db, key), &self.keyspace, batch, is_changed);
         };
         awaited_changes.iter().for_each(|key| update(key, true));
         if let Some((_, listed)) = &listed {

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use keyspace::Clock;
-use keyspace::entry::{Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies};
+use keyspace::entry::{
+    Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies, Trailer,
+};
+use keyspace::script::Published;
 use keyspace::slot::slot_of;
 
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
@@ -40,6 +43,8 @@ pub(crate) struct Contents {
     pub drafted: Vec<Box<Segment>>,
     /// One record with their writes, if there are such segments.
     pub effects: EntryWriter,
+    /// What their scripts publish.
+    pub messages: Vec<Published>,
     /// Segments that run when the entry is applied, after the effects.
     pub plain: Vec<Box<Segment>>,
 }
@@ -115,14 +120,25 @@ impl Batcher {
                 false
             }
         };
-        let (origin, clock) = (Origin { boot: self.boot, batch: number }, Clock { now_ms, seed });
-        let payload =
-            writer.finish_limited(origin, clock, growth_max(&self.settings, &self.keyspace));
+        let payload = self.finish(writer, batch, Clock { now_ms, seed });
         let moved_into = moves_segment.then(|| payload.clone());
-        let Contents { drafted, plain, .. } = contents;
-        let in_flight = InFlight { evictions, drafted, plain, listed, moved_into };
+        let Contents { drafted, plain, messages, .. } = contents;
+        let in_flight = InFlight { evictions, drafted, plain, messages, listed, moved_into };
         self.in_flight.lock().push((number, in_flight));
         Some(payload)
+    }
+
+    /// Ends an entry. One with a fence says what it follows, and joins the pipeline.
+    fn finish(&self, mut writer: EntryWriter, batch: Batch, clock: Clock) -> Bytes {
+        let last_seed = || self.pipeline.lock().last_seed();
+        let follows = batch.fence.map(|_| last_seed().unwrap_or_else(|| self.keyspace.last_seed()));
+        let trailer = Trailer { growth_max: growth_max(&self.settings, &self.keyspace), follows };
+        let payload =
+            writer.finish_with(Origin { boot: self.boot, batch: batch.number }, clock, trailer);
+        if follows.is_some() {
+            self.pipeline.lock().push(batch.number, clock.seed, payload.clone());
+        }
+        payload
     }
 }
 

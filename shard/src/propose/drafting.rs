@@ -1,15 +1,15 @@
 //! Runs segments with scripts before their entry exists. The entry contains the scripts' effects.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
 use keyspace::Clock;
+use keyspace::entry::EntriesInFlight;
 use keyspace::script::Published;
-use raft::{Group, PAYLOAD_BYTES_MAX, ProposeError};
+use raft::{Group, PAYLOAD_BYTES_MAX};
 use resp::Reply;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble, seed};
@@ -31,14 +31,27 @@ const BUSY: Reply<'static> = Reply::error(
 /// with it.
 const FOLLOWED_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
 
+/// An entry has the time at which its first script began. A command that arrives more than this later goes into another
+/// entry, or its keys would expire that much too early.
+const TIME_LAG_MAX: Duration = Duration::from_millis(2);
+
+/// A batch whose scripts run.
+struct OpenDraft<'a> {
+    batch: Batch,
+    term: u64,
+    before: EntriesInFlight,
+    /// Whether it may take further segments.
+    is_confirmed: &'a (dyn Fn() -> bool + Sync),
+    /// Its segments with scripts.
+    taken: usize,
+}
+
 /// What a batch that began with scripts proposes.
 pub(super) struct DraftedEntry {
     /// `None`: all its segments are answered.
     pub(super) payload: Option<Bytes>,
     /// Number of its clients' segments.
     pub(super) segments: usize,
-    /// The messages to publish after the entry.
-    pub(super) published: Vec<Published>,
 }
 
 impl Batcher {
@@ -53,29 +66,38 @@ impl Batcher {
     }
 
     /// Runs segments, and encodes an entry with their effects and with the plain writes that wait by then. Nothing
-    /// else may be in flight or be proposed meanwhile.
+    /// else may be proposed meanwhile.
     pub(super) async fn draft(
         self: &Arc<Batcher>,
         batch: Batch,
         scripts: Vec<Box<Segment>>,
+        before: EntriesInFlight,
         group: &Group,
     ) -> DraftedEntry {
-        let (count, stall_epoch) = (scripts.len(), self.quorum.stall_epoch());
-        let term = group.term();
-        let Some((drafted, published, now_ms)) =
-            self.run_on_draft(batch, scripts, term, group).await
-        else {
-            return DraftedEntry { payload: None, segments: count, published: Vec::new() };
+        let (begun_at, stall_epoch, term) =
+            (Instant::now(), self.quorum.stall_epoch(), group.term());
+        // After a stall or in another term, the proposer first has to confirm this leader.
+        let is_confirmed = || {
+            stall_epoch.is_some()
+                && self.quorum.stall_epoch() == stall_epoch
+                && group.term() == term
+        };
+        let mut open =
+            OpenDraft { batch, term, before, is_confirmed: &is_confirmed, taken: scripts.len() };
+        let earlier = self.queue.lock().len_without_scripts();
+        let ran = self.run_on_draft(&mut open, scripts, group).await;
+        self.queue.lock().stop_lingering(Instant::now());
+        let Some((drafted, now_ms)) = ran else {
+            return DraftedEntry { payload: None, segments: open.taken };
         };
         let effects_bytes = drafted.as_ref().map_or(0, |drafted| drafted.effects.bytes());
-        // After a stall or in another term, the proposer first has to confirm this leader.
-        let is_confirmed = stall_epoch.is_some() && self.quorum.stall_epoch() == stall_epoch;
-        let plain =
-            match is_confirmed && group.term() == term && effects_bytes <= FOLLOWED_BYTES_MAX {
-                true => self.take_segments(batch, Selection::AfterScripts),
-                false => Vec::new(),
-            };
-        let segments = count + plain.len();
+        let is_fresh = drafted.is_none() || begun_at.elapsed() <= TIME_LAG_MAX;
+        let selection = Selection::AfterScripts(if is_fresh { usize::MAX } else { earlier });
+        let plain = match is_confirmed() && effects_bytes <= FOLLOWED_BYTES_MAX {
+            true => self.take_segments(batch, selection, Some(&open.before)),
+            false => Vec::new(),
+        };
+        let segments = open.taken + plain.len();
         let payload = match drafted {
             // A record before the effects would change the data that the scripts saw.
             Some(drafted) => {
@@ -86,31 +108,40 @@ impl Batcher {
                 self.close(batch, Contents::of_plain(plain), now_ms, Preamble::WithRoomFor(0))
             }
         };
-        DraftedEntry { payload, segments, published }
+        DraftedEntry { payload, segments }
     }
 
-    /// Runs segments. Returns them with their effects if they need an entry, their messages, and
+    /// Runs segments. Returns them with their effects if they need an entry, and
     /// their time. `None`: this node does not lead, and they were returned.
     async fn run_on_draft(
         &self,
-        batch: Batch,
+        open: &mut OpenDraft<'_>,
         segments: Vec<Box<Segment>>,
-        term: u64,
         group: &Group,
-    ) -> Option<(Option<Contents>, Vec<Published>, u64)> {
+    ) -> Option<(Option<Contents>, u64)> {
         // Scripts need the same guarantee as reads: this node led when they were sent, or later.
-        let by_lease = self.settings.read_consistency() == ReadConsistency::Lease;
-        let leads = (by_lease && group.lease_valid()) || self.quorum.confirm(group).await.is_ok();
+        let leads = self.has_lease(group) || self.quorum.confirm(group).await.is_ok();
         let Some(scripts) = self.scripts.get().filter(|_| leads) else {
             deliver(segments, Outcome::NotLeader);
             return None;
         };
+        let OpenDraft { batch, term, ref before, .. } = *open;
         // An entry that set the time back would change the data that the scripts saw.
-        let now_ms = shard_ms(group, &self.keyspace).max(self.keyspace.last_now_ms());
+        let now_ms =
+            shard_ms(group, &self.keyspace).max(self.keyspace.last_now_ms()).max(before.now_ms());
         let clock = Clock { now_ms, seed: seed(self.boot, batch.number) };
-        let job = Job { segments, clock, term, batch: batch.number };
-        let drafted = self.wait_for_scripts(scripts.run(job), group).await?;
+        let (sender, more) = mpsc::channel();
+        let job = Job { segments, more, clock, term, batch: batch.number, before: before.clone() };
+        let sender = self.can_gather(group).then_some(sender);
+        let running = scripts.run(job);
+        if let Some(sender) = sender {
+            self.gather(open, sender, group).await;
+        }
+        let drafted = self.wait_for_scripts(running, group).await?;
         let Drafted { segments, killed, deferred, effects, published } = drafted;
+        if !deferred.is_empty() {
+            self.drain();
+        }
         self.queue.lock().put_back(deferred);
         if !group.leads() {
             // The scripts were killed for that, or the proposal would fail. The new leader runs
@@ -125,22 +156,53 @@ impl Batcher {
         if effects.is_empty() && !needs_receipts {
             deliver(segments, Outcome::Done);
             scripts.publish(&published);
-            return Some((None, Vec::new(), clock.now_ms));
+            return Some((None, clock.now_ms));
         }
-        Some((Some(Contents::of_scripts(&effects, segments)), published, clock.now_ms))
+        let contents = Contents { messages: published, ..Contents::of_scripts(&effects, segments) };
+        Some((Some(contents), clock.now_ms))
     }
 
-    /// Notes whether the effects of the scripts in flight were applied. If not, the scripts run
-    /// again.
-    pub(crate) fn note_effects(&self, are_applied: bool) {
-        self.effects_applied.store(are_applied, Ordering::Relaxed);
+    /// Whether a draft may take further scripts while it runs.
+    pub(super) fn can_gather(&self, group: &Group) -> bool {
+        self.has_lease(group) && self.scripts.get().is_some_and(Scripts::runs_concurrently)
     }
 
-    /// Sends the messages that scripts published, if their effects were applied.
-    pub(super) fn publish(&self, published: &[Published], proposed: &Result<(), ProposeError>) {
-        if let (Some(scripts), Ok(())) = (self.scripts.get(), proposed)
-            && self.effects_applied.load(Ordering::Relaxed)
-        {
+    fn has_lease(&self, group: &Group) -> bool {
+        self.settings.read_consistency() == ReadConsistency::Lease && group.lease_valid()
+    }
+
+    /// Passes scripts on to a running job for as long as its batch lingers. So most have run when the last one arrives.
+    async fn gather(
+        &self,
+        open: &mut OpenDraft<'_>,
+        job: mpsc::Sender<Vec<Box<Segment>>>,
+        group: &Group,
+    ) {
+        let begun_at = Instant::now();
+        let mut until = self.queue.lock().lingers(open.taken, true, begun_at);
+        while let Some(deadline) = until {
+            // Either way, the queue tells whether to go on.
+            let _ = timeout_at(deadline, self.arrived.notified()).await;
+            if begun_at.elapsed() > TIME_LAG_MAX || !(open.is_confirmed)() {
+                // Notes whether the clients did not come.
+                self.queue.lock().lingers(open.taken, false, Instant::now());
+                return;
+            }
+            let scripts = self.take_segments(open.batch, Selection::Scripts, Some(&open.before));
+            // Checked after they were taken, as for the first ones.
+            if !self.has_lease(group) {
+                return self.queue.lock().put_back(scripts);
+            }
+            open.taken += scripts.len();
+            // If the thread has ended, the node is stopping.
+            let _ = job.send(scripts);
+            until = self.queue.lock().lingers(open.taken, true, Instant::now());
+        }
+    }
+
+    /// Sends the messages of scripts whose effects were applied.
+    pub(crate) fn publish(&self, published: &[Published]) {
+        if let Some(scripts) = self.scripts.get() {
             scripts.publish(published);
         }
     }

@@ -4,7 +4,7 @@
 //! A batch closes when the previous one has come back and the clients that it answered have sent
 //! their next commands (`linger`). The next batch grows while one is in flight, which on few cores
 //! beats a deeper pipeline. When the round trip rather than the CPU is the limit, several batches
-//! are in flight.
+//! are in flight (`pipeline`).
 //!
 //! Scripts run first, on a draft (`drafting`). The plain writes that wait by then follow their effects in the same
 //! entry: segments of different connections have no order.
@@ -12,7 +12,8 @@
 //! Writes to slots that are about to move are held back here (`queue`), until the slots' new owner is
 //! known.
 //!
-//! Invariants: a batch with a watched EXEC is in flight alone, see `watch`. A batch is proposed
+//! Invariants: entries are in the log in the order of their batches. A watched EXEC follows no entry in flight that may
+//! change its keys, see `watch`. A batch is proposed
 //! only after an entry of this leader's own term was applied, so that the slots' owners are up to
 //! date; only while a quorum answers (`quorum`); and only with segments whose clients are still
 //! connected (`hangups`).
@@ -21,6 +22,7 @@ mod closing;
 mod drafting;
 mod keeping;
 mod linger;
+mod pipeline;
 mod proposer;
 mod queue;
 mod quorum;
@@ -34,12 +36,14 @@ use bytes::Bytes;
 use cluster::migration::SlotSet;
 use keyspace::Keyspace;
 use keyspace::entry::Origin;
+use keyspace::script::Published;
 use parking_lot::Mutex;
 use raft::{Group, ProposeError};
 use resp::Reply;
 use tokio::sync::Notify;
 
 pub(crate) use self::closing::{Batch, Contents, Preamble};
+use self::pipeline::Pipeline;
 use self::queue::Queue;
 use self::quorum::Quorum;
 use self::revoking::Revoked;
@@ -79,8 +83,13 @@ pub(crate) struct Batcher {
     keyspace: Arc<Keyspace>,
     quorum: Arc<Quorum>,
     scripts: OnceLock<Scripts>,
-    /// Whether the last scripts' effects were applied. No other batch is in flight with them.
-    effects_applied: AtomicBool,
+    pipeline: Mutex<Pipeline>,
+    /// A segment waits for the batches in flight, so no other one may be proposed until all have come back.
+    must_drain: AtomicBool,
+    /// Batches that have begun, and whose place in the log is not settled yet. None may follow them meanwhile.
+    opening: AtomicUsize,
+    /// Notified when one of them is settled.
+    opened: Notify,
     /// This node's segments that are on their way into the log through another node.
     receipts: Receipts,
     /// Other nodes' segments that must not run any more.
@@ -97,6 +106,8 @@ pub(crate) struct InFlight {
     pub drafted: Vec<Box<Segment>>,
     /// The other segments, in the order of their records.
     pub plain: Vec<Box<Segment>>,
+    /// What their scripts publish once the effects are applied.
+    pub messages: Vec<Published>,
     /// The blocked commands that the entry may serve.
     pub listed: Listed,
     /// The entry, if the only segment's records were moved into it.
@@ -125,7 +136,10 @@ impl Batcher {
             metrics,
             keyspace,
             scripts: OnceLock::new(),
-            effects_applied: AtomicBool::new(false),
+            pipeline: Mutex::default(),
+            must_drain: AtomicBool::new(false),
+            opening: AtomicUsize::new(0),
+            opened: Notify::new(),
             receipts: Receipts::new(boot),
             revoked: Mutex::default(),
             restores: AtomicU64::new(0),
@@ -187,6 +201,11 @@ impl Batcher {
         self.abandoned.load(Ordering::Relaxed) > 0
     }
 
+    /// Lets no batch follow those in flight, until all have come back.
+    pub(crate) fn drain(&self) {
+        self.must_drain.store(true, Ordering::Relaxed);
+    }
+
     /// Wakes the proposer, which checks whether there is anything to propose.
     pub(crate) fn wake(&self) {
         self.arrived.notify_one();
@@ -226,7 +245,6 @@ impl Batcher {
     /// Called by apply for an entry that it skips, since it was committed in another term than its fence says.
     pub(crate) fn skipped(&self, origin: Origin) {
         if let Some(in_flight) = self.take(origin) {
-            self.note_effects(false);
             self.fail(in_flight, Err(ProposeError::NotLeader { leader: None }));
         }
     }
@@ -234,6 +252,7 @@ impl Batcher {
     /// Called when a batch came back. If it was applied, `take` has already removed its segments.
     pub(crate) fn completed(&self, batch: u64, result: Result<(), ProposeError>) {
         self.queue.lock().completed(batch);
+        self.pipeline.lock().remove(batch);
         self.completed.notify_waiters();
         if let Some(in_flight) = self.take_batch(batch) {
             self.fail(in_flight, result);

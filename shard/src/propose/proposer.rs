@@ -8,26 +8,18 @@ use base::Supervisor;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use keyspace::entry::EntryReader;
+use keyspace::entry::{EntriesInFlight, EntryReader};
 use raft::{Group, ProposeError};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::drafting::DraftedEntry;
-use super::linger::Linger;
+use super::pipeline::{IN_FLIGHT_MAX, SPACING_MAX, spacing};
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble};
 use crate::clock::shard_ms;
 use crate::receipts;
 use crate::request::Deliveries;
 use crate::request::Segment;
-
-/// Batches in flight at once: enough to hide a round trip of several times [`PIPELINE_AFTER`].
-const IN_FLIGHT_MAX: usize = 4;
-
-/// A batch in flight for longer than this waits for a distant network, not for the CPU or a disk,
-/// so another one may follow it. A local quorum takes about a millisecond. A slow disk takes some
-/// ten for a sync, and a second batch would only split what one sync can carry.
-const PIPELINE_AFTER: Duration = Duration::from_millis(20);
 
 /// Interval of the check whether a proposal may still get an answer.
 const PROPOSAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,6 +34,9 @@ const BEFORE_SCRIPTS_MAX: usize = 2;
 /// Interval of the check whether this node still leads, while segments are held back.
 const HELD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Interval of the check how far away the quorum is.
+const SPACING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A batch that has come back.
 struct Returned {
     number: u64,
@@ -55,7 +50,7 @@ enum Opening {
     /// An entry with this many segments.
     Entry(Bytes, usize),
     /// Segments with scripts, which have to run before there is an entry.
-    Scripts(Vec<Box<Segment>>),
+    Scripts(Vec<Box<Segment>>, EntriesInFlight),
 }
 
 impl Batcher {
@@ -70,32 +65,32 @@ impl Batcher {
             batcher: self.clone(),
             group,
             ready: None,
-            runs_alone: false,
+            spacing: SPACING_MAX,
+            spaced_at: Instant::now(),
             before_scripts: 0,
+            had_scripts: false,
         };
         let mut in_flight = FuturesUnordered::new();
-        let mut linger = Linger::new(Instant::now());
         let mut proposed_at = Instant::now();
         loop {
             let has_held = self.return_held(&proposer.group);
             let now = Instant::now();
-            let is_slow = now >= proposed_at + PIPELINE_AFTER;
-            // While a segment that must run alone is next, propose nothing, not even evictions, or
-            // it could starve.
-            let may_propose = in_flight.is_empty()
-                || (is_slow
-                    && in_flight.len() < IN_FLIGHT_MAX
-                    && !proposer.runs_alone
-                    && !self
-                        .queue
-                        .lock()
-                        .front()
-                        .is_some_and(|next| next.request.needs_current_data()));
-            let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger, now);
+            proposer.update_spacing(now);
+            if in_flight.is_empty() {
+                self.must_drain.store(false, Ordering::Relaxed);
+            }
+            // While a segment waits for the batches in flight, propose nothing, not even evictions, or it could starve.
+            let is_opening = self.opening.load(Ordering::Relaxed) > 0;
+            let has_room =
+                in_flight.len() < IN_FLIGHT_MAX && !self.must_drain.load(Ordering::Relaxed);
+            let next_at = proposed_at + proposer.spacing;
+            let may_propose = in_flight.is_empty() || (has_room && !is_opening && now >= next_at);
+            let is_distant = proposer.spacing < SPACING_MAX;
+            let lingers = in_flight.is_empty().then(|| proposer.lingers(now)).flatten();
             if may_propose
-                && !lingers
+                && lingers.is_none()
                 && proposer.is_ready().await
-                && let Some(proposal) = proposer.propose_next(in_flight.is_empty())
+                && let Some(proposal) = proposer.propose_next(in_flight.len())
             {
                 in_flight.push(proposal);
                 proposed_at = Instant::now();
@@ -104,21 +99,23 @@ impl Batcher {
             // The last attempt may have held some back.
             let has_held = has_held || self.queue.lock().has_held();
             let deadlines = [
-                lingers.then_some(linger.until),
-                (!is_slow && !in_flight.is_empty()).then_some(proposed_at + PIPELINE_AFTER),
+                lingers,
+                (!may_propose && now < next_at).then_some(next_at),
                 has_held.then(|| now + HELD_CHECK_INTERVAL),
             ];
             let next_check = deadlines.into_iter().flatten().min();
             tokio::select! {
                 biased;
-                Some(returned) = in_flight.next() => {
-                    let Returned { number, segments, result } = returned;
-                    proposer.runs_alone = false;
+                Some(Returned { number, segments, result }) = in_flight.next() => {
                     self.completed(number, result);
-                    let (waiting, now) = (self.queue.lock().len(), Instant::now());
-                    linger.completed(segments, waiting, now - proposed_at, now);
+                    // With several entries in flight, nobody waits for a whole round.
+                    if !is_distant {
+                        self.queue.lock().prepare_linger(segments, Instant::now());
+                    }
                 }
-                () = self.arrived.notified(), if may_propose => {}
+                // Timers are late by up to a millisecond, so an arrival may find that the spacing is over.
+                () = self.arrived.notified(), if may_propose || (is_distant && !is_opening) => {}
+                () = self.opened.notified(), if is_opening && (is_distant || now >= next_at) => {}
                 () = self.quorum.changed() => {}
                 () = tokio::time::sleep_until(next_check.unwrap_or(proposed_at)),
                     if next_check.is_some() => {}
@@ -132,12 +129,17 @@ impl Batcher {
         batch: u64,
         payload: Bytes,
         group: &Group,
+        opening: OpeningGuard,
     ) -> Result<(), ProposeError> {
         let fence = EntryReader::new(&payload).ok().and_then(|entry| entry.fence());
         let restores = self.restores.load(Ordering::SeqCst);
         let mut should_give_up = self.give_up_check(batch, group);
         let leader = group.clone();
-        let mut proposing = Box::pin(async move { leader.propose(payload).await });
+        let mut proposing = Box::pin(async move {
+            let submitted = leader.submit(payload).await;
+            drop(opening);
+            submitted?.await
+        });
         let Some(proposed) = wait(&mut proposing, &mut should_give_up).await else {
             self.abandoned.fetch_add(1, Ordering::Relaxed);
             let batcher = self.clone();
@@ -181,6 +183,23 @@ impl Batcher {
     }
 }
 
+/// Keeps other batches from beginning, until the place of this one in the log is settled or it needs none.
+struct OpeningGuard(Arc<Batcher>);
+
+impl OpeningGuard {
+    fn new(batcher: Arc<Batcher>) -> OpeningGuard {
+        batcher.opening.fetch_add(1, Ordering::Relaxed);
+        OpeningGuard(batcher)
+    }
+}
+
+impl Drop for OpeningGuard {
+    fn drop(&mut self) {
+        self.0.opening.fetch_sub(1, Ordering::Relaxed);
+        self.0.opened.notify_one();
+    }
+}
+
 /// Waits for a proposal's outcome until `should_give_up`; `None`: given up, though it may still be
 /// committed. This thread may have been stalled for longer than the limit, so the outcome is
 /// checked first.
@@ -204,10 +223,13 @@ struct Proposer {
     group: Group,
     /// The term in which an entry of this leader was applied, and its stall epoch (`quorum`) at that time.
     ready: Option<(u64, u64)>,
-    /// The batch in flight holds a watched EXEC or scripts: nothing may follow it yet.
-    runs_alone: bool,
+    /// The time between two entries in flight, and when it was determined.
+    spacing: Duration,
+    spaced_at: Instant,
     /// Entries that preceded the waiting scripts.
     before_scripts: usize,
+    /// Whether the last batch began with scripts.
+    had_scripts: bool,
 }
 
 impl Proposer {
@@ -230,32 +252,52 @@ impl Proposer {
         false
     }
 
+    /// Until when the next batch waits before it begins. One with scripts begins early, and lingers while they run.
+    fn lingers(&mut self, now: Instant) -> Option<Instant> {
+        let mut queue = self.batcher.queue.lock();
+        let until = queue.lingers(0, self.had_scripts, now)?;
+        let begins =
+            self.had_scripts && queue.has_scripts() && self.batcher.can_gather(&self.group);
+        (!begins).then_some(until)
+    }
+
+    fn update_spacing(&mut self, now: Instant) {
+        if now >= self.spaced_at + SPACING_CHECK_INTERVAL {
+            (self.spacing, self.spaced_at) = (spacing(self.group.quorum_round_trip()), now);
+        }
+    }
+
     /// Closes the open batch and proposes it; `None`: nothing can be proposed now.
-    fn propose_next(
-        &mut self,
-        nothing_in_flight: bool,
-    ) -> Option<impl Future<Output = Returned> + use<>> {
+    fn propose_next(&mut self, in_flight: usize) -> Option<impl Future<Output = Returned> + use<>> {
         let number = self.batcher.queue.lock().begin(self.batcher.slots.gate());
         let is_fenced =
             !self.batcher.slots.is_standalone() && self.group.level() >= receipts::LEVEL;
         let batch = Batch { number, fence: is_fenced.then(|| self.group.term()) };
-        let Some(content) = self.content(batch, nothing_in_flight) else {
+        let before = match in_flight {
+            0 => Some(EntriesInFlight::default()),
+            // A proposal that was given up may still get in between.
+            _ if self.batcher.has_abandoned() => None,
+            _ => self.batcher.pipeline.lock().entries(in_flight),
+        };
+        let Some(content) = self.content(batch, before) else {
             self.batcher.completed(number, Ok(()));
             return None;
         };
         let (group, batcher) = (self.group.clone(), self.batcher.clone());
+        let opening = OpeningGuard::new(batcher.clone());
         Some(async move {
-            let DraftedEntry { payload, segments, published } = match content {
+            let DraftedEntry { payload, segments } = match content {
                 Opening::Entry(payload, segments) => {
-                    DraftedEntry { payload: Some(payload), segments, published: Vec::new() }
+                    DraftedEntry { payload: Some(payload), segments }
                 }
-                Opening::Scripts(scripts) => batcher.draft(batch, scripts, &group).await,
+                Opening::Scripts(scripts, before) => {
+                    batcher.draft(batch, scripts, before, &group).await
+                }
             };
             let Some(payload) = payload else {
                 return Returned { number, segments, result: Ok(()) };
             };
-            let result = batcher.propose(number, payload, &group).await;
-            batcher.publish(&published, &result);
+            let result = batcher.propose(number, payload, &group, opening).await;
             Returned { number, segments, result }
         })
     }
@@ -265,19 +307,21 @@ impl Proposer {
     }
 
     /// Takes the segments that a batch begins with; `None`: there is nothing to propose.
-    fn content(&mut self, batch: Batch, nothing_in_flight: bool) -> Option<Opening> {
-        if nothing_in_flight && self.batcher.queue.lock().has_scripts() {
-            let scripts = self.batcher.take_segments(batch, Selection::Scripts);
+    fn content(&mut self, batch: Batch, before: Option<EntriesInFlight>) -> Option<Opening> {
+        if let Some(before) = &before
+            && self.batcher.queue.lock().has_scripts()
+        {
+            let scripts = self.batcher.take_segments(batch, Selection::Scripts, Some(before));
             if !scripts.is_empty() {
-                self.runs_alone = true;
-                return Some(self.precede_scripts(batch, scripts));
+                self.had_scripts = true;
+                return Some(self.precede_scripts(batch, scripts, before));
             }
         }
-        let selection = if nothing_in_flight { Selection::Plain } else { Selection::Pipelined };
-        let segments = self.batcher.take_segments(batch, selection);
-        self.runs_alone |= segments.iter().any(|segment| segment.request.needs_current_data());
+        self.batcher.queue.lock().stop_lingering(Instant::now());
+        let segments = self.batcher.take_segments(batch, Selection::Plain, before.as_ref());
         let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
         let count = segments.len();
+        self.had_scripts &= count == 0;
         let payload =
             self.batcher.close(batch, Contents::of_plain(segments), self.now_ms(), preamble)?;
         Some(Opening::Entry(payload, count))
@@ -286,7 +330,12 @@ impl Proposer {
     /// Encodes the entry that has to precede scripts, if there is one; the scripts wait meanwhile. Evictions,
     /// served waiters and setting the time back change the data that scripts see. In the same entry they would
     /// invalidate the scripts' effects, each time anew.
-    fn precede_scripts(&mut self, batch: Batch, scripts: Vec<Box<Segment>>) -> Opening {
+    fn precede_scripts(
+        &mut self,
+        batch: Batch,
+        scripts: Vec<Box<Segment>>,
+        in_flight: &EntriesInFlight,
+    ) -> Opening {
         let may_wait = self.before_scripts < BEFORE_SCRIPTS_MAX && self.group.leads();
         let close = || {
             // The entry of the scripts evicts nothing for the plain writes in it.
@@ -297,9 +346,10 @@ impl Proposer {
         };
         let Some(before) = may_wait.then(close).flatten() else {
             self.before_scripts = 0;
-            return Opening::Scripts(scripts);
+            return Opening::Scripts(scripts, in_flight.clone());
         };
         self.before_scripts += 1;
+        self.batcher.queue.lock().stop_lingering(Instant::now());
         self.batcher.queue.lock().put_back(scripts);
         Opening::Entry(before, 0)
     }

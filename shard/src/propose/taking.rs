@@ -5,28 +5,33 @@
 
 use std::time::Duration;
 
+use keyspace::entry::EntriesInFlight;
 use raft::uptime;
 
 use super::{Batch, Batcher};
 use crate::request::Deliveries;
-use crate::request::{Outcome, Segment};
+use crate::request::{Outcome, Request, Segment};
 
 /// Which segments to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    /// Those with scripts, among the first that fit into a batch. Nothing is in flight.
+    /// Those with scripts, among the first that fit into a batch.
     Scripts,
-    /// Those without scripts that fit, to follow the effects of scripts.
-    AfterScripts,
-    /// Those without scripts that fit, but at least one. Nothing is in flight.
+    /// Those without scripts that fit, to follow the effects of scripts: at most so many.
+    AfterScripts(usize),
+    /// Those without scripts that fit, but at least one.
     Plain,
-    /// The same while other batches are in flight: only up to the first that has to run alone.
-    Pipelined,
 }
 
 impl Batcher {
-    /// Takes waiting segments for a batch. Answers those that must not run any more.
-    pub(super) fn take_segments(&self, batch: Batch, selection: Selection) -> Vec<Box<Segment>> {
+    /// Takes waiting segments for a batch. Answers those that must not run any more. `before` are the entries
+    /// in flight; `None`: there are some, but they are not known.
+    pub(super) fn take_segments(
+        &self,
+        batch: Batch,
+        selection: Selection,
+        before: Option<&EntriesInFlight>,
+    ) -> Vec<Box<Segment>> {
         let (mut taken, mut passed) = (Vec::new(), Vec::new());
         let (mut bytes, mut commands) = (0, 0);
         let bytes_max = self.settings.batch_bytes_max();
@@ -35,12 +40,16 @@ impl Batcher {
         let now = uptime();
         let mut queue = self.queue.lock();
         while let Some(next) = queue.front() {
-            if selection == Selection::Pipelined && next.request.needs_current_data() {
+            if selection == Selection::AfterScripts(taken.len()) {
+                break;
+            }
+            if has_to_wait(&next.request, before) {
+                self.drain();
                 break;
             }
             let is_wanted = next.request.scripts().is_some() == (selection == Selection::Scripts);
             if is_wanted || selection == Selection::Scripts {
-                let is_first = commands == 0 && selection != Selection::AfterScripts;
+                let is_first = commands == 0 && !matches!(selection, Selection::AfterScripts(_));
                 bytes += next.request.writes.bytes();
                 commands += next.request.writes.records();
                 if (bytes > bytes_max || commands > commands_max) && !is_first {
@@ -65,8 +74,6 @@ impl Batcher {
                 (bytes, commands) = (bytes - own_bytes, commands - own_commands);
             }
         }
-        let may_run_alone = selection != Selection::Pipelined;
-        assert!(may_run_alone || !taken.iter().any(|segment| segment.request.needs_current_data()));
         queue.put_back(passed);
         drop(queue);
         deliveries.flush();
@@ -94,5 +101,17 @@ impl Batcher {
             segment.abort();
         }
         is_broken
+    }
+}
+
+/// Whether a request has to wait until the entries in flight have come back. A script finds out more when it runs.
+fn has_to_wait(request: &Request, before: Option<&EntriesInFlight>) -> bool {
+    match before {
+        None => request.needs_current_data(),
+        Some(before) => {
+            !before.0.is_empty()
+                && request.watch().is_some()
+                && before.may_change_watched(&request.writes)
+        }
     }
 }

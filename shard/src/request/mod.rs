@@ -280,7 +280,7 @@ impl Request {
         }
     }
 
-    /// Whether it depends on the data as they are when it is proposed, so that no other batch may be in flight.
+    /// Whether it depends on the data as they are when it is proposed, and so on the batches in flight.
     pub(crate) fn needs_current_data(&self) -> bool {
         match self.kind {
             Kind::Scripts(_) | Kind::Watched(..) => true,

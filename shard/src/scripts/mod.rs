@@ -1,6 +1,6 @@
 //! Runs segments with scripts before their entry exists (decision 0011).
 //!
-//! The batcher passes them on when nothing is in flight (`propose::drafting`), so that scripts see
+//! The batcher passes them on with the entries in flight (`propose::drafting`), so that scripts see
 //! the data to which their entry will be applied. They run on a thread of their own, so a long
 //! script does not delay reads.
 //!
@@ -12,7 +12,7 @@ mod run;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use keyspace::entry::Effects;
+use keyspace::entry::{Effects, EntriesInFlight};
 use keyspace::script::{Engine, Published, STACK_BYTES};
 use keyspace::{Clock, Keyspace};
 use metrics::Metrics;
@@ -26,12 +26,16 @@ use crate::request::Segment;
 pub(crate) struct Job {
     /// The segments.
     pub segments: Vec<Box<Segment>>,
+    /// Further ones. The job ends when the sender is dropped.
+    pub more: mpsc::Receiver<Vec<Box<Segment>>>,
     /// The time and the random seed that the scripts see.
     pub clock: Clock,
     /// The term in which this node leads.
     pub term: u64,
     /// The number of their batch, by which the gate decides about the slots that scripts access.
     pub batch: u64,
+    /// The entries that precede theirs, and may not be applied yet.
+    pub before: EntriesInFlight,
 }
 
 /// The results of a job.
@@ -40,8 +44,8 @@ pub(crate) struct Drafted {
     pub segments: Vec<Box<Segment>>,
     /// Segments whose script was killed. They changed nothing, and have their replies.
     pub killed: Vec<Box<Segment>>,
-    /// Segments that did not run, since the earlier ones changed too much. They are deferred to the
-    /// next entry.
+    /// Segments that did not run, since the earlier ones changed too much, or they have to wait for the
+    /// entries in flight. They are deferred to a later entry.
     pub deferred: Vec<Box<Segment>>,
     /// The writes of the scripts.
     pub effects: Effects,
@@ -109,6 +113,15 @@ impl Scripts {
             std::thread::yield_now();
         }
         drafted
+    }
+
+    /// Whether [`Scripts::run`] returns while the job runs.
+    pub(crate) fn runs_concurrently(&self) -> bool {
+        #[cfg(feature = "sim")]
+        if self.in_lockstep.load(Ordering::Relaxed) {
+            return false;
+        }
+        true
     }
 
     /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.

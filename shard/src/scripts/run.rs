@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use std::sync::Arc;
 
-use keyspace::Call;
 use keyspace::entry::{Record, RecordReader};
 use keyspace::script::Engine;
+use keyspace::{Call, PREFETCH_KEYS_MAX};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 use resp::Reply;
@@ -25,7 +25,7 @@ const KILLED: Reply<'static> = Reply::error(
 /// add several times as much, and an entry with all of them could be refused as too large.
 const EFFECTS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A script on the draft was killed, so the draft cannot be used.
+/// A script on the draft was killed or has to wait, so the draft cannot be used.
 struct DraftKilled;
 
 /// Runs a job. If a script is killed, its segment has no effects, and the others run again on a new
@@ -37,36 +37,51 @@ pub(super) fn run(
     started: &AtomicU64,
     metrics: &Arc<Metrics>,
 ) -> Drafted {
-    let Job { segments, clock, term, .. } = job;
+    let Job { segments, more, clock, term, before, .. } = job;
     let mut meter = Meter::new(metrics.clone());
-    let (mut remaining, mut killed) = (segments, Vec::new());
-    let deferred = loop {
-        engine.begin(clock);
-        let mut ran = 0;
-        let killed_at = remaining.iter_mut().position(|segment| {
-            if engine.effects_bytes() > EFFECTS_BYTES_MAX {
-                return false;
-            }
+    let (mut segments, mut killed, mut ran) = (segments, Vec::new(), 0);
+    engine.begin_after(clock, &before);
+    loop {
+        if ran == segments.len() {
+            let Ok(next) = more.recv() else { break };
+            segments.extend(next);
+            continue;
+        }
+        if ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
+            engine.prefetch(segments[ran..].iter().map(|segment| &segment.request.writes));
+        }
+        let Segment { request, response, .. } = &mut *segments[ran];
+        if engine.effects_bytes() > EFFECTS_BYTES_MAX || engine.would_wait(&request.writes) {
+            break;
+        }
+        started.fetch_add(1, Ordering::Relaxed);
+        response.clear_replies();
+        let RunAs(user) = request.scripts().expect("only requests with scripts get a draft");
+        host.set_user(user.clone());
+        let mut draft = Draft { engine, writes: request.writes.reader(), term };
+        let result = interpreter::run(&mut draft, None, (request, response), &mut meter);
+        meter.pause();
+        if result.is_ok() {
             ran += 1;
-            started.fetch_add(1, Ordering::Relaxed);
-            let Segment { request, response, .. } = &mut **segment;
-            response.clear_replies();
-            let RunAs(user) = request.scripts().expect("only requests with scripts get a draft");
-            host.set_user(user.clone());
-            let mut draft = Draft { engine, writes: request.writes.reader(), term };
-            let result = interpreter::run(&mut draft, None, (request, response), &mut meter);
-            meter.pause();
-            result.is_err()
-        });
-        let Some(index) = killed_at else { break remaining.split_off(ran) };
-        let mut segment = remaining.remove(index);
-        // The script may have finished before it was killed, or be part of a transaction: replace
-        // all replies.
-        segment.refuse(Outcome::Done, &KILLED, &metrics.errors);
-        killed.push(segment);
-    };
+        } else if engine.must_wait() {
+            // A script met a key that it had not declared. The draft has a part of its writes.
+            engine.begin(clock);
+            ran = 0;
+            break;
+        } else {
+            let mut segment = segments.remove(std::mem::take(&mut ran));
+            // The script may have finished before it was killed, or be part of a transaction: replace
+            // all replies.
+            segment.refuse(Outcome::Done, &KILLED, &metrics.errors);
+            killed.push(segment);
+            engine.begin_after(clock, &before);
+        }
+    }
+    let mut deferred = segments.split_off(ran);
+    deferred.extend(more.into_iter().flatten());
+    deferred.iter_mut().for_each(|segment| segment.response.clear_replies());
     let (effects, published) = engine.finish();
-    Drafted { segments: remaining, killed, deferred, effects, published }
+    Drafted { segments, killed, deferred, effects, published }
 }
 
 /// The draft, while one request runs on it.
@@ -158,7 +173,8 @@ mod tests {
         let mut engine = Engine::new(keyspace.clone(), Arc::new(Killer(keyspace)));
         let segments = segments.into_iter().map(Box::new).collect();
         let clock = Clock { now_ms: 1_800_000_000_000, seed: 5 };
-        let job = Job { segments, clock, term: 1, batch: 0 };
+        let more = std::sync::mpsc::channel().1;
+        let job = Job { segments, more, clock, term: 1, batch: 0, before: Default::default() };
         run(&mut engine, job, &host, &AtomicU64::default(), &Arc::default())
     }
 

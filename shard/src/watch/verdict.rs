@@ -6,7 +6,7 @@
 //! | when | it aborts if |
 //! |---|---|
 //! | before each attempt to reach the leader | the watch is not where the leader is now, and cannot be renewed |
-//! | before it enters a batch, while nothing else is in flight | an applied entry changed a key |
+//! | before it enters a batch, while no entry in flight may change a key | an applied entry changed a key |
 //! | in its entry, or on a draft | the term is another, an earlier record changed a key, or a key has expired |
 
 use std::sync::Arc;

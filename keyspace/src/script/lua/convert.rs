@@ -1,9 +1,7 @@
-//! Converts replies to Lua values, and the results of scripts to replies; for both protocols as in
-//! Redis.
+//! Converts the results of scripts to replies; for both protocols as in Redis. `calls` has the other direction.
 
 use std::borrow::Cow;
 
-use bytes::BytesMut;
 use mlua::{Lua, Result, Table, Value};
 use resp::{Protocol, Reply};
 
@@ -13,122 +11,19 @@ use super::Room;
 /// its stack is the limit, at some 2,000.
 const DEPTH_MAX: usize = 1000;
 
-/// A reply as a Lua value. Errors are tables with the text in `err`, statuses with it in `ok`.
-pub(super) fn to_lua(lua: &Lua, reply: &Reply<'_>, protocol: Protocol) -> Result<Value> {
-    let resp3 = protocol == Protocol::Resp3;
-    Ok(match reply.of_protocol(protocol) {
-        Reply::Status(text) => Value::Table(tagged(lua, "ok", lua.create_string(&**text)?)?),
-        Reply::Error(text) => error(lua, text)?,
-        Reply::Integer(number) => Value::Number(*number as f64),
-        Reply::Bulk(bytes) => Value::String(lua.create_string(bytes)?),
-        Reply::BulkInteger(number) => {
-            Value::String(lua.create_string(itoa::Buffer::new().format(*number))?)
-        }
-        Reply::Null | Reply::NullArray if resp3 => Value::Nil,
-        Reply::Null | Reply::NullArray => Value::Boolean(false),
-        Reply::Array(items) | Reply::Push(items) => array(lua, items, protocol)?,
-        Reply::Set(items) if resp3 => {
-            let set = lua.create_table()?;
-            for item in items {
-                set.raw_set(to_lua(lua, item, protocol)?, true)?;
-            }
-            Value::Table(tagged(lua, "set", set)?)
-        }
-        Reply::Set(items) => array(lua, items, protocol)?,
-        Reply::Map(pairs) | Reply::PairedMap(pairs) | Reply::ValueMap(pairs) if resp3 => {
-            let map = lua.create_table()?;
-            for (key, value) in pairs {
-                map.raw_set(to_lua(lua, key, protocol)?, to_lua(lua, value, protocol)?)?;
-            }
-            Value::Table(tagged(lua, "map", map)?)
-        }
-        Reply::FlatPairs(pairs) if resp3 => pairs_as_arrays(lua, pairs, protocol)?,
-        Reply::PairedMap(pairs) => pairs_as_arrays(lua, pairs, protocol)?,
-        Reply::ValueMap(pairs) => {
-            let values = lua.create_table_with_capacity(pairs.len(), 0)?;
-            for (index, (_, value)) in pairs.iter().enumerate() {
-                values.raw_seti(index + 1, to_lua(lua, value, protocol)?)?;
-            }
-            Value::Table(values)
-        }
-        Reply::Map(pairs) | Reply::FlatPairs(pairs) => {
-            let flat = lua.create_table_with_capacity(pairs.len() * 2, 0)?;
-            for (index, (key, value)) in pairs.iter().enumerate() {
-                flat.raw_seti(2 * index + 1, to_lua(lua, key, protocol)?)?;
-                flat.raw_seti(2 * index + 2, to_lua(lua, value, protocol)?)?;
-            }
-            Value::Table(flat)
-        }
-        Reply::Double(number) if resp3 => Value::Table(tagged(lua, "double", *number)?),
-        Reply::LongDouble(digits) if resp3 => {
-            let number: f64 = digits.parse().expect("the digits of a number");
-            Value::Table(tagged(lua, "double", number)?)
-        }
-        Reply::Boolean(value) if resp3 => Value::Boolean(*value),
-        Reply::Boolean(value) => Value::Number(f64::from(u8::from(*value))),
-        Reply::BigNumber(digits) if resp3 => {
-            Value::Table(tagged(lua, "big_number", lua.create_string(&**digits)?)?)
-        }
-        Reply::Verbatim(format, text) if resp3 => {
-            let inner = tagged(lua, "string", lua.create_string(&**text)?)?;
-            inner.raw_set("format", *format)?;
-            Value::Table(tagged(lua, "verbatim_string", inner)?)
-        }
-        reply @ (Reply::Double(_)
-        | Reply::LongDouble(_)
-        | Reply::BigNumber(_)
-        | Reply::Verbatim(..)) => Value::String(lua.create_string(bulk_text(reply))?),
-        // One inside of another.
-        reply @ Reply::ByProtocol(_) => to_lua(lua, reply, protocol)?,
-    })
-}
-
 /// An error as `redis.pcall` returns it and `redis.call` raises it: the code first.
 pub(super) fn error(lua: &Lua, text: &str) -> Result<Value> {
-    let text = match text.split_once(' ') {
+    let table = lua.create_table_with_capacity(0, 1)?;
+    table.raw_set("err", error_text(text))?;
+    Ok(Value::Table(table))
+}
+
+/// The text of such an error.
+pub(super) fn error_text(text: &str) -> String {
+    match text.split_once(' ') {
         Some((code, rest)) => format!("{code} {}", rest.trim_matches(['\r', '\n'])),
         None => format!("ERR {}", text.trim_matches(['\r', '\n'])),
-    };
-    Ok(Value::Table(tagged(lua, "err", text)?))
-}
-
-fn tagged(lua: &Lua, tag: &str, value: impl mlua::IntoLua) -> Result<Table> {
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set(tag, value)?;
-    Ok(table)
-}
-
-fn array(lua: &Lua, items: &[Reply<'_>], protocol: Protocol) -> Result<Value> {
-    let table = lua.create_table_with_capacity(items.len(), 0)?;
-    for (index, item) in items.iter().enumerate() {
-        table.raw_seti(index + 1, to_lua(lua, item, protocol)?)?;
     }
-    Ok(Value::Table(table))
-}
-
-fn pairs_as_arrays(
-    lua: &Lua,
-    pairs: &[(Reply<'_>, Reply<'_>)],
-    protocol: Protocol,
-) -> Result<Value> {
-    let table = lua.create_table_with_capacity(pairs.len(), 0)?;
-    for (index, (first, second)) in pairs.iter().enumerate() {
-        let pair = lua.create_table_with_capacity(2, 0)?;
-        pair.raw_seti(1, to_lua(lua, first, protocol)?)?;
-        pair.raw_seti(2, to_lua(lua, second, protocol)?)?;
-        table.raw_seti(index + 1, pair)?;
-    }
-    Ok(Value::Table(table))
-}
-
-/// The text of a reply that RESP2 sends as a bulk string.
-fn bulk_text(reply: &Reply<'_>) -> BytesMut {
-    let mut bytes = BytesMut::new();
-    reply.encode(Protocol::Resp2, &mut bytes);
-    let start = bytes.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    let _ = bytes.split_to(start);
-    bytes.truncate(bytes.len().saturating_sub(2));
-    bytes
 }
 
 /// Converts a script's result; `protocol` is the one that the script chose.

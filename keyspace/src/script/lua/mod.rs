@@ -8,6 +8,7 @@
 //! Leaves out what the commands do that a script calls: that is up to the draft (`script::draft`).
 
 mod bit;
+mod calls;
 mod convert;
 mod json;
 mod json_reader;
@@ -23,6 +24,7 @@ use std::rc::Rc;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 use resp::{Protocol, Reply};
 
+use self::calls::{Environment, ScriptCall};
 pub(crate) use self::native::STACK_BYTES;
 pub(crate) use self::redis::{BAD_NAME, is_name};
 use super::context::EngineContext;
@@ -157,18 +159,11 @@ fn message_of(text: &mlua::LuaString) -> String {
 /// See the module's documentation.
 pub(crate) struct Interpreter {
     lua: Lua,
-    /// The globals that scripts see: a read-only proxy.
-    globals: Table,
-    /// The table behind that proxy, where KEYS and ARGV are set.
-    global_values: Table,
+    environment: Environment,
     /// Switches between the globals of scripts and those of a library that is being loaded.
     set_loading: Function,
-    scrub: Function,
-    /// Scripts by digest, or functions by name. In one Lua table, since references are limited.
-    compiled: Table,
     compiled_count: Cell<usize>,
     call: Function,
-    handler: Function,
     json: json::Shared,
     context: Rc<RefCell<EngineContext>>,
     /// Memory in use after the last full collection.
@@ -223,23 +218,26 @@ impl Interpreter {
         )?;
         native.raw_set("refuse_missing", function(&lua, refuse_missing)?)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude");
-        let (globals, global_values, set_loading, scrub) = prelude.call(native)?;
+        let (globals, global_values, set_loading, seals) = prelude.call(native)?;
         let handler = lua.create_function(add_position)?;
         let interpreter = Interpreter {
-            globals,
-            global_values,
+            environment: Environment {
+                handler,
+                compiled: lua.create_table()?,
+                globals,
+                global_values,
+                seals,
+            },
             set_loading,
-            scrub,
-            compiled: lua.create_table()?,
             compiled_count: Cell::new(0),
             call: native::handled_call(&lua)?,
-            handler,
             json,
             context: context.clone(),
             collected_bytes: Cell::new(0),
             lua,
         };
-        interpreter.lua.set_globals(interpreter.globals.clone())?;
+        interpreter.lua.set_globals(interpreter.environment.globals.clone())?;
+        interpreter.set_kill_hook(None)?;
         interpreter.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         Ok(interpreter)
     }
@@ -251,7 +249,7 @@ impl Interpreter {
 
     /// Whether a script or function of that name was compiled.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.compiled.raw_get::<Value>(name).is_ok_and(|found| !found.is_nil())
+        self.environment.compiled.raw_get::<Value>(name).is_ok_and(|found| !found.is_nil())
     }
 
     /// How many scripts or functions were compiled.
@@ -267,7 +265,7 @@ impl Interpreter {
 
     fn chunk(&self, text: &[u8], name: &str) -> Result<Function, String> {
         let chunk = self.lua.load(text).set_name(name).set_mode(mlua::chunk::ChunkMode::Text);
-        let chunk = chunk.set_environment(self.globals.clone());
+        let chunk = chunk.set_environment(self.environment.globals.clone());
         chunk.into_function().map_err(|error| message(&error))
     }
 
@@ -281,6 +279,7 @@ impl Interpreter {
             self.call.call::<(bool, Value)>((Value::Nil, chunk))
         };
         let ran = run();
+        self.reset();
         self.clean_up();
         let failed = match ran {
             Ok((false, _)) => return Ok(()),
@@ -293,7 +292,7 @@ impl Interpreter {
     /// Keeps a compiled script, or a function that a library registered.
     pub(crate) fn keep(&self, name: &str, function: Function) -> mlua::Result<()> {
         self.compiled_count.update(|count| count + 1);
-        self.compiled.raw_set(name, function)
+        self.environment.compiled.raw_set(name, function)
     }
 
     /// Runs a compiled script: with KEYS and ARGV as globals, or as a function's arguments.
@@ -305,21 +304,8 @@ impl Interpreter {
         as_globals: bool,
     ) -> Result<Reply<'static>, ScriptFailure> {
         let run = || -> mlua::Result<Result<Reply<'static>, ScriptFailure>> {
-            let function: Function = self.compiled.raw_get(name)?;
-            let keys =
-                self.lua.create_sequence_from(keys.iter().map(|key| mlua::BString::from(*key)))?;
-            let args =
-                self.lua.create_sequence_from(args.iter().map(|arg| mlua::BString::from(*arg)))?;
-            self.set_kill_hook(None)?;
-            let (failed, value): (bool, Value) = if as_globals {
-                // The script may have set another environment (`setfenv`) when it ran before.
-                function.set_environment(self.globals.clone())?;
-                self.global_values.raw_set("KEYS", keys)?;
-                self.global_values.raw_set("ARGV", args)?;
-                self.call.call((&self.handler, function))?
-            } else {
-                self.call.call((&self.handler, function, keys, args))?
-            };
+            let call = ScriptCall { name, keys, args, as_globals };
+            let (failed, value) = calls::run(&self.lua, &self.environment, &call)?;
             if failed {
                 return Ok(Err(failure_of(&value)));
             }
@@ -327,6 +313,9 @@ impl Interpreter {
             convert::to_reply(&value, protocol).map(Ok)
         };
         let ran = run();
+        if self.context.borrow().is_killed() {
+            self.reset();
+        }
         self.clean_up();
         ran.unwrap_or_else(|error| {
             Err(ScriptFailure { text: format!("ERR {}", message(&error)), position: None })
@@ -336,13 +325,12 @@ impl Interpreter {
     /// Checks at intervals whether the script was killed or has used up its instructions.
     fn set_kill_hook(&self, instructions_max: Option<u64>) -> mlua::Result<()> {
         let context = self.context.clone();
-        let killed = context.borrow().killed();
         let checks = Cell::new(0_u64);
         let every = HookTriggers::new().every_nth_instruction(KILL_CHECK_INSTRUCTIONS);
         self.lua.set_global_hook(every, move |lua, _| {
             checks.set(checks.get() + 1);
             let why = match instructions_max {
-                _ if killed.is_set() => "Script killed by user with SCRIPT KILL...",
+                _ if context.borrow().is_killed() => "Script killed by user with SCRIPT KILL...",
                 Some(max) if checks.get() * u64::from(KILL_CHECK_INSTRUCTIONS) > max => {
                     "FUNCTION LOAD timeout"
                 }
@@ -352,21 +340,28 @@ impl Interpreter {
         })
     }
 
-    /// Restores the state from before the script ran.
-    fn clean_up(&self) {
-        self.lua.remove_global_hook();
-        self.lua.remove_hook();
-        self.json.replace(json::Settings::default());
-        let cleaned = self.lua.set_memory_limit(0).and_then(|_| {
+    /// Restores the state from before a library was loaded or a script was killed.
+    fn reset(&self) {
+        self.without_limit(|| {
+            self.set_kill_hook(None)?;
             self.set_loading.call::<()>(false)?;
-            self.scrub.call::<()>(())?;
-            if self.memory_bytes() > self.collected_bytes.get() + GARBAGE_BYTES_MAX {
-                self.lua.gc_collect()?;
-                self.collected_bytes.set(self.memory_bytes());
-            }
-            self.lua.set_memory_limit(MEMORY_BYTES_MAX)
+            calls::scrub(&self.lua, &self.environment)
         });
-        cleaned.expect("with memory for it, nothing here can fail");
+    }
+
+    /// Called after each run.
+    fn clean_up(&self) {
+        self.json.replace(json::Settings::default());
+        if self.memory_bytes() > self.collected_bytes.get() + GARBAGE_BYTES_MAX {
+            self.without_limit(|| self.lua.gc_collect());
+            self.collected_bytes.set(self.memory_bytes());
+        }
+    }
+
+    fn without_limit(&self, work: impl FnOnce() -> mlua::Result<()>) {
+        let done = self.lua.set_memory_limit(0).and_then(|_| work());
+        let done = done.and_then(|()| self.lua.set_memory_limit(MEMORY_BYTES_MAX));
+        done.expect("with memory for it, nothing here can fail");
     }
 
     /// Whether compiled code and the libraries' data leave scripts little memory.

@@ -47,8 +47,8 @@ pub(crate) struct Arguments {
     pub(crate) is_too_long: bool,
 }
 
-/// A larger buffer of arguments is freed after its call. Chosen by eye.
-const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A larger buffer of arguments or of a reply is freed after its call. Chosen by eye.
+pub(super) const KEPT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 thread_local! {
     static ARGUMENTS: RefCell<Arguments> = RefCell::default();
@@ -148,6 +148,15 @@ fn with_upvalue(lua: &Lua, value: Function, function: CFunction) -> Result<Funct
 }
 
 unsafe extern "C-unwind" fn take_arguments(state: *mut ffi::lua_State) -> c_int {
+    // SAFETY: see the module's documentation.
+    unsafe {
+        read_arguments(state);
+        call_or_raise(state)
+    }
+}
+
+/// Moves the values on the stack into [`Arguments`].
+pub(super) unsafe fn read_arguments(state: *mut ffi::lua_State) {
     // SAFETY: none of these functions raises an error or allocates: numbers and strings are only
     // read.
     unsafe {
@@ -173,7 +182,6 @@ unsafe extern "C-unwind" fn take_arguments(state: *mut ffi::lua_State) -> c_int 
             }
         });
         ffi::lua_settop(state, 0);
-        call_or_raise(state)
     }
 }
 

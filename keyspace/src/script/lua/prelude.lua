@@ -2,8 +2,8 @@
 -- state, with that state's own globals, to which no script ever gets a reference.
 --
 -- Scripts see a table through a seal, a read-only proxy: an empty table that looks everything up in
--- the real one and refuses assignments. Should a key get into a seal all the same, `scrub` removes
--- it after each run, so that no script leaves anything behind for the next.
+-- the real one and refuses assignments. Should a key get into a seal all the same, it is removed
+-- after each run (`calls.rs`), so that no script leaves anything behind for the next.
 
 local native = ...
 
@@ -101,14 +101,4 @@ for _, own_function in pairs({ load, collect }) do
   setfenv(own_function, globals)
 end
 
-local function scrub()
-  for sealed in pairs(seals) do
-    local key = next(sealed)
-    while key ~= nil do
-      rawset(sealed, key, nil)
-      key = next(sealed)
-    end
-  end
-end
-
-return globals, global_values, set_loading, scrub
+return globals, global_values, set_loading, seals

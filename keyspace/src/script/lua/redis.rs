@@ -4,8 +4,9 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use bytes::BytesMut;
 use mlua::{Lua, MultiValue, Result, Table, Value};
-use resp::{Protocol, Reply};
+use resp::{ArgVec, Protocol, Reply};
 
 use super::convert::{self, number_of};
 use super::native::{self, Arguments};
@@ -33,9 +34,7 @@ const FUNCTIONS_MAX: usize = 7_000;
 pub(super) fn add(lua: &Lua, context: &Shared, native: &Table) -> Result<()> {
     let redis = lua.create_table()?;
     for (name, raises) in [("call", true), ("pcall", false)] {
-        let context = context.clone();
-        let call = function_with_outcome(lua, move |lua, _| call(lua, &context, raises))?;
-        redis.raw_set(name, native::taking_arguments(lua, call)?)?;
+        redis.raw_set(name, super::calls::command_caller(lua, context, raises)?)?;
     }
     let with_context = |run: fn(&Lua, &mut EngineContext, MultiValue) -> NativeResult| {
         let context = context.clone();
@@ -94,34 +93,35 @@ fn raised(lua: &Lua, text: &str) -> NativeError {
     convert::error(lua, text).map_or_else(NativeError::Lua, NativeError::Value)
 }
 
-fn call(lua: &Lua, context: &Shared, raises: bool) -> NativeResult {
+/// Runs the command in [`Arguments`]. Returns whether `out` has its encoded reply; if not, it has the text of an error.
+pub(super) fn call(context: &mut EngineContext, out: &mut BytesMut) -> bool {
     let arguments = Arguments::take();
-    let answer = {
-        let args: Vec<&[u8]> = arguments.iter().collect();
-        let mut context = context.borrow_mut();
-        let protocol = context.protocol();
-        let mut answer = Err(NO_ARGUMENTS.into());
-        if arguments.is_too_long {
-            answer = Err("ERR Lua redis lib command arguments are too long".into());
-        } else if arguments.has_invalid {
-            answer = Err("ERR Lua redis lib command arguments must be strings or integers".into());
-        } else if !args.is_empty() {
-            answer = run(&mut context, &args, &mut |reply| match reply {
-                Reply::Error(text) => Err(text.to_string()),
-                reply => Ok(convert::to_lua(lua, &reply, protocol)),
-            });
-        }
-        answer
+    let args: ArgVec<'_> = arguments.iter().collect();
+    let protocol = context.protocol();
+    let answer = if arguments.is_too_long {
+        Err("ERR Lua redis lib command arguments are too long".into())
+    } else if arguments.has_invalid {
+        Err("ERR Lua redis lib command arguments must be strings or integers".into())
+    } else if args.is_empty() {
+        Err(NO_ARGUMENTS.into())
+    } else {
+        run(context, &args, &mut |reply| match reply {
+            Reply::Error(text) => Err(text.into_owned()),
+            reply => {
+                reply.encode(protocol, out);
+                Ok(())
+            }
+        })
     };
+    drop(args);
     arguments.put_back();
-    match answer {
-        Ok(value) => one(value?),
-        Err(text) if raises => Err(raised(lua, &text)),
-        Err(text) => one(convert::error(lua, &text)?),
+    if context.draft.must_wait() {
+        context.killed().set();
     }
+    answer.map_err(|text| out.extend_from_slice(convert::error_text(&text).as_bytes())).is_ok()
 }
 
-type Answer = std::result::Result<Result<Value>, String>;
+type Answer = std::result::Result<(), String>;
 
 const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
 const TOO_MUCH: &str = "ERR the script writes too much for one log entry. Split it up.";

@@ -6,26 +6,36 @@
 //! written, or that a command names together with such a key, is first copied to the overlay, and
 //! from then on the draft's commands use the copy.
 //!
+//! A draft can begin while entries are in flight. It then repeats their writes first (`in_flight`).
+//!
 //! Invariant: applied as one write, at the draft's time, directly after the entry on which the
 //! draft is based, the effects leave the same data in the keyspace as in the draft, random choices
 //! included.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod in_flight;
+mod without_keys;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use resp::Reply;
+use smallvec::SmallVec;
 
 use crate::access::{KeyRef, View};
-use crate::command::{Args, Coverage, DatabaseCommand, Flags, lookup};
-use crate::entry::Effects;
+use crate::command::{Flags, lookup};
+use crate::entry::{Effects, EntriesInFlight};
 use crate::generic::{has_key_patterns, pattern_keys};
 use crate::keyspace::{Call, Clock, Keyspace, Observer};
 use crate::locks::{self, Locks};
-use crate::number::parse_i64;
 use crate::once::KEPT_REPLIES;
 use crate::packed::Packed;
+use crate::pages::SharedBytes;
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
+
+/// Ends a script that has to wait. No client sees it.
+const MUST_WAIT: Reply<'static> = Reply::error("ERR the script waits for earlier writes");
 
 /// See the module's documentation.
 pub(crate) struct Draft {
@@ -36,7 +46,7 @@ pub(crate) struct Draft {
     /// flushed.
     base_databases: Vec<Option<u8>>,
     /// For each database of the base, the keys for which the overlay counts.
-    copied_keys: Vec<BTreeSet<Vec<u8>>>,
+    copied_keys: Vec<BTreeMap<SharedBytes, Origin>>,
     /// Databases were flushed or swapped, so `copied_keys` does not say where the overlay has keys.
     databases_changed: bool,
     /// The replies that ONCE kept on this draft, by their names.
@@ -46,15 +56,32 @@ pub(crate) struct Draft {
     now_ms: u64,
     effects: Effects,
     changed: ChangedKeys,
+    /// Whether the draft began with entries in flight.
+    is_ahead: bool,
+    /// A command needed data that are known only when those entries are applied. The draft is useless then.
+    must_wait: bool,
+}
+
+/// Where a key of the overlay comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    /// From the base, which has it like this.
+    Base,
+    /// From entries in flight.
+    InFlight,
+    /// Entries in flight change it in a way that only apply knows.
+    Unknown,
 }
 
 /// The keys that the draft's commands changed.
 #[derive(Default)]
-pub(crate) struct ChangedKeys(BTreeSet<(u8, Vec<u8>)>);
+struct ChangedKeys(Vec<(u8, SharedBytes)>);
 
 impl Observer for ChangedKeys {
     fn touched(&mut self, db: u8, _: u16, key: &[u8]) {
-        self.0.insert((db, key.to_vec()));
+        if self.0.last().is_none_or(|(last_db, last)| (*last_db, &**last) != (db, key)) {
+            self.0.push((db, key.into()));
+        }
     }
 }
 
@@ -66,23 +93,66 @@ impl Draft {
             base,
             overlay: Keyspace::new(databases),
             base_databases: (0..databases).map(Some).collect(),
-            copied_keys: vec![BTreeSet::new(); databases.into()],
+            copied_keys: vec![BTreeMap::new(); databases.into()],
             databases_changed: false,
             kept_replies: BTreeMap::new(),
             new_replies_bytes: 0,
             now_ms: 0,
             effects: Effects::default(),
             changed: ChangedKeys::default(),
+            is_ahead: false,
+            must_wait: false,
         }
     }
 
-    /// Starts again from the base's current state, whatever happened to the previous draft. Until
+    /// Starts again from the base's state after the entries in flight, whatever happened to the previous draft. Until
     /// the effects are applied, nothing else may write to the base.
-    pub(crate) fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
+    pub(crate) fn begin(
+        &mut self,
+        clock: Clock,
+        room_bytes: Option<i64>,
+        in_flight: &EntriesInFlight,
+    ) {
         self.clear();
-        self.overlay.begin_like(&self.base, clock, room_bytes);
-        self.now_ms = clock.now_ms.max(self.base.last_now_ms());
-        self.effects = Effects::after(self.base.last_seed());
+        (self.is_ahead, self.must_wait) = (!in_flight.0.is_empty(), false);
+        let after = match self.is_ahead {
+            true => self.repeat(in_flight),
+            false => {
+                self.overlay.become_draft_of(&self.base);
+                self.base.last_seed()
+            }
+        };
+        self.overlay.begin_draft(clock, room_bytes);
+        self.now_ms = clock.now_ms.max(self.overlay.last_now_ms());
+        self.effects = Effects::after(after);
+    }
+
+    /// Whether the draft began with entries in flight.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.is_ahead
+    }
+
+    /// Whether the draft is useless, since a command has to wait for the entries in flight.
+    pub(crate) fn must_wait(&self) -> bool {
+        self.must_wait
+    }
+
+    /// Whether a command with this key would have to wait for the entries in flight.
+    pub(crate) fn is_unknown(&self, db: u8, key: &[u8]) -> bool {
+        self.is_ahead && self.origin(db, key) == Some(Origin::Unknown)
+    }
+
+    /// `None`: the key is not in the overlay, unless its database was flushed.
+    fn origin(&self, db: u8, key: &[u8]) -> Option<Origin> {
+        let base_db = (*self.base_databases.get(usize::from(db))?)?;
+        self.copied_keys[usize::from(base_db)].get(key).copied()
+    }
+
+    /// Makes sure that there are effects, so that the replies wait for an entry.
+    fn need_entry(&mut self) {
+        if self.effects.is_empty() {
+            self.effects.push(0, &[b"ringfort.time"]);
+        }
     }
 
     /// Ends the draft and returns its effects.
@@ -97,16 +167,16 @@ impl Draft {
         if std::mem::take(&mut self.databases_changed) {
             self.overlay.clear();
             self.base_databases = (0..self.base.databases()).map(Some).collect();
-            self.copied_keys.iter_mut().for_each(BTreeSet::clear);
+            self.copied_keys.iter_mut().for_each(BTreeMap::clear);
         }
         // Only keys that were copied can be in the overlay; checking every slot would cost more
         // than a script.
         for (db, keys) in (0..).zip(&mut self.copied_keys) {
-            while let Some(key) = keys.pop_first() {
+            for key in std::mem::take(keys).into_keys() {
                 self.overlay.remove_packed(db, &key);
             }
         }
-        self.changed.0.clear();
+        self.changed.0 = Vec::new();
         self.kept_replies.clear();
         self.new_replies_bytes = 0;
     }
@@ -128,16 +198,18 @@ impl Draft {
 
     /// Whether the draft changed one of these keys, or one of them has expired.
     pub(crate) fn changed_any(&self, watched: &[(u8, &[u8])]) -> bool {
-        watched.iter().any(|(db, key)| {
-            self.changed.0.contains(&(*db, key.to_vec()))
-                || self.base.is_over(*db, key, self.now_ms)
-        })
+        let mut sorted = watched.to_vec();
+        sorted.sort_unstable();
+        self.changed.0.iter().any(|(db, key)| sorted.binary_search(&(*db, key)).is_ok())
+            || watched.iter().any(|(db, key)| self.base.is_over(*db, key, self.now_ms))
     }
 
     /// A reply that ONCE kept, in the base or on this draft.
     pub(crate) fn kept_reply(&mut self, name: &[u8]) -> Option<Vec<u8>> {
-        if let Some(reply) = self.kept_replies.get(name) {
-            return Some(reply.clone());
+        if let Some(reply) = self.kept_replies.get(name).cloned() {
+            // It may be from an entry in flight.
+            self.need_entry();
+            return Some(reply);
         }
         let args: [&[u8]; 2] = [b"get", name];
         let command = lookup(&args).expect("there is GET");
@@ -172,40 +244,52 @@ impl Draft {
     /// Runs one command. The caller has checked its arity, and that its keys may be accessed.
     pub(crate) fn call(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
         let spec = &call.command.spec;
+        let by_patterns = has_key_patterns(call);
+        self.must_wait |= self.is_ahead && (by_patterns || spec.flags.has(Flags::KEYLESS_DATA));
+        if self.must_wait {
+            return reply(MUST_WAIT);
+        }
         if spec.flags.has(Flags::KEYLESS_DATA) {
             return self.call_without_keys(call, reply);
         }
-        let mut keys_by_db = Vec::new();
+        let mut keys_by_db: SmallVec<[_; 4]> = SmallVec::new();
         for db in locks::databases(&self.overlay, call) {
             // Malformed key arguments name no key, and the answer will be an error.
             let _ =
                 spec.key_indexes(call.args, &mut |index| keys_by_db.push((db, call.args[index])));
         }
-        let by_patterns = has_key_patterns(call);
+        let origin = keys_by_db.iter().filter_map(|(db, key)| self.origin(*db, key)).max();
+        match origin {
+            Some(Origin::Unknown) => {
+                self.must_wait = true;
+                return reply(MUST_WAIT);
+            }
+            // No client may see such a value before it is committed.
+            Some(Origin::InFlight) => self.need_entry(),
+            Some(Origin::Base) | None => {}
+        }
         // SORT must run in the overlay: there it knows that it runs for a script, and sorts sets.
         let sorts = spec.flags.has(Flags::PATTERN_KEYS);
         let only_reads = !call.command.run.writes() && !keys_by_db.is_empty() && !sorts;
         if only_reads
             && let Some(base_db) = self.base_databases[usize::from(call.db)]
-            && keys_by_db
-                .iter()
-                .all(|(_, key)| !self.copied_keys[usize::from(base_db)].contains(*key))
+            && origin.is_none()
         {
             return self.read_base(&Call { db: base_db, ..*call }, reply);
         }
-        keys_by_db.iter().for_each(|(db, key)| self.copy_up(*db, key));
+        keys_by_db.iter().for_each(|(db, key)| self.copy_up(*db, key, Origin::Base));
         if by_patterns {
             let named = self.overlay.look(call, |view| pattern_keys(view, call.args));
-            named.iter().for_each(|key| self.copy_up(call.db, key));
+            named.iter().for_each(|key| self.copy_up(call.db, key, Origin::Base));
         }
         self.run_in_overlay(call, reply);
     }
 
     fn read_base(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
         let is_settled = self.base.read(std::slice::from_ref(call), self.now_ms, reply);
-        if !is_settled && self.effects.is_empty() {
+        if !is_settled {
             // Puts the time into the log, so that all replicas agree on which keys have expired.
-            self.effects.push(0, &[b"ringfort.time"]);
+            self.need_entry();
         }
     }
 
@@ -231,128 +315,14 @@ impl Draft {
     }
 
     /// Copies a key to the overlay, unless that was done before.
-    fn copy_up(&mut self, db: u8, key: &[u8]) {
+    fn copy_up(&mut self, db: u8, key: &[u8], origin: Origin) {
         let Some(base_db) = self.base_databases[usize::from(db)] else { return };
         let copied_keys = &mut self.copied_keys[usize::from(base_db)];
-        if copied_keys.contains(key) {
-            return;
-        }
-        copied_keys.insert(key.to_vec());
+        let Entry::Vacant(place) = copied_keys.entry(key.into()) else { return };
+        place.insert(origin);
         if let Some(packed) = self.base.copy(base_db, key) {
-            self.overlay.insert_packed(db, packed);
+            self.overlay.insert_packed(db, key, packed);
         }
-    }
-
-    /// Runs a command that names no keys but may access all: FLUSHALL, DBSIZE, KEYS.
-    fn call_without_keys(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
-        let db = usize::from(call.db);
-        if call.command.run.writes() {
-            let mut refused = false;
-            self.databases_changed = true;
-            self.run_in_overlay(call, &mut |answer| {
-                refused = matches!(answer, Reply::Error(_));
-                reply(answer);
-            });
-            match call.command.spec.coverage {
-                _ if refused => {}
-                Coverage::Database(DatabaseCommand::Flush) => self.base_databases[db] = None,
-                Coverage::Database(DatabaseCommand::FlushAll) => self.base_databases.fill(None),
-                Coverage::Database(DatabaseCommand::Swap) => {
-                    let index = |arg| parse_i64(arg).and_then(|index| usize::try_from(index).ok());
-                    if let (Some(a), Some(b)) = (index(call.args[1]), index(call.args[2])) {
-                        self.base_databases.swap(a, b);
-                    }
-                }
-                _ => {}
-            }
-            return;
-        }
-        match self.base_databases[db] {
-            None => self.run_in_overlay(call, reply),
-            Some(base_db) if self.copied_keys[usize::from(base_db)].is_empty() => {
-                self.read_base(&Call { db: base_db, ..*call }, reply);
-            }
-            Some(base_db) => reply(self.read_merged(call, base_db)),
-        }
-    }
-
-    /// Answers a read of a whole database of which some keys are in the overlay.
-    fn read_merged(&self, call: &Call<'_>, base_db: u8) -> Reply<'static> {
-        let copied_keys = &self.copied_keys[usize::from(base_db)];
-        let is_in_base = |name: &Reply<'_>| match name {
-            Reply::Bulk(key) => !copied_keys.contains(&key[..]),
-            _ => true,
-        };
-        match call.command.spec.coverage {
-            Coverage::Database(DatabaseCommand::Size) => {
-                let gone = copied_keys.iter().filter(|key| self.base.holds(base_db, key)).count();
-                let count = self.base.len(base_db) - gone + self.overlay.len(call.db);
-                Reply::Integer(count as i64)
-            }
-            Coverage::Database(DatabaseCommand::Keys) => {
-                let base = self.read_one(&self.base, base_db, call.args);
-                match (base, self.read_one(&self.overlay, call.db, call.args)) {
-                    (Reply::Array(mut names), Reply::Array(more)) => {
-                        names.retain(is_in_base);
-                        names.extend(more);
-                        Reply::Array(names)
-                    }
-                    (Reply::Array(_), error) | (error, _) => error,
-                }
-            }
-            Coverage::Database(DatabaseCommand::RandomKey) => {
-                // Any key will do: one of the base, if a few tries find one that was not copied.
-                let drawn = || self.read_one(&self.base, base_db, call.args);
-                let found = (0..RANDOM_DRAWS_MAX).map(|_| drawn()).find(is_in_base);
-                found
-                    .filter(|key| !key.is_null())
-                    .unwrap_or_else(|| self.read_one(&self.overlay, call.db, call.args))
-            }
-            _ => self.scan(call, base_db, &is_in_base),
-        }
-    }
-
-    /// A step of SCAN: walks over the base, and adds all keys of the overlay to the last step.
-    fn scan(
-        &self,
-        call: &Call<'_>,
-        base_db: u8,
-        is_in_base: &dyn Fn(&Reply<'_>) -> bool,
-    ) -> Reply<'static> {
-        let answer = self.read_one(&self.base, base_db, call.args);
-        let Reply::Array(parts) = answer else { return answer };
-        let [cursor, names] = <[Reply<'static>; 2]>::try_from(parts).expect("SCAN answers two");
-        let mut names = items(names);
-        names.retain(is_in_base);
-        if matches!(&cursor, Reply::Bulk(text) if &text[..] == b"0")
-            || matches!(cursor, Reply::BulkInteger(0))
-        {
-            let mut all: Vec<&[u8]> = call.args.to_vec();
-            all[1] = b"0";
-            all.extend([&b"COUNT"[..], b"1000000000"]);
-            let more = self.read_one(&self.overlay, call.db, &all);
-            let Reply::Array(parts) = more else { return more };
-            names.extend(parts.into_iter().nth(1).map(items).unwrap_or_default());
-        }
-        Reply::Array(vec![cursor, Reply::Array(names)])
-    }
-
-    fn read_one(&self, keyspace: &Keyspace, db: u8, args: Args<'_>) -> Reply<'static> {
-        let command = lookup(args).expect("it was found before");
-        let mut answer = Reply::Null;
-        let calls = [Call { command, args, db }];
-        keyspace.read(&calls, self.now_ms, &mut |reply| answer = reply.into_owned());
-        answer
-    }
-}
-
-/// How often RANDOMKEY tries the base before it takes a key of the overlay.
-const RANDOM_DRAWS_MAX: usize = 100;
-
-fn items(reply: Reply<'static>) -> Vec<Reply<'static>> {
-    match reply {
-        Reply::Array(items) => items,
-        _ => Vec::new(),
     }
 }
 
@@ -377,9 +347,8 @@ impl Keyspace {
         look(&view)
     }
 
-    fn insert_packed(&self, db: u8, packed: Packed) {
-        let key = packed.key().to_vec();
-        self.change_at(KeyRef { db, key: &key }, |data, hashed| data.insert(hashed.hash, packed));
+    fn insert_packed(&self, db: u8, key: &[u8], packed: Packed) {
+        self.change_at(KeyRef { db, key }, |data, hashed| data.insert(hashed.hash, packed));
     }
 
     fn remove_packed(&self, db: u8, key: &[u8]) -> Option<Packed> {

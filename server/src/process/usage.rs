@@ -1,4 +1,4 @@
-//! Process statistics from the operating system, for INFO.
+//! Process statistics from the operating system.
 //!
 //! Read from procfs; on systems without it all numbers are zero.
 
@@ -6,13 +6,13 @@ use std::sync::LazyLock;
 
 /// Memory of this process.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Process {
+pub(crate) struct Process {
     /// Resident memory.
-    pub(super) resident_bytes: u64,
+    pub(crate) resident_bytes: u64,
     /// The peak of resident memory.
-    pub(super) resident_bytes_peak: u64,
+    pub(crate) resident_bytes_peak: u64,
     /// The machine's memory.
-    pub(super) machine_bytes: u64,
+    pub(crate) machine_bytes: u64,
 }
 
 /// Clock ticks in procfs: 100 a second on every Linux that Rust supports, whatever the kernel's HZ.
@@ -20,7 +20,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 impl Process {
     /// Reads the current values.
-    pub(super) fn now() -> Process {
+    pub(crate) fn now() -> Process {
         // Each file costs tens of microseconds, and the machine's memory hardly ever changes.
         static MEMORY: LazyLock<String> = LazyLock::new(|| file("/proc/meminfo"));
         parse(&file("/proc/self/status"), &MEMORY)
@@ -28,18 +28,18 @@ impl Process {
 }
 
 /// CPU time of this process in user mode and in the kernel, in seconds.
-pub(super) fn process_seconds() -> [f64; 2] {
+pub(crate) fn process_seconds() -> [f64; 2] {
     cpu_seconds(&file("/proc/self/stat"))
 }
 
 /// CPU time of the main thread in user mode and in the kernel, in seconds.
-pub(super) fn main_thread_seconds() -> [f64; 2] {
+pub(crate) fn main_thread_seconds() -> [f64; 2] {
     let path = format!("/proc/self/task/{}/stat", std::process::id());
     cpu_seconds(&file(&path))
 }
 
 /// The system's name and version, as Redis shows them.
-pub(super) fn os() -> String {
+pub(crate) fn os() -> String {
     static RELEASE: LazyLock<String> = LazyLock::new(|| file("/proc/sys/kernel/osrelease"));
     let name = if cfg!(target_os = "linux") { "Linux" } else { std::env::consts::OS };
     format!("{name} {} {}", RELEASE.trim(), std::env::consts::ARCH)

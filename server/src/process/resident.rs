@@ -1,0 +1,37 @@
+//! Keeps the resident memory close to the data: returns freed memory, and allows huge pages only to a large process.
+//!
+//! Transparent huge pages make lookups in large data faster. But each one is resident as a whole, which adds over 20 MB
+//! to a small node, and the kernel fills in what the allocator has returned.
+
+use std::io;
+use std::time::Duration;
+
+use super::allocator;
+
+/// Interval of the checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A process of this size uses huge pages.
+const HUGE_PAGES_FROM_BYTES: u64 = 512 << 20;
+
+/// Starts a thread that does so until the process ends. A task would begin only when the data are loaded.
+pub fn keep_small() -> io::Result<()> {
+    let work = || {
+        loop {
+            std::thread::sleep(INTERVAL);
+            allocator::release();
+            allow_huge_pages(base::resident_bytes() >= HUGE_PAGES_FROM_BYTES);
+        }
+    };
+    std::thread::Builder::new().name("memory".into()).spawn(work).map(drop)
+}
+
+/// Call it with `false` before much is allocated.
+#[cfg(target_os = "linux")]
+pub fn allow_huge_pages(is_allowed: bool) {
+    // A sandbox may refuse that. The system's setting then applies.
+    let _ = rustix::thread::disable_transparent_huge_pages(!is_allowed);
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn allow_huge_pages(_: bool) {}
