@@ -22,8 +22,7 @@ use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 /// since its commands need it in one piece.
 const OWNED_BYTES_MAX: usize = 16 << 10;
 
-/// The largest size class of mimalloc. It rounds larger allocations up to pages of the system.
-const SIZE_CLASS_BYTES_MAX: usize = 128 << 10;
+/// Of a large allocation, only the pages of the system that are used are resident.
 const SYSTEM_PAGE_BYTES: usize = 4096;
 
 /// A string that is stored as an object. Its clone takes constant time.
@@ -106,10 +105,7 @@ impl LongString {
             LongString::Owned(bytes) => size_class(bytes.len()),
             LongString::Shared(bytes) => {
                 size_class(COUNT_BYTES + size_of::<Box<[u8]>>())
-                    + match bytes.len() {
-                        bytes @ ..=SIZE_CLASS_BYTES_MAX => size_class(bytes),
-                        bytes => bytes.next_multiple_of(SYSTEM_PAGE_BYTES),
-                    }
+                    + bytes.len().next_multiple_of(SYSTEM_PAGE_BYTES)
             }
             LongString::Paged(paged) => size_class(size_of::<Paged<u8>>()) + paged.heap_bytes(),
         }

@@ -1,5 +1,6 @@
 //! Moving slots: importing them from another keyspace, and dropping them, between two entries.
 
+use crate::command::BUDGETS;
 use crate::keyspace::{Clock, Keyspace, Observer, Writer};
 use crate::locks::{Held, Unit};
 use crate::once::KEPT_REPLIES;
@@ -13,6 +14,10 @@ impl Keyspace {
     pub fn import_slots(&self, slots: &[u16], from: &Keyspace) {
         assert_eq!(self.databases(), from.databases(), "both keyspaces belong to the same cluster");
         let (mut writer, mut from_writer) = (self.writer(), from.writer());
+        if self.level() >= BUDGETS {
+            // The keys bring their shard's time along, which may be that of a wrong clock.
+            writer.time_jumps.pass(self.last_now_ms(), from.last_now_ms());
+        }
         if self.hash_seed() == 0 && from.hash_seed() != 0 {
             self.init_hash_seed(&mut writer, from);
         }

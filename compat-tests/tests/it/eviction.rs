@@ -144,3 +144,30 @@ fn lazily_freed_objects_are_counted() {
     let freed = info_field(node.port, "memory", "lazyfreed_objects");
     assert_eq!(freed.as_deref(), Some("2"));
 }
+
+#[test]
+fn the_process_stays_near_maxmemory_when_values_grow_and_returns_freed_memory() {
+    const MAXMEMORY: u64 = 128 << 20;
+    let limit = format!("maxmemory={MAXMEMORY}");
+    let node = Standalone::start(&["fsync=no", &limit, "maxmemory-policy=allkeys-random"]);
+    let resident = || number(node.port, "memory", "used_memory_rss");
+    let (mut client, idle, mut peak) = (node.client(), resident(), 0);
+    // Random eviction leaves some of the first values in every page of the allocator.
+    for (bytes, keys) in [(1_000, 140_000), (4_000, 40_000)] {
+        let value = "v".repeat(bytes);
+        for first in (0..keys).step_by(PIPELINE) {
+            let mut requests = Vec::new();
+            for key in first..first + PIPELINE {
+                resp::request(&["SET", &format!("{bytes}:{key}"), &value], &mut requests);
+            }
+            client.pipeline(&requests, PIPELINE).expect("every write is answered");
+            peak = peak.max(resident());
+        }
+    }
+    // Without defragmenting, it is more than twice the limit.
+    assert!(peak < idle + MAXMEMORY * 7 / 4, "{peak} bytes, and {idle} when it was empty");
+    client.call(&["FLUSHALL"]);
+    wait::until_true("the memory to return", Duration::from_secs(30), || {
+        resident() < idle + MAXMEMORY / 2
+    });
+}

@@ -3,7 +3,9 @@
 use resp::{Protocol, Reply};
 
 use super::node::Node;
+use super::path::Path;
 use super::{Document, print};
+use crate::budget::Budget;
 use crate::psync::{Commands, Executed, command};
 
 /// The same command, whose path is its second argument.
@@ -46,7 +48,8 @@ pub(super) fn power(executed: &Executed<'_>) -> Option<Commands> {
     selects_alike(path).then(|| vec![command(&[b"JSON.SET", key, path, &text])])
 }
 
-/// Not with a regular expression: those of Redis know Unicode classes, and may be larger.
+/// Only a path of at most one value. With several, Redis' module skips some in long arrays, or crashes if one is inside
+/// another.
 fn selects_alike(path: &[u8]) -> bool {
-    !path.windows(2).any(|pair| pair == b"=~")
+    Path::parse(path, &Budget::new()).is_ok_and(|path| path.is_root() || path.ending().is_some())
 }

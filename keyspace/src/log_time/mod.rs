@@ -43,7 +43,7 @@ pub(crate) struct TimeJumps {
 impl TimeJumps {
     /// Notes an entry that does not set the time back. Remembers the gap that a corrected clock could end in for
     /// longest.
-    fn pass(&mut self, last_ms: u64, now_ms: u64) {
+    pub(crate) fn pass(&mut self, last_ms: u64, now_ms: u64) {
         let (from_ms, to_ms) = self.skipped_ms;
         if from_ms == 0 {
             self.skipped_ms = (0, 0);

@@ -277,22 +277,25 @@ pub(super) fn help(container: &str, lines: &[&'static str]) -> Reply<'static> {
     Reply::Array(std::iter::once(Reply::Status(first.into())).chain(lines).collect())
 }
 
+/// The error for a command that cannot run while a script or a function does.
+pub(crate) fn busy(is_function: bool) -> Reply<'static> {
+    Reply::error(match is_function {
+        true => {
+            "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+        }
+        false => {
+            "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+        }
+    })
+}
+
 /// Kills the running script or function. Redis refuses that once it has written; here its writes
 /// are applied only after it has ended.
 pub(super) fn kill(view: &View<'_>, function: bool) -> Reply<'static> {
     let running = view.running().lock();
     match &*running {
         None => Reply::error("NOTBUSY No scripts in execution right now."),
-        Some(running) if running.is_function != function => Reply::error(match function {
-            true => {
-                "BUSY Redis is busy running a script. You can only call SCRIPT KILL or \
-                     SHUTDOWN NOSAVE."
-            }
-            false => {
-                "BUSY Redis is busy running a script. You can only call FUNCTION KILL or \
-                      SHUTDOWN NOSAVE."
-            }
-        }),
+        Some(running) if running.is_function != function => busy(running.is_function),
         Some(running) => {
             running.killed.set();
             Reply::OK

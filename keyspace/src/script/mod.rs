@@ -30,6 +30,11 @@ pub use self::eval::evalsha_to_eval;
 use self::flags::ScriptFlags;
 
 impl Keyspace {
+    /// The error for a write that has waited too long for the running script or function.
+    pub fn busy_error(&self) -> resp::Reply<'static> {
+        function::busy(self.running().lock().as_ref().is_some_and(|running| running.is_function))
+    }
+
     /// Whether a call of a script or function cannot write, by its command (`*_RO`) or its flags.
     pub fn script_only_reads(&self, args: Args<'_>) -> bool {
         let name = args[0].to_ascii_lowercase();

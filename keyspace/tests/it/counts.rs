@@ -45,5 +45,5 @@ fn memory_grows_by_the_size_of_a_value() {
     let before = world.keyspace.memory_bytes();
     world.words(&format!("set b {}", "x".repeat(100_000)));
     let grown = world.keyspace.memory_bytes() - before;
-    assert!((100_000..101_000).contains(&grown), "{grown}");
+    assert!((100_000..103_000).contains(&grown), "{grown}");
 }

@@ -268,3 +268,26 @@ fn defragmenting_changes_neither_the_data_nor_what_a_pin_sees() {
     }
     assert_eq!((world.all_digests(), digests(pin)), (before, expected));
 }
+
+#[test]
+fn a_large_slot_and_a_large_key_are_written_and_read_in_pieces() {
+    let mut world = World::new(1);
+    let value = "v".repeat(200);
+    for n in 0..5_000 {
+        world.words(&format!("set {{t}}{n} {value}"));
+        world.words(&format!("hset {{t}}hash {n} {value}"));
+    }
+    let (before, copy) = (world.all_digests(), World::new(1));
+    let (mut pin, mut pieces) = (world.keyspace.pin(None), Vec::new());
+    while let Some(unit) = pin.write_unit(&mut |_, piece| {
+        assert!(piece.len() < 100_000, "a piece of {} bytes", piece.len());
+        pieces.push(piece.to_vec());
+        // It would wait for ever if the slot were locked.
+        world.words(&format!("del {{t}}{}", pieces.len() * 100));
+        world.words(&format!("hset {{t}}hash {} changed", pieces.len() * 100));
+    }) {
+        let bytes = pieces.iter().map(Vec::len).sum();
+        copy.keyspace.load_pieces(unit, bytes, &mut pieces.drain(..)).unwrap();
+    }
+    assert_eq!((copy.all_digests(), world.keyspace.pinned_bytes()), (before, 0));
+}

@@ -29,6 +29,7 @@ JSON.NUMINCRBY j $.n 1
 JSON.NUMPOWBY j $.n 2.0 -> JSON.SET j $.n 9.0
 JSON.NUMPOWBY j $.a[*] 2 -> RESTORE j
 JSON.MSET j $.m 1 j $[?(@=~"y")] 2 -> RESTORE j
+JSON.NUMINCRBY j $..n 1 -> RESTORE j
 JSON.DEL j $.a[0]
 JSON.DEL j $.none -> nothing
 JSON.DEL j $.* -> RESTORE j

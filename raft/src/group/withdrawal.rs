@@ -14,13 +14,18 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Event, Group, GroupStatus, Inner, Leadership, ProposeError, Refusal};
 use crate::types::Vote;
 
 /// Only a hang that two successive checks see counts: every wait looks overdue when a suspended process resumes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// When the other replicas' disks were as slow as this one, it has to hang for this long before it counts, for the next
+/// [`SHARED_SLOWNESS_KEPT`]. Among slow disks, any one is the slowest now and then.
+const HANG_AMONG_SLOW_DISKS: Duration = Duration::from_secs(15);
+const SHARED_SLOWNESS_KEPT: Duration = Duration::from_secs(60);
 
 impl Group {
     /// Whether the log has waited for the disk for seconds.
@@ -74,6 +79,7 @@ impl Inner {
 /// Withdraws the leader while its disk hangs; ends with the group.
 pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
     let (mut hung_before, mut was_sure) = (false, false);
+    let (mut sure_since, mut others_slow_at) = (Instant::now(), None::<Instant>);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(inner) = group.upgrade() else { return };
@@ -81,10 +87,26 @@ pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
         let (inner, hangs) = (&group.inner, group.disk_hangs());
         let is_sure = std::mem::replace(&mut hung_before, hangs) && hangs;
         if is_sure && !was_sure {
+            sure_since = Instant::now();
             tracing::error!(group = group.id(), "the disk has not answered for seconds");
         }
+        let mut withdraws = false;
+        if is_sure && group.leads() {
+            let status = group.status();
+            let can_continue = others_can_continue(&status, group.log_flushed());
+            // With nothing to store, all that answer can continue.
+            if was_sure
+                && !can_continue
+                && others_can_continue(&GroupStatus { last_log: 0, ..status }, 0)
+            {
+                others_slow_at = Some(Instant::now());
+            }
+            let are_all_slow = others_slow_at.is_some_and(|at| at.elapsed() < SHARED_SLOWNESS_KEPT);
+            withdraws =
+                can_continue && (!are_all_slow || sure_since.elapsed() >= HANG_AMONG_SLOW_DISKS);
+        }
         was_sure = is_sure;
-        if is_sure && group.leads() && others_can_continue(&group.status(), group.log_flushed()) {
+        if withdraws {
             tracing::error!(group = group.id(), "the disk hangs: this node gives up the lead");
             group.transition(Event::Withdrew);
             inner.publish(Leadership { term: group.term(), leader: None });

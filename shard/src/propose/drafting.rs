@@ -1,6 +1,6 @@
 //! Runs segments with scripts before their entry exists. The entry contains the scripts' effects.
 
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +8,7 @@ use keyspace::Clock;
 use keyspace::entry::EntriesInFlight;
 use keyspace::script::Published;
 use raft::{Group, PAYLOAD_BYTES_MAX};
-use resp::Reply;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble, seed};
@@ -23,10 +22,6 @@ use settings::ReadConsistency;
 /// this node still leads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-const BUSY: Reply<'static> = Reply::error(
-    "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
-);
-
 /// Plain writes follow effects up to this size. With more, the entry could be too large, and they would be refused
 /// with it.
 const FOLLOWED_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
@@ -34,17 +29,6 @@ const FOLLOWED_BYTES_MAX: usize = PAYLOAD_BYTES_MAX / 2;
 /// An entry has the time at which its first script began. A command that arrives more than this later goes into another
 /// entry, or its keys would expire that much too early.
 const TIME_LAG_MAX: Duration = Duration::from_millis(2);
-
-/// A batch whose scripts run.
-struct OpenDraft<'a> {
-    batch: Batch,
-    term: u64,
-    before: EntriesInFlight,
-    /// Whether it may take further segments.
-    is_confirmed: &'a (dyn Fn() -> bool + Sync),
-    /// Its segments with scripts.
-    taken: usize,
-}
 
 /// What a batch that began with scripts proposes.
 pub(super) struct DraftedEntry {
@@ -76,28 +60,22 @@ impl Batcher {
     ) -> DraftedEntry {
         let (begun_at, stall_epoch, term) =
             (Instant::now(), self.quorum.stall_epoch(), group.term());
-        // After a stall or in another term, the proposer first has to confirm this leader.
-        let is_confirmed = || {
-            stall_epoch.is_some()
-                && self.quorum.stall_epoch() == stall_epoch
-                && group.term() == term
-        };
-        let mut open =
-            OpenDraft { batch, term, before, is_confirmed: &is_confirmed, taken: scripts.len() };
-        let earlier = self.queue.lock().len_without_scripts();
-        let ran = self.run_on_draft(&mut open, scripts, group).await;
-        self.queue.lock().stop_lingering(Instant::now());
-        let Some((drafted, now_ms)) = ran else {
-            return DraftedEntry { payload: None, segments: open.taken };
+        let (count, earlier) = (scripts.len(), self.queue.lock().len_without_scripts());
+        let Some((drafted, now_ms)) = self.run_on_draft(batch, scripts, &before, term, group).await
+        else {
+            return DraftedEntry { payload: None, segments: count };
         };
         let effects_bytes = drafted.as_ref().map_or(0, |drafted| drafted.effects.bytes());
         let is_fresh = drafted.is_none() || begun_at.elapsed() <= TIME_LAG_MAX;
         let selection = Selection::AfterScripts(if is_fresh { usize::MAX } else { earlier });
-        let plain = match is_confirmed() && effects_bytes <= FOLLOWED_BYTES_MAX {
-            true => self.take_segments(batch, selection, Some(&open.before)),
-            false => Vec::new(),
-        };
-        let segments = open.taken + plain.len();
+        // After a stall or in another term, the proposer first has to confirm this leader.
+        let is_confirmed = stall_epoch.is_some() && self.quorum.stall_epoch() == stall_epoch;
+        let plain =
+            match is_confirmed && group.term() == term && effects_bytes <= FOLLOWED_BYTES_MAX {
+                true => self.take_segments(batch, selection, Some(&before)),
+                false => Vec::new(),
+            };
+        let segments = count + plain.len();
         let payload = match drafted {
             // A record before the effects would change the data that the scripts saw.
             Some(drafted) => {
@@ -115,29 +93,25 @@ impl Batcher {
     /// their time. `None`: this node does not lead, and they were returned.
     async fn run_on_draft(
         &self,
-        open: &mut OpenDraft<'_>,
+        batch: Batch,
         segments: Vec<Box<Segment>>,
+        before: &EntriesInFlight,
+        term: u64,
         group: &Group,
     ) -> Option<(Option<Contents>, u64)> {
         // Scripts need the same guarantee as reads: this node led when they were sent, or later.
-        let leads = self.has_lease(group) || self.quorum.confirm(group).await.is_ok();
+        let by_lease = self.settings.read_consistency() == ReadConsistency::Lease;
+        let leads = (by_lease && group.lease_valid()) || self.quorum.confirm(group).await.is_ok();
         let Some(scripts) = self.scripts.get().filter(|_| leads) else {
             deliver(segments, Outcome::NotLeader);
             return None;
         };
-        let OpenDraft { batch, term, ref before, .. } = *open;
         // An entry that set the time back would change the data that the scripts saw.
         let now_ms =
             shard_ms(group, &self.keyspace).max(self.keyspace.last_now_ms()).max(before.now_ms());
         let clock = Clock { now_ms, seed: seed(self.boot, batch.number) };
-        let (sender, more) = mpsc::channel();
-        let job = Job { segments, more, clock, term, batch: batch.number, before: before.clone() };
-        let sender = self.can_gather(group).then_some(sender);
-        let running = scripts.run(job);
-        if let Some(sender) = sender {
-            self.gather(open, sender, group).await;
-        }
-        let drafted = self.wait_for_scripts(running, group).await?;
+        let job = Job { segments, clock, term, batch: batch.number, before: before.clone() };
+        let drafted = self.wait_for_scripts(scripts.run(job), group).await?;
         let Drafted { segments, killed, deferred, effects, published } = drafted;
         if !deferred.is_empty() {
             self.drain();
@@ -160,44 +134,6 @@ impl Batcher {
         }
         let contents = Contents { messages: published, ..Contents::of_scripts(&effects, segments) };
         Some((Some(contents), clock.now_ms))
-    }
-
-    /// Whether a draft may take further scripts while it runs.
-    pub(super) fn can_gather(&self, group: &Group) -> bool {
-        self.has_lease(group) && self.scripts.get().is_some_and(Scripts::runs_concurrently)
-    }
-
-    fn has_lease(&self, group: &Group) -> bool {
-        self.settings.read_consistency() == ReadConsistency::Lease && group.lease_valid()
-    }
-
-    /// Passes scripts on to a running job for as long as its batch lingers. So most have run when the last one arrives.
-    async fn gather(
-        &self,
-        open: &mut OpenDraft<'_>,
-        job: mpsc::Sender<Vec<Box<Segment>>>,
-        group: &Group,
-    ) {
-        let begun_at = Instant::now();
-        let mut until = self.queue.lock().lingers(open.taken, true, begun_at);
-        while let Some(deadline) = until {
-            // Either way, the queue tells whether to go on.
-            let _ = timeout_at(deadline, self.arrived.notified()).await;
-            if begun_at.elapsed() > TIME_LAG_MAX || !(open.is_confirmed)() {
-                // Notes whether the clients did not come.
-                self.queue.lock().lingers(open.taken, false, Instant::now());
-                return;
-            }
-            let scripts = self.take_segments(open.batch, Selection::Scripts, Some(&open.before));
-            // Checked after they were taken, as for the first ones.
-            if !self.has_lease(group) {
-                return self.queue.lock().put_back(scripts);
-            }
-            open.taken += scripts.len();
-            // If the thread has ended, the node is stopping.
-            let _ = job.send(scripts);
-            until = self.queue.lock().lingers(open.taken, true, Instant::now());
-        }
     }
 
     /// Sends the messages of scripts whose effects were applied.
@@ -229,8 +165,8 @@ impl Batcher {
             }
             let threshold = self.settings.busy_reply_threshold();
             if !threshold.is_zero() && since.elapsed() >= threshold {
-                let mut deliveries = Deliveries::default();
-                self.queue.lock().refuse(&BUSY, &self.metrics.errors, &mut deliveries);
+                let (busy, mut deliveries) = (self.keyspace.busy_error(), Deliveries::default());
+                self.queue.lock().refuse(&busy, &self.metrics.errors, &mut deliveries);
                 deliveries.flush();
             }
             if !group.leads() {

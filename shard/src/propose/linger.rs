@@ -33,28 +33,12 @@ pub(super) struct Linger {
     /// Number of segments that the next batch waits for; 0: it does not linger.
     wanted: usize,
     /// When it stops lingering.
-    until: Instant,
+    pub(super) until: Instant,
     /// When batches may linger again.
     next_allowed: Instant,
 }
 
-impl Default for Linger {
-    fn default() -> Linger {
-        Linger::new(Instant::now())
-    }
-}
-
 impl Linger {
-    /// The same without a batch that lingers.
-    pub(super) fn stopped(&self) -> Linger {
-        Linger { wanted: 0, ..*self }
-    }
-
-    /// When the next batch stops lingering at the latest.
-    pub(super) fn until(&self) -> Instant {
-        self.until
-    }
-
     /// Before the first batch.
     pub(super) fn new(now: Instant) -> Linger {
         Linger { wanted: 0, until: now, next_allowed: now }

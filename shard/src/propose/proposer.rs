@@ -13,6 +13,7 @@ use raft::{Group, ProposeError};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::drafting::DraftedEntry;
+use super::linger::Linger;
 use super::pipeline::{IN_FLIGHT_MAX, SPACING_MAX, spacing};
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble};
@@ -68,9 +69,9 @@ impl Batcher {
             spacing: SPACING_MAX,
             spaced_at: Instant::now(),
             before_scripts: 0,
-            had_scripts: false,
         };
         let mut in_flight = FuturesUnordered::new();
+        let mut linger = Linger::new(Instant::now());
         let mut proposed_at = Instant::now();
         loop {
             let has_held = self.return_held(&proposer.group);
@@ -86,9 +87,9 @@ impl Batcher {
             let next_at = proposed_at + proposer.spacing;
             let may_propose = in_flight.is_empty() || (has_room && !is_opening && now >= next_at);
             let is_distant = proposer.spacing < SPACING_MAX;
-            let lingers = in_flight.is_empty().then(|| proposer.lingers(now)).flatten();
+            let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger, now);
             if may_propose
-                && lingers.is_none()
+                && !lingers
                 && proposer.is_ready().await
                 && let Some(proposal) = proposer.propose_next(in_flight.len())
             {
@@ -99,7 +100,7 @@ impl Batcher {
             // The last attempt may have held some back.
             let has_held = has_held || self.queue.lock().has_held();
             let deadlines = [
-                lingers,
+                lingers.then_some(linger.until),
                 (!may_propose && now < next_at).then_some(next_at),
                 has_held.then(|| now + HELD_CHECK_INTERVAL),
             ];
@@ -110,7 +111,8 @@ impl Batcher {
                     self.completed(number, result);
                     // With several entries in flight, nobody waits for a whole round.
                     if !is_distant {
-                        self.queue.lock().prepare_linger(segments, Instant::now());
+                        let (waiting, now) = (self.queue.lock().len(), Instant::now());
+                        linger.completed(segments, waiting, now - proposed_at, now);
                     }
                 }
                 // Timers are late by up to a millisecond, so an arrival may find that the spacing is over.
@@ -228,8 +230,6 @@ struct Proposer {
     spaced_at: Instant,
     /// Entries that preceded the waiting scripts.
     before_scripts: usize,
-    /// Whether the last batch began with scripts.
-    had_scripts: bool,
 }
 
 impl Proposer {
@@ -250,15 +250,6 @@ impl Proposer {
         self.batcher.queue.lock().return_segments(false, &mut deliveries);
         deliveries.flush();
         false
-    }
-
-    /// Until when the next batch waits before it begins. One with scripts begins early, and lingers while they run.
-    fn lingers(&mut self, now: Instant) -> Option<Instant> {
-        let mut queue = self.batcher.queue.lock();
-        let until = queue.lingers(0, self.had_scripts, now)?;
-        let begins =
-            self.had_scripts && queue.has_scripts() && self.batcher.can_gather(&self.group);
-        (!begins).then_some(until)
     }
 
     fn update_spacing(&mut self, now: Instant) {
@@ -313,15 +304,12 @@ impl Proposer {
         {
             let scripts = self.batcher.take_segments(batch, Selection::Scripts, Some(before));
             if !scripts.is_empty() {
-                self.had_scripts = true;
                 return Some(self.precede_scripts(batch, scripts, before));
             }
         }
-        self.batcher.queue.lock().stop_lingering(Instant::now());
         let segments = self.batcher.take_segments(batch, Selection::Plain, before.as_ref());
         let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
         let count = segments.len();
-        self.had_scripts &= count == 0;
         let payload =
             self.batcher.close(batch, Contents::of_plain(segments), self.now_ms(), preamble)?;
         Some(Opening::Entry(payload, count))
@@ -349,7 +337,6 @@ impl Proposer {
             return Opening::Scripts(scripts, in_flight.clone());
         };
         self.before_scripts += 1;
-        self.batcher.queue.lock().stop_lingering(Instant::now());
         self.batcher.queue.lock().put_back(scripts);
         Opening::Entry(before, 0)
     }

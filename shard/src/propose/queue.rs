@@ -22,18 +22,12 @@ use crate::slots::{SlotGate, SlotState};
 /// slots.
 const HELD_MAX: Duration = Duration::from_millis(1_500);
 
-/// Segments that are worth waking the script thread for, while a batch lingers.
-const STEP_SEGMENTS: usize = 8;
-
 /// See the module's documentation.
 #[derive(Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Box<Segment>>,
-    linger: Linger,
-    /// While a batch lingers: the number of waiting segments at which to look again.
+    /// Number of segments that the next batch lingers for.
     wanted: usize,
-    /// When a batch last stopped lingering, or began.
-    closed_at: Option<Instant>,
     held: VecDeque<(Instant, Box<Segment>)>,
     /// The gate's admission when the held segments were last checked; [`Admission::NONE`]: a hold
     /// has ended since.
@@ -75,32 +69,10 @@ impl Queue {
         self.waiting.pop_front()
     }
 
-    /// Until when a batch that has `taken` segments lingers for more; `None`: it does not. With `in_steps`, the
-    /// proposer is woken for each [`STEP_SEGMENTS`].
-    pub(super) fn lingers(
-        &mut self,
-        taken: usize,
-        in_steps: bool,
-        now: Instant,
-    ) -> Option<Instant> {
-        let missing = self.linger.wanted(taken + self.waiting.len(), now).saturating_sub(taken);
-        self.wanted =
-            if in_steps { missing.min(self.waiting.len() + STEP_SEGMENTS) } else { missing };
-        if missing == 0 {
-            self.closed_at = Some(now);
-        }
-        (missing > 0).then(|| self.linger.until())
-    }
-
-    /// Lets the next batch linger, if that pays. The last one carried this many segments, and has just come back.
-    pub(super) fn prepare_linger(&mut self, carried: usize, now: Instant) {
-        let round = now - self.closed_at.unwrap_or(now);
-        self.linger.completed(carried, self.waiting.len(), round, now);
-    }
-
-    /// Ends the lingering of a batch that cannot wait.
-    pub(super) fn stop_lingering(&mut self, now: Instant) {
-        (self.linger, self.wanted, self.closed_at) = (self.linger.stopped(), 0, Some(now));
+    /// Whether the next batch lingers for more segments.
+    pub(super) fn lingers(&mut self, linger: &mut Linger, now: Instant) -> bool {
+        self.wanted = linger.wanted(self.waiting.len(), now);
+        self.wanted > 0
     }
 
     /// Puts segments that were taken but not run back at the front.

@@ -26,8 +26,6 @@ use crate::request::Segment;
 pub(crate) struct Job {
     /// The segments.
     pub segments: Vec<Box<Segment>>,
-    /// Further ones. The job ends when the sender is dropped.
-    pub more: mpsc::Receiver<Vec<Box<Segment>>>,
     /// The time and the random seed that the scripts see.
     pub clock: Clock,
     /// The term in which this node leads.
@@ -113,15 +111,6 @@ impl Scripts {
             std::thread::yield_now();
         }
         drafted
-    }
-
-    /// Whether [`Scripts::run`] returns while the job runs.
-    pub(crate) fn runs_concurrently(&self) -> bool {
-        #[cfg(feature = "sim")]
-        if self.in_lockstep.load(Ordering::Relaxed) {
-            return false;
-        }
-        true
     }
 
     /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.

@@ -37,16 +37,11 @@ pub(super) fn run(
     started: &AtomicU64,
     metrics: &Arc<Metrics>,
 ) -> Drafted {
-    let Job { segments, more, clock, term, before, .. } = job;
+    let Job { segments, clock, term, before, .. } = job;
     let mut meter = Meter::new(metrics.clone());
     let (mut segments, mut killed, mut ran) = (segments, Vec::new(), 0);
     engine.begin_after(clock, &before);
-    loop {
-        if ran == segments.len() {
-            let Ok(next) = more.recv() else { break };
-            segments.extend(next);
-            continue;
-        }
+    while ran < segments.len() {
         if ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
             engine.prefetch(segments[ran..].iter().map(|segment| &segment.request.writes));
         }
@@ -78,7 +73,6 @@ pub(super) fn run(
         }
     }
     let mut deferred = segments.split_off(ran);
-    deferred.extend(more.into_iter().flatten());
     deferred.iter_mut().for_each(|segment| segment.response.clear_replies());
     let (effects, published) = engine.finish();
     Drafted { segments, killed, deferred, effects, published }
@@ -173,8 +167,7 @@ mod tests {
         let mut engine = Engine::new(keyspace.clone(), Arc::new(Killer(keyspace)));
         let segments = segments.into_iter().map(Box::new).collect();
         let clock = Clock { now_ms: 1_800_000_000_000, seed: 5 };
-        let more = std::sync::mpsc::channel().1;
-        let job = Job { segments, more, clock, term: 1, batch: 0, before: Default::default() };
+        let job = Job { segments, clock, term: 1, batch: 0, before: Default::default() };
         run(&mut engine, job, &host, &AtomicU64::default(), &Arc::default())
     }
 
