@@ -10,5 +10,5 @@ mod supervisor;
 
 pub use backoff::Backoff;
 pub use clock::unix_ms;
-pub use memory::resident_bytes;
+pub use memory::{release_memory, release_memory_by, resident_bytes};
 pub use supervisor::Supervisor;

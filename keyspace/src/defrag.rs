@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use crate::keyspace::Keyspace;
 use crate::locks::Unit;
 use crate::packed::Packed;
+use crate::prefetch::PREFETCH_KEYS_MAX;
 use crate::slot::SLOTS;
 
 /// The size and the alignment of mimalloc's pages for small blocks.
@@ -61,7 +62,10 @@ impl Defragmenter {
                 continue;
             };
             let mut next = (self.unit + 1, 0);
+            let mut ahead = data.table().iter_from(self.from);
+            ahead.by_ref().take(PREFETCH_KEYS_MAX).for_each(|(_, packed)| packed.fetch());
             for (hash, packed) in data.table().iter_from(self.from) {
+                ahead.next().into_iter().for_each(|(_, packed)| packed.fetch());
                 if bytes == 0 && hash > self.from {
                     next = (self.unit, hash);
                     break;
@@ -73,6 +77,7 @@ impl Defragmenter {
                     false => count(&mut self.now, packed),
                 }
             }
+            drop(ahead);
             let counts = data.counts();
             for hash in sparse {
                 let Some(moved) = data.reallocate(hash) else { continue };
@@ -87,11 +92,8 @@ impl Defragmenter {
     }
 
     fn is_sparse(&self, packed: &Packed) -> bool {
-        // The page of the larger block decides.
-        let page = blocks(packed).max_by_key(|(_, bytes)| *bytes).map(|(page, _)| page);
-        let bytes = page.and_then(|page| self.before.get(&page));
-        packed.heap_bytes() <= 2 * BLOCK_BYTES_MAX
-            && bytes.is_some_and(|bytes| *bytes < DENSE_BYTES_MIN)
+        let is_sparse = |page| self.before.get(&page).is_some_and(|bytes| *bytes < DENSE_BYTES_MIN);
+        blocks(packed).any(|(page, _)| is_sparse(page))
     }
 }
 

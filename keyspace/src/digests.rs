@@ -4,10 +4,13 @@
 //! times, and the keyspace's metadata with time, seeds, limits, scripts and functions. They leave
 //! out access data, which each replica has for itself.
 
+use parking_lot::MutexGuard;
+
 use crate::hashing::hash;
-use crate::keyspace::{META_UNIT, UnitId};
+use crate::keyspace::{Keyspace, META_UNIT, UnitId};
 use crate::packed::Packed;
 use crate::pin::Pin;
+use crate::saved_slot::SavedSlot;
 use crate::unit::{DIGEST_SEED, digest_key};
 
 /// Replicas compare digests only if their versions are equal. Raise it when the digest of an equal
@@ -39,4 +42,24 @@ impl DigestPin {
 /// The digest of bytes that are equal on every replica.
 pub fn digest_of(bytes: &[u8]) -> u64 {
     hash(DIGEST_SEED, bytes)
+}
+
+impl Keyspace {
+    /// A digest of one slot's keys, values and TTLs, equal on every replica whatever the tables' history; 0 for an
+    /// empty slot. It locks the slot for a short step at a time, so it means nothing if the slot changes meanwhile.
+    ///
+    /// It is the sum of the keys' digests, not their exclusive or, in which two equal terms would cancel out.
+    pub fn digest(&self, db: u8, slot: u16) -> u64 {
+        let (mut reader, mut sum) = (SavedSlot::default(), 0_u64);
+        let mut add = |packed: &Packed| sum = sum.wrapping_add(digest_key(packed));
+        while let Some(data) = self.lock_slot(db, slot) {
+            let step = reader.step(data.table(), &mut add);
+            MutexGuard::unlock_fair(data);
+            step.large.iter().for_each(&mut add);
+            if step.is_last {
+                break;
+            }
+        }
+        sum
+    }
 }

@@ -106,6 +106,7 @@ pub use log_time::BEHIND_MS_MAX;
 pub use long_work::LongWork;
 pub use lookups::{Lookups, take_lookups};
 pub use once::{inner_command, kept_replies_slot, kept_replies_unit};
+pub use pages::take_copied_bytes;
 pub use pin::Pin;
 pub use prefetch::PREFETCH_KEYS_MAX;
 pub use psync::{CommandStream, Executed, Needs, Repeat};

@@ -148,6 +148,11 @@ impl Pins {
 }
 
 impl Keyspace {
+    /// Whether a pin is open.
+    pub fn is_pinned(&self) -> bool {
+        !self.writer().pins.open.is_empty()
+    }
+
     /// The memory of overwritten and deleted keys that open pins have yet to read.
     pub fn pinned_bytes(&self) -> usize {
         self.writer().pins.open.iter().map(|pin| pin.bytes.load(Ordering::Relaxed)).sum()

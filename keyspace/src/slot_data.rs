@@ -389,9 +389,9 @@ impl SlotData {
         self.insert(hashed.hash, packed)
     }
 
-    /// Moves the first key with this hash to new memory, and returns it. Only spare capacity changes.
+    /// Moves the first key with this hash to new memory, and returns it. Its content stays the same.
     pub(crate) fn reallocate(&mut self, hash: u32) -> Option<&Packed> {
-        let clone = self.table.iter_from(hash).next()?.1.clone();
+        let clone = crate::unit::reallocated(self.table.iter_from(hash).next()?.1);
         let bucket = self.table.find(hash, clone.key()).ok()?;
         self.recount(bucket, |table| table.replace(bucket, clone));
         Some(self.table.at(bucket))

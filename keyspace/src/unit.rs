@@ -234,6 +234,19 @@ fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
     }
 }
 
+/// A copy of a key in new memory, except for the pages of a large value.
+pub(crate) fn reallocated(packed: &Packed) -> Packed {
+    const SMALL_BYTES_MAX: usize = 16 << 10;
+    // A clone of these shares even a small value, so they are loaded as after a restart.
+    let is_shared = matches!(packed.value(), Value::Object(Object::Json(_) | Object::Stream(_)));
+    if !is_shared || packed.heap_bytes() > SMALL_BYTES_MAX {
+        return packed.clone();
+    }
+    let mut bytes = Vec::new();
+    WireWriter::append_to(&mut bytes, |out| encode_key(packed, out));
+    decode_key(&mut WireReader::new(&bytes)).unwrap_or_else(|_| packed.clone())
+}
+
 fn collection_byte(kind: Kind) -> u8 {
     let found = COLLECTIONS.into_iter().find(|(_, known)| *known == kind);
     found.expect("every type but strings is in COLLECTIONS").0
@@ -298,12 +311,7 @@ fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
     Ok(packed)
 }
 
-/// A digest that does not depend on the order of keys: the sum of the keys' digests. Not their
-/// exclusive or, in which two equal terms would cancel out.
-pub(crate) fn digest_slot(data: &SlotData) -> u64 {
-    data.table().iter().map(digest_key).fold(0, u64::wrapping_add)
-}
-
+/// The digest of a key with its value and expiry.
 pub(crate) fn digest_key(packed: &Packed) -> u64 {
     // An integer and the same number stored as text differ: replicas must agree on encodings too.
     let encoding = match packed.value() {
@@ -356,6 +364,10 @@ mod tests {
     use super::*;
 
     const SEED: u64 = 77;
+
+    fn digest_slot(data: &SlotData) -> u64 {
+        data.table().iter().map(digest_key).fold(0, u64::wrapping_add)
+    }
 
     fn encode_slot(data: &SlotData) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -349,12 +349,6 @@ impl Keyspace {
         self.set_map(&identity);
     }
 
-    /// A digest of one slot's keys, values and TTLs, equal on every replica whatever the tables'
-    /// history; 0 for an empty slot.
-    pub fn digest(&self, db: u8, slot: u16) -> u64 {
-        self.lock_slot(db, slot).map_or(0, |data| unit::digest_slot(&data))
-    }
-
     /// Keys in one database, including expired ones that are not yet deleted (DBSIZE).
     pub fn len(&self, db: u8) -> usize {
         self.database(db).len()

@@ -20,6 +20,8 @@ mod ordered;
 mod paged;
 mod sequence;
 
+use std::cell::Cell;
+
 pub(crate) use triomphe::Arc as Shared;
 
 pub(crate) use self::bytes::SharedBytes;
@@ -42,5 +44,15 @@ pub(crate) fn unshared<T: Clone>(items: &mut Shared<[T]>) -> &mut [T] {
 
 #[cold]
 fn copied<T: Clone>(items: &[T]) -> Shared<[T]> {
+    COPIED_BYTES.set(COPIED_BYTES.get().saturating_add(size_of_val(items)));
     items.to_vec().into()
+}
+
+thread_local! {
+    static COPIED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// The bytes of arrays' pages that this thread has copied since the last call, because a clone shared them.
+pub fn take_copied_bytes() -> usize {
+    COPIED_BYTES.take()
 }

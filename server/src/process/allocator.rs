@@ -16,11 +16,11 @@ const ALIGNMENT: usize = 16;
 /// See the module's documentation.
 pub(crate) struct Allocator;
 
-/// Returns the memory that has been free for a second to the system. By itself, mimalloc does that only while the
-/// process allocates.
-pub(super) fn release() {
+/// Returns free memory to the system: `all`, or what has been free for a second. By itself, mimalloc does the latter,
+/// and only while the process allocates.
+pub(super) fn release(all: bool) {
     // SAFETY: it may be called at any time, on any thread.
-    unsafe { mi::mi_collect(false) };
+    unsafe { mi::mi_collect(all) };
 }
 
 fn is_aligned_anyway(layout: Layout) -> bool {

@@ -16,10 +16,11 @@ const HUGE_PAGES_FROM_BYTES: u64 = 512 << 20;
 
 /// Starts a thread that does so until the process ends. A task would begin only when the data are loaded.
 pub fn keep_small() -> io::Result<()> {
+    base::release_memory_by(|| allocator::release(true));
     let work = || {
         loop {
             std::thread::sleep(INTERVAL);
-            allocator::release();
+            allocator::release(false);
             allow_huge_pages(base::resident_bytes() >= HUGE_PAGES_FROM_BYTES);
         }
     };

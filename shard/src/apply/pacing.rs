@@ -2,7 +2,8 @@
 //!
 //! - A checkpoint keeps the old value of each key that is written before it gets there. Under a flood of writes that is
 //!   most of the data. So apply waits while pins hold too much.
-//! - Freed blocks of one size are of no use for another. So apply defragments while the process is too large and grows.
+//! - Freed blocks of one size are of no use for another. So while the process is too large and grows, apply
+//!   defragments, and returns free memory without the allocator's delay.
 //!
 //! Both are in proportion to the bytes written and have a limit, so small writes hardly notice, and a reader that is
 //! stuck does not stop the shard.
@@ -19,7 +20,7 @@ use settings::Settings;
 const PINNED_ONE_IN: u64 = 16;
 const PINNED_BYTES_MIN: u64 = 2 << 20;
 
-/// Apply waits at most one [`WAIT`] for this many bytes of entries: it slows to about 16 MB/s.
+/// Apply waits at most one [`WAIT`] for this many bytes of entries and copied pages: it slows to about 16 MB/s.
 const BYTES_PER_WAIT: usize = 16 << 10;
 const WAIT: Duration = Duration::from_millis(1);
 
@@ -50,6 +51,8 @@ struct State {
     /// Bytes of entries since the last wait, and since the last look at the resident memory.
     unwaited_bytes: usize,
     unchecked_bytes: usize,
+    /// Pages of large values that were copied since no pin was open. A pin may still hold the old ones.
+    copied_bytes: usize,
     defragmenter: Defragmenter,
     /// Sweeps that are still to be made.
     sweeps: u8,
@@ -75,10 +78,16 @@ impl Pacing {
 
 impl State {
     fn wait_for_pins(&mut self, keyspace: &Keyspace, entry_bytes: usize, limit: u64) {
-        let bytes = self.unwaited_bytes + entry_bytes;
+        let copied = keyspace::take_copied_bytes();
+        if self.copied_bytes + copied > 0 {
+            self.copied_bytes = if keyspace.is_pinned() { self.copied_bytes + copied } else { 0 };
+        }
+        let bytes = self.unwaited_bytes + entry_bytes + copied;
         self.unwaited_bytes = bytes % BYTES_PER_WAIT;
         let waits = (bytes / BYTES_PER_WAIT).min(WAITS_MAX);
-        let is_over = || keyspace.pinned_bytes() as u64 > limit / PINNED_ONE_IN + PINNED_BYTES_MIN;
+        let held =
+            || if keyspace.is_pinned() { keyspace.pinned_bytes() + self.copied_bytes } else { 0 };
+        let is_over = || held() as u64 > limit / PINNED_ONE_IN + PINNED_BYTES_MIN;
         if waits > 0 && is_over() {
             long_work::run(|| {
                 (0..waits).take_while(|_| is_over()).for_each(|_| std::thread::sleep(WAIT))
@@ -94,14 +103,25 @@ impl State {
             let is_large =
                 resident > limit.saturating_add(limit / EXCESS_ONE_IN + EXCESS_BYTES_MIN);
             if is_large && resident > self.resident_bytes + limit / GROWTH_ONE_IN {
+                release_memory();
                 // One to count and one to move, after the one in progress.
-                (self.sweeps, self.resident_bytes) = (3, resident);
+                (self.sweeps, self.resident_bytes) = (3, base::resident_bytes());
             }
             self.resident_bytes = self.resident_bytes.min(resident);
         }
         let bytes = entry_bytes.saturating_mul(SWEPT_PER_BYTE).min(SWEPT_BYTES_MAX);
         if self.sweeps > 0 && self.defragmenter.step(keyspace, bytes) {
             self.sweeps -= 1;
+            release_memory();
         }
+    }
+}
+
+/// Returns free memory to the system. A page counts as free only when the thread that owns it has noticed, and large
+/// entries are applied on other threads than small ones.
+fn release_memory() {
+    base::release_memory();
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        runtime.spawn(async { base::release_memory() });
     }
 }

@@ -20,10 +20,10 @@ const COUNT_PER_COMMAND: usize = 1000;
 
 /// Keys and fields deleted by one entry, if those before did not suffice: some milliseconds to
 /// apply. Under load an entry takes longer, and more may expire meanwhile than one command deletes.
-const COUNT_PER_ENTRY_MAX: usize = 8 * COUNT_PER_COMMAND;
+const COUNT_PER_ENTRY_MAX: usize = 4 * COUNT_PER_COMMAND;
 
 /// Entries in one cycle, so that many expired keys leave capacity for clients.
-const ENTRIES_PER_CYCLE: usize = 20;
+const ENTRIES_PER_CYCLE: usize = 40;
 
 /// Runs for as long as the node lives.
 pub(crate) async fn run(shard: Arc<Shard>) {
@@ -44,6 +44,8 @@ pub(crate) async fn run(shard: Arc<Shard>) {
                 break;
             }
             count_max = COUNT_PER_ENTRY_MAX.min(count_max * 2);
+            // Without fsync an entry waits for nothing, so this thread would not look at its sockets.
+            tokio::task::yield_now().await;
         }
     }
 }
