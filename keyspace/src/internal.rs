@@ -48,7 +48,7 @@ const TIME: Command = Command {
         summary: "Moves the time of the log forward.",
         arity: 1,
         keys: Keys::None,
-        flags: Flags::WRITE.and(Flags::INTERNAL),
+        flags: Flags::WRITE.and(Flags::INTERNAL).and(Flags::CHANGES_NO_DATA),
         args: &[],
         repeat: Repeat::NOTHING,
         ..Spec::BASE
@@ -116,7 +116,7 @@ const DRAW: Command = Command {
         summary: "Sets the random state for the next command.",
         arity: 2,
         keys: Keys::None,
-        flags: Flags::WRITE.and(Flags::INTERNAL),
+        flags: Flags::WRITE.and(Flags::INTERNAL).and(Flags::CHANGES_NO_DATA),
         args: &[Arg::new("state", ArgKind::Integer)],
         repeat: Repeat::NOTHING,
         ..Spec::BASE

@@ -167,7 +167,7 @@ impl<'a> Locks<'a> {
         let only = match spec.coverage {
             Coverage::Database(DatabaseCommand::Flush) => Some(keyspace.stored_at(call.db)),
             Coverage::Database(DatabaseCommand::FlushAll) => None,
-            _ if spec.name == "ringfort.flush" => None,
+            _ if spec.flags.has(Flags::NAMES_SLOTS) && call.command.run.writes() => None,
             _ => return None,
         };
         let flushed =

@@ -84,6 +84,8 @@ impl Flags {
     /// Not in Redis: may store far more than its arguments (SETRANGE, COPY, SUNIONSTORE), so apply counts what it adds
     /// and refuses it at `maxmemory`. Which commands have it is part of feature level 3.
     pub const EXPANDS: Flags = Flags(1 << 35);
+    /// A write that sets only the time or the random numbers of its entry.
+    pub const CHANGES_NO_DATA: Flags = Flags(1 << 36);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

@@ -71,7 +71,6 @@ fn each_key(db: u8, args: Args<'_>, look: &mut dyn FnMut(u8, &[u8])) -> bool {
         has_keys = true;
         look(db, args[index]);
     });
-    let changes_no_data =
-        !command.run.writes() || matches!(spec.name, "ringfort.time" | "ringfort.draw");
+    let changes_no_data = !command.run.writes() || spec.flags.has(Flags::CHANGES_NO_DATA);
     (has_keys || changes_no_data) && !REACHES_FURTHER.into_iter().any(|flag| spec.flags.has(flag))
 }

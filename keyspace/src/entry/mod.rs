@@ -6,8 +6,8 @@
 //! effects of scripts (tag, seed, commands), or concerns blocked clients: a waiter (tag, number,
 //! database, arguments) or a ready key (tag, database, key). Numbers in records are LEB128 varints.
 //! If a flag says so, a fence stands between header and records: a term, and a table of receipts (`receipts`).
-//! Other flags announce numbers of eight bytes after the records: a limit for the growth of the data, and then the seed of
-//! the entry before.
+//! Other flags announce numbers of eight bytes after the records: a limit for the growth of the data, and then the
+//! seed of the entry before.
 //! Counts and lengths are checked against the remaining bytes before anything is allocated.
 //!
 //! Leaves out: checksums; the log has one for each entry.

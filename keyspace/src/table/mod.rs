@@ -1,8 +1,8 @@
 //! One slot's keys, in the order of their hashes (decision 0004).
 //!
 //! Nearly every slot is a single [`Page`]. A hash tag can put millions of keys into one slot, and resizing a page takes
-//! time in proportion to its keys. So a full page is split by the next bit of the hashes (extendible hashing). Pages are
-//! not merged, since an empty one takes only its place in the list.
+//! time in proportion to its keys. So a full page is split by the next bit of the hashes (extendible hashing).
+//! Pages are not merged, since an empty one takes only its place in the list.
 //!
 //! Invariant: the parts are in the order of their ranges, which together cover all hashes.
 
