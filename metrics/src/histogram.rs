@@ -11,7 +11,7 @@ const DOUBLINGS: u64 = 32;
 
 const BUCKETS: usize = (BUCKETS_PER_DOUBLING * (DOUBLINGS + 1)) as usize;
 
-/// Written by one thread, read by any.
+/// Counts of times, which any thread may read.
 pub struct Histogram([AtomicU64; BUCKETS]);
 
 impl Default for Histogram {
@@ -21,6 +21,12 @@ impl Default for Histogram {
 }
 
 impl Histogram {
+    /// Counts a time. Unlike the times of commands, it may come from any thread.
+    pub fn record(&self, time: std::time::Duration) {
+        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        self.0[bucket(ns)].fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn add(&self, ns: u64, times: u64) {
         let count = &self.0[bucket(ns)];
         count.store(count.load(Ordering::Relaxed) + times, Ordering::Relaxed);

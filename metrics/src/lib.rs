@@ -19,6 +19,7 @@ pub mod recent;
 pub mod report;
 pub mod stats;
 pub mod table;
+pub mod transactions;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -54,6 +55,8 @@ pub struct Metrics {
     pub latency: LatencyEvents,
     /// Hot slots and keys.
     pub heat: Heat,
+    /// Transactions across shards.
+    pub transactions: transactions::TransactionStats,
     /// By [`Reason`].
     logs: [CommandLog; 3],
     recent: RecentSeconds,

@@ -19,3 +19,6 @@ pub mod migrate;
 /// Replication, and the records of logs and checkpoints.
 #[path = "gen/ringfort.raft.v1.rs"]
 pub mod raft;
+/// Transactions across shards: their steps, and their records in logs and checkpoints.
+#[path = "gen/ringfort.transaction.v1.rs"]
+pub mod transaction;

@@ -728,6 +728,16 @@ impl Settings {
         self.number(Id::BatchCommandsMax) as usize
     }
 
+    /// The keys of one transaction across shards.
+    pub fn transaction_keys_max(&self) -> usize {
+        self.number(Id::TransactionMaxKeys) as usize
+    }
+
+    /// The bytes that one transaction across shards may carry.
+    pub fn transaction_bytes_max(&self) -> usize {
+        self.number(Id::TransactionMaxBytes) as usize
+    }
+
     /// Whether the peer port uses TLS.
     pub fn tls_cluster(&self) -> bool {
         self.number(Id::TlsCluster) == 1

@@ -44,6 +44,8 @@ pub enum Id {
     CheckpointLogBytes,
     BatchBytesMax,
     BatchCommandsMax,
+    TransactionMaxKeys,
+    TransactionMaxBytes,
     BusyReplyThreshold,
     LuaTimeLimit,
     Aclfile,
@@ -516,6 +518,23 @@ pub const ROWS: &[Row] = &[
         default: "10000",
         change: Change::Live,
         about: "Commands at which a batch of writes is closed.",
+    },
+    Row {
+        id: Id::TransactionMaxKeys,
+        name: "transaction-max-keys",
+        kind: Kind::Integer { min: 2, max: 10_000_000 },
+        default: "1000000",
+        change: Change::Live,
+        about: "Keys of one command, transaction or script across shards.",
+    },
+    Row {
+        id: Id::TransactionMaxBytes,
+        name: "transaction-max-bytes",
+        // Half of the largest entry, which also holds what others write in the same batch.
+        kind: Kind::Bytes { min: 1024, max: 384 << 20 },
+        default: "256mb",
+        change: Change::Live,
+        about: "Bytes that one command, transaction or script across shards may send to them, and copy between them.",
     },
     Row {
         id: Id::BusyReplyThreshold,

@@ -69,6 +69,9 @@ pub struct ExecuteRequest {
     pub wants_report: bool,
     #[prost(bool, tag = "22")]
     pub is_monitored: bool,
+    /// A `Step` of transaction.proto (no ops).
+    #[prost(bytes = "bytes", tag = "23")]
+    pub step: ::prost::bytes::Bytes,
 }
 /// By which the sender recognizes a request in the shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -127,6 +130,9 @@ pub struct ExecuteResponse {
     pub lost_quorum: bool,
     #[prost(message, optional, tag = "11")]
     pub report: ::core::option::Option<Report>,
+    /// To a step: an `Answer` of transaction.proto.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub answer: ::prost::bytes::Bytes,
 }
 /// What the leader observed while it executed a request, and has left out of its own statistics.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -290,6 +296,10 @@ pub enum Outcome {
     Moved = 4,
     /// Nothing was executed: ask the leader. 0.1.0 reads it as 0, which says the same.
     NotExecuted = 5,
+    /// Nothing was executed: a transaction across shards has locked a key for long. Only from feature level 3 on.
+    Locked = 6,
+    /// Nothing was executed: it needs a transaction across shards. Only from feature level 3 on.
+    SpansShards = 7,
 }
 impl Outcome {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -304,6 +314,8 @@ impl Outcome {
             Self::Parked => "PARKED",
             Self::Moved => "MOVED",
             Self::NotExecuted => "NOT_EXECUTED",
+            Self::Locked => "LOCKED",
+            Self::SpansShards => "SPANS_SHARDS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -315,6 +327,8 @@ impl Outcome {
             "PARKED" => Some(Self::Parked),
             "MOVED" => Some(Self::Moved),
             "NOT_EXECUTED" => Some(Self::NotExecuted),
+            "LOCKED" => Some(Self::Locked),
+            "SPANS_SHARDS" => Some(Self::SpansShards),
             _ => None,
         }
     }

@@ -1,0 +1,24 @@
+//! What a node measures of transactions across shards.
+
+use std::sync::atomic::AtomicU64;
+
+use crate::histogram::Histogram;
+
+/// Since the start. A transaction is a command, a script or an EXEC that runs on several shards.
+#[derive(Default)]
+pub struct TransactionStats {
+    /// Transactions of this node's clients that were executed.
+    pub executed: AtomicU64,
+    /// Those that were refused, or whose outcome is unknown.
+    pub failed: AtomicU64,
+    /// The batches that executed them.
+    pub batches: AtomicU64,
+    /// Batches that were aborted. Their transactions ran again.
+    pub aborted_batches: AtomicU64,
+    /// From a transaction's arrival to its reply, without the time for which a command was blocked.
+    pub latency: Histogram,
+    /// How long commands and transactions waited for a lock at this node, if they had to.
+    pub lock_waits: Histogram,
+    /// Prepared batches that this node finished after asking their home shard.
+    pub resolved: AtomicU64,
+}
