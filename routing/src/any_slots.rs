@@ -1,23 +1,17 @@
 //! Keys of any slots in one command, transaction or script. That works while nodes forward and one shard owns all
 //! slots (decision 0031).
 //!
-//! A second shard would break the clients that rely on it. So the first such command is recorded in the topology,
-//! which then gives slots away only by force.
-//!
 //! The topology only admits a command. Whether the shard still has all slots when it runs is checked by the shard's
 //! own gate ([`shard::Request::needs_all_slots`]).
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use cluster::topology::Change;
 use keyspace::command::{Coverage, DatabaseCommand, Flags};
 use keyspace::{Args, Call, Command, Keyspace, Spec};
 use resp::Reply;
-use tokio::sync::watch;
 
 use crate::levels;
-use crate::meta::{Meta, TopologyCache};
+use crate::meta::TopologyCache;
 use settings::{Redirect, Settings};
 use shard::ClusterRules;
 
@@ -26,16 +20,11 @@ pub const SLOTS_SPREAD: Reply<'static> = Reply::error(
     "TRYAGAIN slots have begun to move to a second shard: the command was not executed",
 );
 
-/// Delay before the meta group is asked again to record a command.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-
 /// See the module's documentation.
 pub struct AnySlots {
     settings: Arc<Settings>,
     keyspace: Arc<Keyspace>,
     topology: Arc<TopologyCache>,
-    /// A command that was admitted, and that the topology does not have yet.
-    unrecorded: watch::Sender<Option<&'static str>>,
 }
 
 impl AnySlots {
@@ -45,7 +34,7 @@ impl AnySlots {
         keyspace: Arc<Keyspace>,
         topology: Arc<TopologyCache>,
     ) -> AnySlots {
-        AnySlots { settings, keyspace, topology, unrecorded: watch::Sender::default() }
+        AnySlots { settings, keyspace, topology }
     }
 
     /// The shard that executes commands on keys of any slots; `None`: Redis Cluster's rules apply.
@@ -53,15 +42,9 @@ impl AnySlots {
         self.is_enabled().then(|| self.topology.now().sole_owner()).flatten()
     }
 
-    /// The same for a command that a second shard would break. Records its name, if it is the first.
-    pub fn admit(&self, command: &'static str) -> Option<u32> {
-        let topology = self.is_enabled().then(|| self.topology.now())?;
-        let shard = topology.sole_owner()?;
-        if topology.cross_slot_command().is_none() {
-            self.unrecorded
-                .send_if_modified(|first| first.is_none() && first.replace(command).is_none());
-        }
-        Some(shard)
+    /// The same for a command that names keys of several slots.
+    pub fn admit(&self, _command: &'static str) -> Option<u32> {
+        self.shard()
     }
 
     /// Applies a cluster's rules to the arguments of a command. Returns the shard to execute it if it reaches keys
@@ -89,28 +72,10 @@ impl AnySlots {
     fn is_enabled(&self) -> bool {
         self.settings.redirect() == Redirect::Forward && self.keyspace.level() >= levels::ANY_SLOTS
     }
-
-    /// Records admitted commands in the topology, for as long as the node lives.
-    pub(crate) async fn record(self: Arc<AnySlots>, meta: Arc<Meta>) {
-        let mut unrecorded = self.unrecorded.subscribe();
-        while let Ok(Some(command)) = unrecorded.wait_for(Option::is_some).await.map(|first| *first)
-        {
-            match meta.change(&Change::NoteCrossSlot(command.to_ascii_uppercase())).await {
-                Ok(_) => drop(self.unrecorded.send_replace(None)),
-                Err(why) => tracing::debug!("the use of several slots is not recorded yet: {why}"),
-            }
-            // Also after a success, until this node has received the new topology.
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    }
 }
 
 impl ClusterRules for AnySlots {
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str> {
-        if covers_all_shards(call.command) {
-            // With a second shard, KEYS and its like would silently cover only a part.
-            self.admit("eval");
-        }
         Ok(self.check(&call.command.spec, call.args)?.is_some())
     }
 

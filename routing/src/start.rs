@@ -96,7 +96,6 @@ impl Router {
         tasks.spawn(self.meta.topology.clone().persist());
         tasks.spawn(replicas::notice_removal(self.clone()));
         tasks.spawn(databases::run(self.clone()));
-        tasks.spawn(self.any_slots.clone().record(self.meta.clone()));
         if !contacts.is_empty() {
             let own = configured.shard(self.shard.id()).expect("its own shard is configured");
             tasks.spawn(topology_tasks::join(self.clone(), own.clone()));
