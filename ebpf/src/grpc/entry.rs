@@ -3,16 +3,24 @@
 //! `keyspace/src/entry` writes them and describes the layout: a header, then records. Only the commands'
 //! fingerprints are read here, and a record of another layout ends the reading.
 
+use prost::Message;
+use proto::transaction::record::Kind;
+use proto::transaction::{Record, Records};
+
 use crate::client::takes_keys;
 use crate::fingerprint::Fingerprint;
 
 const VERSION: u8 = 1;
+/// The first byte of an entry with records of transactions across shards.
+const VERSION_WITH_BATCHES: u8 = 0x81;
 const HEADER_BYTES: usize = 2 + 4 * 8;
 
 /// A term and a table of receipts follow the header.
 const FLAG_FENCED: u8 = 2;
 /// Header flags: for each, eight bytes follow the records.
 const FLAGS_OF_TRAILER: u8 = 4 | 8;
+/// [`Records`] follow the header and the fence.
+const FLAG_BATCHES: u8 = 16;
 
 const TAG_COMMAND: u8 = 1;
 const TAG_TRANSACTION: u8 = 2;
@@ -21,12 +29,34 @@ const TAG_READY: u8 = 4;
 const TAG_EFFECTS: u8 = 5;
 
 /// Calls `emit` for every record of an entry's payload that holds commands. It gets their number, and the
-/// fingerprint of what the client sent: a command, or the EXEC of a transaction. The effects of scripts have
-/// no fingerprint, since no client sent them. Blocking commands are left out, as another entry may serve
-/// their client. `None` if the payload has another layout.
+/// fingerprint of what the client sent: a command, or the EXEC of a transaction. The effects of scripts and of
+/// transactions across shards have no fingerprint, since no client sent them. Blocking commands are left out, as
+/// another entry may serve their client. `None` if the payload has another layout.
 pub fn commands(payload: &[u8], emit: Emit<'_>) -> Option<()> {
+    let (batches, records) = split(payload)?;
+    for batch in Records::decode(batches).ok()?.records {
+        let effects = match batch.kind {
+            Some(Kind::Prepared(prepared)) => prepared.effects,
+            Some(Kind::Committed(committed)) => committed.effects,
+            Some(Kind::Finished(_) | Kind::Forgotten(_)) | None => None,
+        };
+        if let Some(effects) = effects {
+            records_of(&effects.commands, &mut |count, _| emit(count, None))?;
+        }
+    }
+    records_of(records, emit)
+}
+
+/// What an entry's payload records about batches of transactions across shards; nothing if it has another layout.
+pub fn batches(payload: &[u8]) -> Vec<Record> {
+    let decoded = split(payload).and_then(|(batches, _)| Records::decode(batches).ok());
+    decoded.unwrap_or_default().records
+}
+
+/// The encoded [`Records`] of a payload, which may be empty, and its ordinary records.
+fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     let (header, records) = payload.split_at_checked(HEADER_BYTES)?;
-    if header[0] != VERSION {
+    if ![VERSION, VERSION_WITH_BATCHES].contains(&header[0]) {
         return None;
     }
     let mut reader = Reader { rest: records };
@@ -34,10 +64,11 @@ pub fn commands(payload: &[u8], emit: Emit<'_>) -> Option<()> {
         reader.number()?;
         reader.bytes()?;
     }
+    let batches = if header[1] & FLAG_BATCHES == 0 { &[] } else { reader.bytes()? };
     for _ in 0..(header[1] & FLAGS_OF_TRAILER).count_ones() {
         reader.rest = reader.rest.split_last_chunk::<8>()?.0;
     }
-    records_of(reader.rest, emit)
+    Some((batches, reader.rest))
 }
 
 /// Takes a number of commands and their fingerprint.
@@ -134,6 +165,17 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// The payload of a fenced entry with these records. Ordinary records can be appended.
+#[cfg(test)]
+pub fn entry_with_batches(records: Vec<Record>) -> Vec<u8> {
+    let mut payload = vec![0; HEADER_BYTES];
+    payload[..2].copy_from_slice(&[VERSION_WITH_BATCHES, FLAG_FENCED | FLAG_BATCHES]);
+    // Term 3, and no receipts.
+    payload.extend([3, 0]);
+    payload.extend(Records { records }.encode_length_delimited_to_vec());
+    payload
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -154,6 +196,21 @@ mod tests {
         let deleted = [&b"a"[..], b"b"].map(|key| Fingerprint::of(&[b"DEL", key]));
         let exec = Fingerprint::of_transaction(true).and(deleted[0]).and(deleted[1]);
         assert_eq!(found, [(1, Some(set)), (2, Some(exec)), (1, None)]);
+    }
+
+    #[test]
+    fn commands_are_found_in_and_after_the_records_of_transactions() {
+        const SET: &[u8] = b"\x01\x00\x03\x03SET\x01k\x01v";
+        let effects = Some(proto::transaction::Effects { now_ms: 1, commands: SET.into() });
+        let kind = Some(Kind::Prepared(proto::transaction::Prepared { step: None, effects }));
+        let records = vec![Record { id: None, kind }];
+        let mut payload = entry_with_batches(records.clone());
+        assert_eq!(commands(&payload[..payload.len() - 1], &mut |_, _| {}), None);
+        payload.extend(SET);
+        let mut found = Vec::new();
+        assert_eq!(commands(&payload, &mut |count, of| found.push((count, of))), Some(()));
+        assert_eq!(found, [(1, None), (1, Some(Fingerprint::of(&[b"SET", b"k", b"v"])))]);
+        assert_eq!(batches(&payload), records);
     }
 
     #[test]

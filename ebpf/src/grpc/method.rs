@@ -84,7 +84,7 @@ impl Method {
         let shape = Shape::of(message)?;
         sole_match([
             (is_append_reply(&shape, message), Method::Append),
-            (shape.has("2v") && is_exactly::<forward::ExecuteResponse>(message), Method::Execute),
+            (is_executed(&shape, message), Method::Execute),
             (shape.fits("1v 2v 9s", "1v"), Method::FollowLeader),
             (is_topology(&shape, message), Method::Watch),
             (is_step_answer(&shape, message), Method::Steps),
@@ -134,6 +134,11 @@ fn is_append_reply(shape: &Shape, message: &Bytes) -> bool {
             Some(Outcome::HigherVote(vote)) => vote.term > 0 && vote.node > 0,
             None => false,
         })
+}
+
+/// Whether it has an outcome, or the answer to a step of a transaction.
+fn is_executed(shape: &Shape, message: &Bytes) -> bool {
+    (shape.has("2v") || shape.has("1v 12s")) && is_exactly::<forward::ExecuteResponse>(message)
 }
 
 fn is_topology(shape: &Shape, message: &Bytes) -> bool {
@@ -274,6 +279,14 @@ mod tests {
         assert_eq!(response(reply.encode_to_vec()), Some(Method::Append));
         let leader = forward::Leader { term: 3, node: 1, availability_zone: "a".into() };
         assert_eq!(response(leader.encode_to_vec()), Some(Method::FollowLeader));
+    }
+
+    #[test]
+    fn steps_of_transactions_and_their_answers_are_recognised() {
+        let step = forward::ExecuteRequest { id: 4, step: "x".into(), ..Default::default() };
+        assert_eq!(Method::of_request(&step.encode_to_vec().into()), Some(Method::Execute));
+        let answer = forward::ExecuteResponse { id: 4, answer: "x".into(), ..Default::default() };
+        assert_eq!(Method::of_response(&answer.encode_to_vec().into()), Some(Method::Execute));
     }
 
     #[test]

@@ -14,7 +14,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-pub use entry::{commands, records_of};
+#[cfg(test)]
+pub use entry::entry_with_batches;
+pub use entry::{batches, commands, records_of};
 pub use message::PeerMessage;
 pub use method::Method;
 

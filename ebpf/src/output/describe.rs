@@ -2,9 +2,10 @@
 
 use std::fmt::Write as _;
 
+use super::transaction;
 use crate::client::{Exchange, Kind, Request};
-use crate::grpc::{PeerMessage, commands, records_of};
-use proto::forward::Outcome;
+use crate::grpc::{PeerMessage, batches, commands, records_of};
+use proto::forward::{ExecuteResponse, Outcome};
 use proto::{migrate, raft};
 
 /// Commands whose arguments and replies may be secrets; their values are never shown. ONCE can contain any of the
@@ -65,6 +66,9 @@ const ERRORS: [&str; 40] = [
 
 /// The id of the group that replicates the topology.
 const META_GROUP: u32 = u32::MAX;
+
+/// Batches of transactions that are named in the line of an append; more would not fit a terminal.
+const BATCHES_NAMED_MAX: usize = 3;
 
 /// A command with its key, and if `values` with its other arguments.
 pub fn request(request: &Request, values: bool) -> String {
@@ -129,7 +133,8 @@ pub fn reply(exchange: &Exchange, values: bool) -> Option<String> {
     })
 }
 
-fn count_of(count: u64, what: &str) -> String {
+/// A number with its noun.
+pub(super) fn count_of(count: u64, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -190,6 +195,9 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Transferred(reply) => format!("refused: {}", reply.refusal),
         PeerMessage::Snapshot(part) => snapshot_part(part),
         PeerMessage::Installed(reply) => format!("installed, {}", term(reply.vote)),
+        PeerMessage::Execute(execute) if !execute.step.is_empty() => {
+            format!("step #{}: {}", execute.id, transaction::step(&execute.step))
+        }
         PeerMessage::Execute(execute) => {
             let parts = [(records(&execute.writes), "write"), (records(&execute.reads), "read")];
             let parts = parts.into_iter().filter(|(count, _)| *count > 0);
@@ -197,20 +205,10 @@ pub fn message(message: &PeerMessage) -> String {
             format!("forward #{}: {}", execute.id, parts.join(", "))
         }
         PeerMessage::Executed(executed) if executed.id == 0 => "keep-alive".into(),
-        PeerMessage::Executed(executed) => {
-            let outcome = match Outcome::try_from(executed.outcome).unwrap_or(Outcome::Unknown) {
-                Outcome::NotExecuted | Outcome::NotLeader => "not executed: does not lead",
-                Outcome::Done => "done",
-                Outcome::Unknown => "unknown whether executed",
-                Outcome::Parked => "blocked, waits for a key",
-                Outcome::Moved => "not executed: slots moved",
-            };
-            let entry = match executed.index {
-                0 => String::new(),
-                index => format!(", entry {index}"),
-            };
-            format!("forward #{}: {outcome}{entry}", executed.id)
+        PeerMessage::Executed(executed) if !executed.answer.is_empty() => {
+            format!("step #{}: {}", executed.id, transaction::answer(&executed.answer))
         }
+        PeerMessage::Executed(executed) => forward_outcome(executed),
         PeerMessage::Leader(leader) => {
             format!("node {} leads in term {}", leader.node, leader.term)
         }
@@ -222,6 +220,23 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Topology(topology) => format!("topology of epoch {}", topology.epoch),
         PeerMessage::Opaque => "message".to_owned(),
     }
+}
+
+fn forward_outcome(executed: &ExecuteResponse) -> String {
+    let outcome = match Outcome::try_from(executed.outcome).unwrap_or(Outcome::Unknown) {
+        Outcome::NotExecuted | Outcome::NotLeader => "not executed: does not lead",
+        Outcome::Done => "done",
+        Outcome::Unknown => "unknown whether executed",
+        Outcome::Parked => "blocked, waits for a key",
+        Outcome::Moved => "not executed: slots moved",
+        Outcome::Locked => "not executed: a transaction has locked a key",
+        Outcome::SpansShards => "not executed: needs a transaction across shards",
+    };
+    let entry = match executed.index {
+        0 => String::new(),
+        index => format!(", entry {index}"),
+    };
+    format!("forward #{}: {outcome}{entry}", executed.id)
 }
 
 fn term(vote: Option<raft::Vote>) -> String {
@@ -237,17 +252,35 @@ fn appended_entries(append: &raft::AppendRequest) -> String {
         0 => String::new(),
         count => format!(", {}", count_of(count, "command")),
     };
-    format!("append {}, {entries}{commands}", term(append.vote))
+    format!("append {}, {entries}{commands}{}", term(append.vote), appended_batches(append))
+}
+
+fn appended_batches(append: &raft::AppendRequest) -> String {
+    let all: Vec<_> = payloads(append).flat_map(batches).collect();
+    let mut text = String::new();
+    for record in all.iter().take(BATCHES_NAMED_MAX) {
+        let _ = write!(text, ", {}", transaction::record(record));
+    }
+    match all.len().saturating_sub(BATCHES_NAMED_MAX) {
+        0 => text,
+        1 => text + ", 1 more batch",
+        more => format!("{text}, {more} more batches"),
+    }
+}
+
+fn payloads(append: &raft::AppendRequest) -> impl Iterator<Item = &[u8]> {
+    append.entries.iter().filter_map(|entry| match &entry.body {
+        Some(raft::entry::Body::Payload(payload)) => Some(&payload[..]),
+        _ => None,
+    })
 }
 
 /// The number of commands in the entries of an append.
 pub fn count_commands(append: &raft::AppendRequest) -> u64 {
     let mut count = 0;
-    for entry in &append.entries {
-        if let Some(raft::entry::Body::Payload(payload)) = &entry.body {
-            // The meta group's entries hold no commands.
-            let _ = commands(payload, &mut |commands, _| count += commands);
-        }
+    for payload in payloads(append) {
+        // The meta group's entries hold no commands.
+        let _ = commands(payload, &mut |commands, _| count += commands);
     }
     count
 }
@@ -296,7 +329,8 @@ fn step_answer(response: &migrate::StepResponse) -> String {
     }
 }
 
-fn records(records: &[u8]) -> u64 {
+/// The number of commands in forwarded records.
+pub(super) fn records(records: &[u8]) -> u64 {
     let mut count = 0;
     let _ = records_of(records, &mut |commands, _| count += commands);
     count

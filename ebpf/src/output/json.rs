@@ -127,6 +127,9 @@ fn details(message: &PeerMessage) -> Map<String, Value> {
         PeerMessage::Voted(reply) => {
             json!({ "granted": reply.granted, "term": vote(reply.vote).term })
         }
+        PeerMessage::Execute(execute) if !execute.step.is_empty() => {
+            json!({ "id": execute.id, "batch": super::transaction::batch_of_step(&execute.step) })
+        }
         PeerMessage::Execute(execute) => json!({ "id": execute.id }),
         PeerMessage::Executed(executed) => json!({ "id": executed.id, "entry": executed.index }),
         _ => json!({}),

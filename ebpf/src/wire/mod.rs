@@ -36,6 +36,7 @@ pub struct Event {
 }
 
 /// The kinds of events.
+#[allow(clippy::large_enum_variant, reason = "there is one at a time, and a box would allocate")]
 #[derive(Clone, Debug)]
 pub enum What {
     /// A client's command and its reply.
