@@ -5,3 +5,4 @@
 
 mod admin_client;
 mod moves;
+mod transactions;
