@@ -217,11 +217,6 @@ spec:
                 required:
                 - maxUnavailable
                 type: object
-              forceShards:
-                description: |-
-                  Adds shards although clients use keys of several hash slots together, which works only with
-                  one shard. Such commands then fail with CROSSSLOT.
-                type: boolean
               hibernated:
                 description: >-
                   Stops all pods and keeps their volumes; `false` starts them again with their
@@ -572,9 +567,9 @@ spec:
                 type: integer
               singleRedis:
                 description: |-
-                  The store answers as a single Redis does, for programs that know no cluster: one shard, 16
-                  databases, any keys together in a command, and every pod serves every key. Needs an image of
-                  0.3.0 or later. A change restarts the pods one by one.
+                  The store answers as a single Redis does, for programs that know no cluster: 16 databases, any
+                  keys together in a command, and every pod serves every key. Needs an image of 0.3.0 or later.
+                  A change restarts the pods one by one.
                 type: boolean
               storage:
                 default:
@@ -802,9 +797,6 @@ spec:
             disruptionBudget.maxUnavailable must leave more than half of a shard's replicas
             running
           rule: "!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < self.spec.replicas"
-        - message: "singleRedis needs one shard: set shards to 1"
-          optionalOldSelf: true
-          rule: "!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == 1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && oldSelf.value().spec.?singleRedis.orValue(false))"
     served: true
     storage: true
     subresources:

@@ -79,10 +79,6 @@ pub(crate) enum AdminCommand {
         /// Wait until all slots have moved, and print the progress.
         #[arg(long, conflicts_with = "dry_run")]
         wait: bool,
-        /// Give a second shard slots although clients use several slots in one command. Such commands then fail
-        /// with CROSSSLOT.
-        #[arg(long, conflicts_with = "cancel")]
-        force: bool,
     },
     /// Spread the shards' leaders evenly over the hosts, as needed after restarts; one shard at a
     /// time.

@@ -1,7 +1,7 @@
 //! Requests changes from a running `ringfort up`, over a socket in its folder.
 //!
 //! ```text
-//! request, one line:   scale SHARDS | force-scale SHARDS | replicas COUNT | replace NODE | restart
+//! request, one line:   scale SHARDS | replicas COUNT | replace NODE | restart
 //! answer, in lines:    say TEXT ... then one of: done, failed TEXT
 //! ```
 //!
@@ -29,8 +29,6 @@ const LINE_BYTES_MAX: u64 = 64 * 1024;
 pub enum ClusterChange {
     /// Have this number of shards.
     Shards(u32),
-    /// The same, although clients use several slots in one command.
-    ShardsByForce(u32),
     /// Have this number of replicas of each shard.
     Replicas(u32),
     /// Have a new node in place of this one.
@@ -44,7 +42,6 @@ impl ClusterChange {
     fn line(self) -> String {
         match self {
             ClusterChange::Shards(count) => format!("scale {count}\n"),
-            ClusterChange::ShardsByForce(count) => format!("force-scale {count}\n"),
             ClusterChange::Replicas(count) => format!("replicas {count}\n"),
             ClusterChange::Replaced(node) => format!("replace {node}\n"),
             ClusterChange::Restart => "restart\n".into(),
@@ -58,7 +55,6 @@ impl ClusterChange {
         let (word, number) = line.trim().split_once(' ')?;
         match word {
             "scale" => number.parse().ok().map(ClusterChange::Shards),
-            "force-scale" => number.parse().ok().map(ClusterChange::ShardsByForce),
             "replicas" => number.parse().ok().map(ClusterChange::Replicas),
             "replace" => number.parse().ok().map(ClusterChange::Replaced),
             _ => None,

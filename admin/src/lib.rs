@@ -43,7 +43,7 @@ pub use crate::discovery::{Contacts, Identity, Location};
 pub use crate::error::Error;
 use crate::error::Result;
 use crate::progress::Bar;
-pub use crate::scale::{check_second_shard, is_spread};
+pub use crate::scale::is_spread;
 
 /// Why a surveyed node counts as absent although its address answers.
 const OTHER_CLUSTER: &str = "a node of another cluster answers at this address";
@@ -82,14 +82,14 @@ async fn execute(args: &AdminArgs) -> Result<()> {
         AdminCommand::Status => status(args).await,
         AdminCommand::Top { seconds } => top::run(args, seconds).await,
         AdminCommand::TransferLeader { shard, to } => transfer_leader(args, shard, to).await,
-        AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait, force } => {
+        AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait } => {
             let action = match shards {
                 _ if cancel => scale::Action::Cancel,
                 Some(shards) => scale::Action::Shards(shards),
                 // One of the three was given.
                 None => scale::Action::ByLoad,
             };
-            scale::run(args, action, scale::Options { dry_run, wait, force }).await
+            scale::run(args, action, scale::Options { dry_run, wait }).await
         }
         AdminCommand::BalanceLeaders => balance::run(args).await,
         AdminCommand::Replicas { count } => {

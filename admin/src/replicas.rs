@@ -36,7 +36,7 @@ pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()
             "these nodes do not run under `ringfort up`: run `ringfort admin add-replica`, then \
              `ringfort admin remove-replica {old}`"
         ))),
-        ClusterChange::Shards(_) | ClusterChange::ShardsByForce(_) => {
+        ClusterChange::Shards(_) => {
             Err(Error::Usage("`ringfort admin scale` changes shards".into()))
         }
         ClusterChange::Restart => Err(Error::Usage("`ringfort up` restarts its nodes".into())),

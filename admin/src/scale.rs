@@ -8,7 +8,6 @@ use cluster::load;
 use cluster::overview::progress::Progress;
 use cluster::ring::{SlotMap, SlotMove, Weighted};
 use cluster::survey::Survey;
-use cluster::topology::Refused;
 
 use super::print_json;
 use super::survey;
@@ -40,13 +39,11 @@ pub(super) struct Options {
     pub(super) dry_run: bool,
     /// Wait until all slots have moved.
     pub(super) wait: bool,
-    /// Spread the slots although clients use several of them in one command.
-    pub(super) force: bool,
 }
 
 /// Carries out an action, or only shows what would move.
 pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> Result<()> {
-    let Options { dry_run, wait, force } = options;
+    let Options { dry_run, wait } = options;
     let survey = survey(args).await?;
     let mut admin = crate::replicas::connect_any(&survey).await?;
 
@@ -55,14 +52,11 @@ pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> R
         Action::ByLoad => Some(by_load(&survey, args.json).await?),
         Action::Cancel => None,
     };
-    if let Some(target) = target.as_ref().filter(|_| !force) {
-        check_second_shard(&survey.topology, target.shards)?;
-    }
     let epoch = match &target {
         Some(target) if dry_run => return plan(&survey, target, args.json),
         Some(Target { shards, weights }) => {
             let (shards, epoch, weights) = (*shards, survey.topology.epoch, weights.clone());
-            let request = proto::ScaleRequest { shards, epoch, weights, force };
+            let request = proto::ScaleRequest { shards, epoch, weights };
             admin.scale(request).await?
         }
         None => admin.cancel_scale().await?,
@@ -80,18 +74,6 @@ pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> R
         println!("no slots have to move");
     }
     Ok(())
-}
-
-/// Fails if this number of shards would break clients that use several slots in one command. The cluster refuses
-/// that too; this check comes before nodes are started for it, and names the flag.
-pub fn check_second_shard(topology: &proto::Topology, shards: u32) -> Result<()> {
-    if shards < 2 || topology.cross_slot_command.is_empty() {
-        return Ok(());
-    }
-    let refused = Refused::CrossSlot(topology.cross_slot_command.clone());
-    Err(Error::Refused(format!(
-        "{refused}: keep one shard, or add --force and such commands fail with CROSSSLOT"
-    )))
 }
 
 /// The shards that keep slots, and their new weights, if they change.

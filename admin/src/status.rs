@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{AdminError, proto};
+use cluster::overview::in_doubt::{InDoubt, LockedKeys, locked_keys};
 use cluster::overview::progress::Progress;
 use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
@@ -27,6 +28,9 @@ pub(super) struct Report {
     /// The settings that are not the same on all nodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) differing_settings: DifferingSettings,
+    /// The keys that transactions across shards keep locked while they wait for another shard.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) in_doubt: Vec<LockedKeys>,
 }
 
 /// By name and by value: the nodes that have it.
@@ -119,6 +123,7 @@ pub(super) fn report(survey: &Survey) -> Report {
         migration: topology.migration.as_ref().map(|moving| Progress::of(moving, unix_ms())),
         shards: shards.collect(),
         differing_settings: differing_settings(survey),
+        in_doubt: locked_keys(answers(survey)),
     }
 }
 
@@ -146,6 +151,39 @@ fn quorum_warnings(report: &Report) -> String {
     };
     line(degraded, "if another replica fails: restart or replace the nodes that are down")
         + &line(small, "if a replica fails: it takes three replicas to survive that")
+}
+
+/// Lines about locked keys: which, why, and what frees them.
+fn locks(report: &Report) -> String {
+    let lines = |LockedKeys { in_doubt, keys }: &LockedKeys| {
+        let InDoubt { shard, home, age_ms, key_count, locks_all, .. } = *in_doubt;
+        let locked = match key_count {
+            _ if locks_all => "all its keys".into(),
+            1 => "1 key".into(),
+            _ => format!("{key_count} keys"),
+        };
+        let lacks_leader =
+            |id| report.shards.iter().any(|one| one.id == id && one.leader.is_none());
+        let remedy = match [home, shard].into_iter().find(|id| lacks_leader(*id)) {
+            Some(id) => format!("shard {id} has no leader: restart its nodes that are down"),
+            None => "if this lasts, check the network between the two shards".into(),
+        };
+        // The names are escaped, except for quotes.
+        let names = keys.iter().map(|key| format!("\"{}\"", key.replace('"', "\\\"")));
+        let mut names: Vec<String> = names.collect();
+        let more = key_count.saturating_sub(keys.len() as u64);
+        names.extend((more > 0).then(|| format!("and {more} more")));
+        let names = match keys.is_empty() || locks_all {
+            true => String::new(),
+            false => format!("  locked: {}\n", names.join(" ")),
+        };
+        format!(
+            "shard {shard} has kept {locked} locked for {:.1} s, for transactions that shard {home} decides; \
+             {remedy}\n{names}",
+            age_ms as f64 / 1e3
+        )
+    };
+    report.in_doubt.iter().map(lines).collect()
 }
 
 fn differing_settings(survey: &Survey) -> DifferingSettings {
@@ -269,7 +307,7 @@ pub(super) fn render(report: &Report) -> String {
     let led = report.shards.iter().filter(|shard| shard.leader.is_some()).count();
     let moving = report.migration.as_ref().map_or_else(String::new, |moving| format!("{moving}\n"));
     let differences = differences(&report.differing_settings);
-    let warnings = quorum_warnings(report);
+    let warnings = quorum_warnings(report) + &locks(report);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
          Ringfort {}, feature level {}\n{warnings}{moving}{differences}\n{}",
@@ -333,7 +371,6 @@ mod tests {
             announced: vec![],
             migrations_over: 0,
             databases: 1,
-            cross_slot_command: String::new(),
         }
     }
 
@@ -398,6 +435,40 @@ mod tests {
         survey.nodes[0].answer.as_mut().unwrap().group.as_mut().unwrap().term = 2;
         assert_eq!(survey.leader(0).unwrap().node_id, 2);
         assert!(survey.leader(1).is_none());
+    }
+
+    #[test]
+    fn the_keys_that_a_shard_without_a_quorum_holds_up_are_named() {
+        let with = |mut survey: Survey, in_doubt: &proto::InDoubt| {
+            survey.nodes[1].answer.as_mut().unwrap().in_doubt = vec![in_doubt.clone()];
+            report(&survey)
+        };
+        let mut in_doubt = proto::InDoubt {
+            home: 1,
+            batches: 2,
+            age_ms: 12_340,
+            key_count: 5,
+            keys: vec!["queue".into(), b"\x1b[2J \"\xff"[..].into()],
+            locks_all: false,
+        };
+        let stuck = with(troubled(), &in_doubt);
+        let expected =
+            "shard 0 has kept 5 keys locked for 12.3 s, for transactions that shard 1 decides; "
+                .to_owned()
+                + "shard 1 has no leader: restart its nodes that are down\n"
+                + r#"  locked: "queue" "\u{1b}[2J \"\xff" and 3 more"#;
+        assert!(render(&stuck).contains(&expected), "{}", render(&stuck));
+        let json = &serde_json::to_value(&stuck).unwrap()["in_doubt"][0];
+        assert_eq!((&json["home"], &json["keys"][0]), (&1.into(), &"queue".into()));
+
+        let mut led = troubled();
+        led.nodes[4] = node(1, 5, Some(5), 7);
+        in_doubt.locks_all = true;
+        let line = locks(&with(led, &in_doubt));
+        assert!(
+            line.contains("all its keys") && line.ends_with("between the two shards\n"),
+            "{line}"
+        );
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! within 6 %.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// Buckets for each doubling of the time.
 const BUCKETS_PER_DOUBLING: u64 = 16;
@@ -21,15 +22,37 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts a time. Unlike the times of commands, it may come from any thread.
-    pub fn record(&self, time: std::time::Duration) {
-        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.0[bucket(ns)].fetch_add(1, Ordering::Relaxed);
-    }
-
     pub(super) fn add(&self, ns: u64, times: u64) {
         let count = &self.0[bucket(ns)];
         count.store(count.load(Ordering::Relaxed) + times, Ordering::Relaxed);
+    }
+}
+
+/// A histogram that any thread may also write, with the sum of its times.
+#[derive(Default)]
+pub struct SharedHistogram {
+    counts: Histogram,
+    sum_ns: AtomicU64,
+}
+
+impl SharedHistogram {
+    /// Counts a time.
+    pub fn record(&self, time: Duration) {
+        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        self.counts.0[bucket(ns)].fetch_add(1, Ordering::Relaxed);
+        self.sum_ns.fetch_add(ns, Ordering::Relaxed);
+    }
+
+    /// All times.
+    pub fn times(&self) -> Times {
+        let mut times = Times::default();
+        times.add(&self.counts);
+        times
+    }
+
+    /// Their sum in seconds.
+    pub fn seconds(&self) -> f64 {
+        self.sum_ns.load(Ordering::Relaxed) as f64 / 1e9
     }
 }
 

@@ -32,7 +32,7 @@ use self::errors::ErrorCounts;
 use self::heat::Heat;
 use self::latency::LatencyEvents;
 pub use self::meter::{Meter, Timed};
-use self::recent::{Recent, RecentSeconds};
+use self::recent::{Recent, RecentSeconds, Totals};
 use self::stats::Stats;
 use self::table::CommandTable;
 
@@ -131,7 +131,14 @@ impl Metrics {
 
     /// Called once a second.
     pub fn tick(&self) {
-        self.recent.tick(self.commands.all_calls(), self.client_latency.times());
+        self.recent.tick(Totals {
+            calls: self.commands.all_calls(),
+            latencies: self.client_latency.times(),
+            client_commands: self.stats.commands.load(Ordering::Relaxed),
+            transactions: self.transactions.executed.load(Ordering::Relaxed),
+            transaction_latencies: self.transactions.latency.times(),
+            lock_waits: self.transactions.lock_waits.times(),
+        });
         self.heat.tick();
     }
 
@@ -145,5 +152,6 @@ impl Metrics {
         self.commands.reset();
         self.errors.reset();
         self.heat.reset();
+        self.transactions.reset();
     }
 }

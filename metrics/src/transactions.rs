@@ -1,8 +1,8 @@
 //! What a node measures of transactions across shards.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::histogram::Histogram;
+use crate::histogram::SharedHistogram;
 
 /// Since the start. A transaction is a command, a script or an EXEC that runs on several shards.
 #[derive(Default)]
@@ -16,9 +16,18 @@ pub struct TransactionStats {
     /// Batches that were aborted. Their transactions ran again.
     pub aborted_batches: AtomicU64,
     /// From a transaction's arrival to its reply, without the time for which a command was blocked.
-    pub latency: Histogram,
+    pub latency: SharedHistogram,
     /// How long commands and transactions waited for a lock at this node, if they had to.
-    pub lock_waits: Histogram,
+    pub lock_waits: SharedHistogram,
     /// Prepared batches that this node finished after asking their home shard.
     pub resolved: AtomicU64,
+}
+
+impl TransactionStats {
+    /// CONFIG RESETSTAT. It resets the count of all commands too, of which `executed` is a share.
+    pub(super) fn reset(&self) {
+        let counters =
+            [&self.executed, &self.failed, &self.batches, &self.aborted_batches, &self.resolved];
+        counters.into_iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
+    }
 }

@@ -119,11 +119,10 @@ impl StepExecutor<'_> {
                 Ok(())
             }
             Step::Announce(id) => self.announce(*id).await,
-            Step::Scale { shards, weights, epoch, force } => {
-                let (shards, epoch, force) = (*shards, *epoch, *force);
+            Step::Scale { shards, weights, epoch } => {
+                let (shards, epoch) = (*shards, *epoch);
                 let request = self.snapshot.ask(|mut node| {
-                    let scale =
-                        proto::ScaleRequest { shards, epoch, weights: weights.clone(), force };
+                    let scale = proto::ScaleRequest { shards, epoch, weights: weights.clone() };
                     async move { node.scale(scale).await }
                 });
                 request.await.map(|_| ())

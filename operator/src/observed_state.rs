@@ -35,7 +35,6 @@ pub fn desired(store: &KVStore) -> DesiredState {
     let retention = store.spec.persistent_volume_claim_retention.when_deleted;
     DesiredState {
         shards: store.spec.shards(),
-        forces_shards: store.spec.force_shards,
         replicas: store.spec.replicas,
         paused: store.spec.paused,
         hibernated: store.spec.hibernated,
@@ -181,8 +180,6 @@ fn observed_topology(
             .map(|one| ObservedMigration { shards: one.shards, cancelled: one.cancelled }),
         balanced: is_balanced(topology),
         better_weights: better_weights(topology, snapshot.load.as_deref()),
-        cross_slot_command: Some(topology.cross_slot_command.clone())
-            .filter(|command| !command.is_empty()),
     }
 }
 

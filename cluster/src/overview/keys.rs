@@ -118,7 +118,7 @@ pub fn slowest(view: &ClusterView) -> Vec<SlowCommand> {
 }
 
 /// Bytes as text: what is not printable UTF-8 is escaped as redis-cli does, and a long name is cut.
-fn name(bytes: &[u8]) -> String {
+pub(super) fn name(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {

@@ -1,5 +1,6 @@
 //! The cluster as people look at it: what all nodes say about themselves. For the dashboard and `ringfort admin top`.
 
+pub mod in_doubt;
 pub mod keys;
 pub mod progress;
 
@@ -124,6 +125,11 @@ impl ClusterView {
         let nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
         connections.keep(&nodes);
         ClusterView { at_ms: unix_ms(), topology, nodes }
+    }
+
+    /// The status of every node that answered.
+    pub fn answers(&self) -> impl Iterator<Item = &StatusResponse> {
+        self.nodes.iter().filter_map(|node| node.status.as_ref().ok())
     }
 
     /// The nodes of a shard.

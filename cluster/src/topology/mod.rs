@@ -43,8 +43,6 @@ pub struct Topology {
     users: UserList,
     settings: SharedSettings,
     databases: u8,
-    /// The first command in which a client used several slots while one shard owned all.
-    cross_slot_command: Option<String>,
     /// By node id: the address for clients outside.
     announced: BTreeMap<u64, Address>,
 }
@@ -130,7 +128,6 @@ impl Topology {
             users: UserList::default(),
             settings: SharedSettings::default(),
             databases: 1,
-            cross_slot_command: None,
             announced: BTreeMap::new(),
         }
         .checked()
@@ -243,12 +240,6 @@ impl Topology {
         let owner = self.owner(0);
         let owns_all = matches!(self.ranges(owner), [only] if only.last == SLOTS - 1);
         (owns_all && self.migration.is_none()).then_some(owner)
-    }
-
-    /// The first command in which a client used several slots while one shard owned all. A second shard would
-    /// break such clients, so it gets slots only by force.
-    pub fn cross_slot_command(&self) -> Option<&str> {
-        self.cross_slot_command.as_deref()
     }
 
     /// The next free node id. Ids are never reused, so a lost disk cannot return under the id of a

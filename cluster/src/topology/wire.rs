@@ -12,7 +12,7 @@ use crate::ring::{SLOTS, SlotMap};
 
 /// The newest format that this version understands. An older version would drop parts that it does
 /// not know: users were added with format 2, announced addresses with format 3, databases with
-/// format 4, the use of several slots and settings with format 5.
+/// format 4, settings with format 5.
 const FORMAT: u32 = 5;
 const FORMAT_WITH_DATABASES: u32 = 4;
 const FORMAT_WITH_ANNOUNCED: u32 = 3;
@@ -46,7 +46,7 @@ impl Topology {
         let has_settings = self.settings != SharedSettings::default();
         // Write the oldest format that can hold the content, so that older versions can still read
         // it.
-        let format = if self.cross_slot_command.is_some() || has_settings {
+        let format = if has_settings {
             FORMAT
         } else if self.databases > 1 {
             FORMAT_WITH_DATABASES
@@ -69,7 +69,6 @@ impl Topology {
             users: (self.users != UserList::default()).then(|| self.users.to_message()),
             announced: self.announced().map(|(node, at)| announced(node, Some(at))).collect(),
             databases: if self.databases > 1 { self.databases.into() } else { 0 },
-            cross_slot_command: self.cross_slot_command.clone().unwrap_or_default(),
             settings: has_settings.then(|| self.settings.to_message()),
         }
     }
@@ -105,8 +104,6 @@ impl Topology {
             announced: announced.collect::<Result<_, Malformed>>()?,
             settings: message.settings.as_ref().map(SharedSettings::of_message).unwrap_or_default(),
             databases: databases(message.databases)?,
-            cross_slot_command: Some(message.cross_slot_command.clone())
-                .filter(|command| !command.is_empty()),
         };
         Ok(topology.checked()?)
     }
@@ -181,13 +178,14 @@ impl Change {
         let kind = match self {
             Change::Found(topology) => Kind::Found(topology.to_message()),
             Change::AddShard(shard) => Kind::AddShard(shard_message(shard)),
-            Change::Scale { epoch, shards, weights, now_ms, force } => Kind::Scale(proto::Scale {
-                epoch: *epoch,
-                shards: *shards,
-                now_ms: *now_ms,
-                weights: weights.clone(),
-                force: *force,
-            }),
+            Change::Scale { epoch, shards, weights, now_ms, force: _ } => {
+                Kind::Scale(proto::Scale {
+                    epoch: *epoch,
+                    shards: *shards,
+                    now_ms: *now_ms,
+                    weights: weights.clone(),
+                })
+            }
             Change::SetSettings(settings) => Kind::SetSettings(settings.to_message()),
             Change::NoteCrossSlot(command) => Kind::NoteCrossSlot(command.clone()),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
@@ -230,7 +228,7 @@ impl Change {
                 shards: scale.shards,
                 weights: scale.weights.clone(),
                 now_ms: scale.now_ms,
-                force: scale.force,
+                force: false,
             },
             Kind::SetSettings(settings) => {
                 Change::SetSettings(SharedSettings::of_message(settings))

@@ -81,6 +81,16 @@ groups:
         annotations:
           summary: Pod {{ $labels.pod }} meets nodes of another cluster of the same name
           description: One of the two was formed anew on empty volumes. Give every pod its own volume back.
+      # A follower that lags may still have batches that are finished.
+      - alert: RingfortKeysLocked
+        expr: ringfort_cross_shard_batches_in_doubt > 0 and ringfort_raft_is_leader == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Transactions keep keys of shard {{ $labels.shard }} of {{ $labels.ringfort_dev_store }} locked
+          description: >-
+            They wait for another shard, which has no leader or cannot be reached. ringfort admin status names
+            that shard and the keys.
       # A backup with a schedule changes the time a few times a day, and a continuous one all the time.
       - alert: RingfortBackupLate
         expr: >-

@@ -60,13 +60,7 @@ pub use self::user::{PasswordSecret, User};
         .message("a store's name must consist of lowercase letters, digits and '-', and begin with a letter"),
     validation = Rule::new("!has(self.spec.disruptionBudget) || self.spec.disruptionBudget.maxUnavailable * 2 < \
         self.spec.replicas")
-        .message("disruptionBudget.maxUnavailable must leave more than half of a shard's replicas running"),
-    // A single Redis that exists may ask for more shards: its topology tells whether they would break clients.
-    validation = Rule::new("!self.spec.?singleRedis.orValue(false) || !has(self.spec.shards) || self.spec.shards == \
-        1 || self.spec.?forceShards.orValue(false) || (oldSelf.hasValue() && \
-        oldSelf.value().spec.?singleRedis.orValue(false))")
-        .optional_old_self(true)
-        .message("singleRedis needs one shard: set shards to 1")
+        .message("disruptionBudget.maxUnavailable must leave more than half of a shard's replicas running")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KVStoreSpec {
@@ -75,15 +69,11 @@ pub struct KVStoreSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 256))]
     pub shards: Option<u32>,
-    /// The store answers as a single Redis does, for programs that know no cluster: one shard, 16
-    /// databases, any keys together in a command, and every pod serves every key. Needs an image of
-    /// 0.3.0 or later. A change restarts the pods one by one.
+    /// The store answers as a single Redis does, for programs that know no cluster: 16 databases, any
+    /// keys together in a command, and every pod serves every key. Needs an image of 0.3.0 or later.
+    /// A change restarts the pods one by one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub single_redis: bool,
-    /// Adds shards although clients use keys of several hash slots together, which works only with
-    /// one shard. Such commands then fail with CROSSSLOT.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub force_shards: bool,
     /// Replicas per shard, each in its own pod. A shard works while more than half of its replicas
     /// do: three survive the loss of one, five of two. Can change while clients work.
     #[serde(default = "three")]

@@ -31,8 +31,6 @@ pub use self::observed::{
 pub struct DesiredState {
     /// Number of shards that own slots.
     pub shards: u32,
-    /// `spec.forceShards`: add shards although that breaks clients.
-    pub forces_shards: bool,
     /// Replicas per shard.
     pub replicas: u32,
     /// `spec.paused`: change nothing.
@@ -45,21 +43,6 @@ pub struct DesiredState {
     pub retains_claims: bool,
     /// Give clients outside the Kubernetes cluster an address for each replica.
     pub exposes_replicas: bool,
-}
-
-impl DesiredState {
-    /// The clients' command that a second shard would break, if that keeps the store at one shard.
-    pub fn shards_refused_by<'a>(&self, observed: &'a ObservedState) -> Option<&'a str> {
-        let command = observed.topology.as_ref()?.cross_slot_command.as_deref();
-        command.filter(|_| self.shards > 1 && !self.forces_shards)
-    }
-
-    /// The part of this state that the cluster admits. If clients begin to use several slots while a second shard is
-    /// being added, that shard is still empty, and is removed as after scaling down.
-    pub fn admitted(&self, observed: &ObservedState) -> DesiredState {
-        let shards = if self.shards_refused_by(observed).is_some() { 1 } else { self.shards };
-        DesiredState { shards, ..self.clone() }
-    }
 }
 
 /// An action that moves the observed state towards the desired one.
@@ -122,8 +105,6 @@ pub enum Step {
         weights: Vec<u32>,
         /// The epoch of the topology that this was planned from.
         epoch: u64,
-        /// Also if clients use several slots in one command.
-        force: bool,
     },
     /// Cancel the migration: slots that have not moved yet stay.
     CancelScale,
@@ -140,7 +121,6 @@ pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Vec<Step> {
     if desired.paused {
         return Vec::new();
     }
-    let desired = &desired.admitted(observed);
     let mut steps = stateful_set_steps(desired, observed);
     if desired.hibernated {
         return steps;
@@ -212,12 +192,7 @@ fn shards_needed(desired: &DesiredState, observed: &ObservedState) -> u32 {
             last.max(volumes.map(|pod_id| pod_id.shard)).map_or(0, |last| last + 1).max(initial)
         }
     };
-    // Only the topology tells whether a cluster of one shard may get a second one.
-    let is_undecided = known == 1
-        && observed.topology.is_none()
-        && observed.initial_members.is_some()
-        && !desired.forces_shards;
-    if is_undecided { known } else { desired.shards.max(known) }
+    desired.shards.max(known)
 }
 
 fn stateful_set_steps(desired: &DesiredState, observed: &ObservedState) -> Vec<Step> {

@@ -228,8 +228,6 @@ pub struct ObservedTopology {
     pub balanced: bool,
     /// If the spec balances by load and a shard has far more than the others: weights with which it has not.
     pub better_weights: Option<Vec<u32>>,
-    /// The first command in which a client used several slots while one shard owned all.
-    pub cross_slot_command: Option<String>,
 }
 
 /// A shard.

@@ -22,13 +22,13 @@ pub(super) fn steps(
     }
     let kept = topology.shards.iter().take(desired.shards as usize);
     let full = kept.clone().all(|shard| is_fully_replicated(shard, desired, observed));
-    let (shards, epoch, force) = (desired.shards, topology.epoch, desired.forces_shards);
+    let (shards, epoch) = (desired.shards, topology.epoch);
     if full && (known > desired.shards || !topology.balanced) {
-        return vec![Step::Scale { shards, weights: Vec::new(), epoch, force }];
+        return vec![Step::Scale { shards, weights: Vec::new(), epoch }];
     }
     match &topology.better_weights {
         Some(weights) if full => {
-            vec![Step::Scale { shards, weights: weights.clone(), epoch, force }]
+            vec![Step::Scale { shards, weights: weights.clone(), epoch }]
         }
         _ => Vec::new(),
     }

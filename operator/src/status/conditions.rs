@@ -11,7 +11,6 @@ use super::{backup, describe, problems};
 use crate::crd::KVStore;
 use crate::objects;
 use crate::observe::ClusterSnapshot;
-use crate::observed_state;
 use crate::plan::{
     AnnouncedAddress, ObservedPod, ObservedReplica, ObservedShard, ObservedState, PodId, Step,
 };
@@ -177,9 +176,6 @@ fn progressing(
     if observed.is_rolled_back() {
         return condition(false, problems::ROLLED_BACK, problems::rolled_back(snapshot));
     }
-    if let Some(why) = problems::shards_refused(store, observed) {
-        return condition(false, problems::CROSS_SLOT, why);
-    }
     condition(false, "Reconciled", "the store matches its spec".into())
 }
 
@@ -192,7 +188,7 @@ fn in_progress(store: &KVStore, observed: &ObservedState) -> Option<String> {
     if topology.migration.is_some() {
         return Some("slots are moving".into());
     }
-    let pod_ids = (0..observed_state::desired(store).admitted(observed).shards)
+    let pod_ids = (0..store.spec.shards())
         .flat_map(|shard| (0..store.spec.replicas).map(move |ordinal| PodId { shard, ordinal }));
     let serves = |pod_id: &PodId| {
         let pod = observed.pods.get(pod_id);

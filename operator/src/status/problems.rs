@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use cluster::admin::Greeting;
-use cluster::topology::Refused;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -15,7 +14,7 @@ use super::conditions::NewCondition;
 use crate::crd::KVStore;
 use crate::observe::ClusterSnapshot;
 use crate::plan::{ObservedReplica, ObservedState};
-use crate::{objects, observed_state, rollback};
+use crate::{objects, rollback};
 
 /// Problems listed in one message; the others are only counted.
 const LISTED_MAX: usize = 3;
@@ -24,8 +23,6 @@ const LISTED_MAX: usize = 3;
 const PENDING_MAX: SignedDuration = SignedDuration::from_mins(5);
 /// The reason of `Degraded` and `Progressing` while a store has its previous pod template.
 pub(super) const ROLLED_BACK: &str = "RolledBack";
-/// The reason of both while the store keeps one shard, since a second would break its clients.
-pub(super) const CROSS_SLOT: &str = "CrossSlotCommandsInUse";
 /// The end of a container's log that is repeated in the status.
 const LAST_WORDS_MAX: usize = 300;
 /// Reasons of waiting containers that will not start by themselves soon.
@@ -102,22 +99,10 @@ pub(super) fn degraded(
     if !snapshot.user_errors.is_empty() {
         return condition(true, "UsersNotApplied", summary(&snapshot.user_errors));
     }
-    match (errors, shards_refused(store, observed)) {
-        ([], None) => condition(false, "AsExpected", "no problems detected".into()),
-        ([], Some(why)) => condition(true, CROSS_SLOT, why),
+    match errors {
+        [] => condition(false, "AsExpected", "no problems detected".into()),
         _ => condition(true, "ReconcileFailed", summary(errors)),
     }
-}
-
-/// Why the store does not get the shards that its spec asks for, and what to do.
-pub(super) fn shards_refused(store: &KVStore, observed: &ObservedState) -> Option<String> {
-    let desired = observed_state::desired(store);
-    let refused = Refused::CrossSlot(desired.shards_refused_by(observed)?.to_owned());
-    Some(format!(
-        "spec.shards is {}, but {refused}: set spec.shards to 1, or set spec.forceShards to true and such \
-         commands fail with CROSSSLOT",
-        desired.shards
-    ))
 }
 
 /// The message for a store that was rolled back.

@@ -93,16 +93,17 @@ fn single_redis_alone_gives_one_shard_of_three_replicas_with_the_setting() {
         (desired.shards, desired.replicas)
     };
     assert_eq!((size(spec.clone()), size(json!({}))), ((1, 3), (3, 3)));
+    assert_eq!(size(json!({ "singleRedis": true, "shards": 4 })), (4, 3));
     let mut arguments = pod(json!({}))["containers"][0]["args"].take();
     arguments.as_array_mut().unwrap().push(json!("--set=single-redis=yes"));
     assert_eq!(pod(spec)["containers"][0]["args"], arguments);
 }
 
 #[test]
-fn single_redis_restarts_the_pods_and_forcing_shards_does_not() {
+fn single_redis_restarts_the_pods() {
     let digest = |spec: Value| objects::template_digest(&store(spec), "ringfort:1");
     assert_ne!(digest(json!({ "singleRedis": true })), digest(json!({})));
-    assert_eq!(digest(json!({ "singleRedis": false, "forceShards": true })), digest(json!({})));
+    assert_eq!(digest(json!({ "singleRedis": false })), digest(json!({})));
 }
 
 #[test]

@@ -19,10 +19,6 @@ enum Event {
     Image { works: bool },
     /// All pods are stopped, or may run again.
     Hibernate(bool),
-    /// A client uses several slots in one command.
-    CrossSlot,
-    /// Shards are added although that breaks clients, or no longer.
-    Force(bool),
     /// A pod is lost.
     Kill,
     /// A pod is lost together with its volume.
@@ -37,8 +33,7 @@ fn event() -> impl Strategy<Value = Event> {
     let pass = (1..30_u8).prop_map(|rounds| Event::Pass { rounds });
     let announce = any::<bool>().prop_map(Event::Announce);
     let hibernate = any::<bool>().prop_map(Event::Hibernate);
-    let force = any::<bool>().prop_map(Event::Force);
-    prop_oneof![2 => size, 2 => Just(Event::CrossSlot), 1 => force, 1 => announce, 1 => hibernate, 1 => image,
+    prop_oneof![2 => size, 1 => announce, 1 => hibernate, 1 => image,
         1 => Just(Event::Kill), 2 => Just(Event::Lose), 5 => pass]
 }
 
@@ -95,8 +90,6 @@ proptest! {
                 Event::Announce(desired) => sim.desired.exposes_replicas = desired,
                 Event::Hibernate(desired) => sim.desired.hibernated = desired,
                 Event::Image { works } => sim.new_template(works),
-                Event::CrossSlot => sim.use_several_slots(),
-                Event::Force(desired) => sim.desired.forces_shards = desired,
                 Event::Kill => sim.kill(&mut random),
                 Event::Lose => sim.lose_volume(&mut random),
                 Event::Pass { rounds } => {
@@ -274,73 +267,6 @@ fn scaling_down_does_not_wait_for_joining_replicas() {
     sim.desired.replicas = 3;
     settle(&mut sim);
     sim.assert_matches_spec();
-}
-
-/// One shard of three replicas, whose clients use several slots in one command.
-fn with_cross_slot_clients() -> Simulation {
-    let mut sim = Simulation::new(1, 3);
-    settle(&mut sim);
-    sim.use_several_slots();
-    sim
-}
-
-#[test]
-fn a_second_shard_that_would_break_clients_is_added_only_by_force() {
-    let mut sim = with_cross_slot_clients();
-    sim.desired.shards = 2;
-    assert_eq!(plan(&sim.desired, &sim.observe_all()), []);
-    sim.desired.forces_shards = true;
-    settle(&mut sim);
-    sim.assert_matches_spec();
-    assert_eq!(sim.running(), 6);
-    sim.desired.forces_shards = false;
-    assert_eq!(plan(&sim.desired, &sim.observe_all()), [], "the forced shard stays");
-}
-
-#[test]
-fn a_store_whose_second_shard_is_refused_is_still_updated_and_repaired() {
-    let mut sim = with_cross_slot_clients();
-    (sim.desired.shards, sim.desired.replicas) = (2, 5);
-    sim.new_template(true);
-    sim.lose_volume(&mut Rng::with_seed(0));
-    settle(&mut sim);
-    sim.assert_matches_spec();
-    assert_eq!((sim.running(), sim.ids().len()), (5, 6));
-}
-
-#[test]
-fn a_refused_shard_gets_no_statefulset_while_no_node_answers() {
-    let mut sim = with_cross_slot_clients();
-    (sim.desired.shards, sim.desired.hibernated) = (2, true);
-    settle(&mut sim);
-    sim.desired.hibernated = false;
-    let observed = sim.observe_all();
-    assert_eq!((observed.sets.len(), &observed.topology), (1, &None));
-    assert_eq!(plan(&sim.desired, &observed), [Step::ApplyStatefulSet { shard: 0, replicas: 3 }]);
-}
-
-#[test]
-fn a_shard_is_removed_again_if_clients_use_several_slots_before_it_gets_any() {
-    // The command comes one round later each time, and in each round also between the plan and its steps.
-    for rounds in 0.. {
-        let mut sim = Simulation::new(1, 3);
-        settle(&mut sim);
-        sim.desired.shards = 2;
-        for _ in 0..rounds {
-            plan(&sim.desired, &sim.observe_all()).iter().for_each(|step| sim.execute(step, false));
-            sim.tick();
-        }
-        let steps = plan(&sim.desired, &sim.observe_all());
-        sim.use_several_slots();
-        steps.iter().for_each(|step| sim.execute(step, false));
-        settle(&mut sim);
-        sim.assert_matches_spec();
-        assert_eq!(sim.running(), 3, "after {rounds} rounds");
-        if steps.iter().any(|step| matches!(step, Step::Scale { .. })) {
-            break;
-        }
-        assert!(rounds < ROUNDS_MAX, "slots never begin to move");
-    }
 }
 
 #[test]

@@ -46,10 +46,6 @@ struct Cluster {
     balanced: bool,
     /// The external addresses of nodes, by node id.
     announced: BTreeMap<u64, u32>,
-    /// A client has used several slots in one command while the first shard owned all.
-    is_cross_slot_used: bool,
-    /// Shards other than the first own slots, or are getting some.
-    is_spread: bool,
 }
 
 pub(crate) struct Simulation {
@@ -82,7 +78,6 @@ impl Simulation {
     pub(crate) fn new(shards: u32, replicas: u32) -> Simulation {
         let desired = DesiredState {
             shards,
-            forces_shards: false,
             replicas,
             paused: false,
             hibernated: false,
@@ -132,15 +127,6 @@ impl Simulation {
     /// All node ids that were ever assigned.
     pub(crate) fn ids(&self) -> Vec<u64> {
         self.assigned_ids.keys().map(|(id, _)| *id).collect()
-    }
-
-    /// A client uses several slots in one command. The cluster records it if the first shard owns all slots.
-    pub(crate) fn use_several_slots(&mut self) {
-        let Some(cluster) = &mut self.cluster else { return };
-        if !cluster.is_spread && cluster.migration.is_none() && !cluster.is_cross_slot_used {
-            cluster.is_cross_slot_used = true;
-            cluster.epoch += 1;
-        }
     }
 
     pub(crate) fn kill(&mut self, random: &mut Rng) {
@@ -294,7 +280,6 @@ impl Simulation {
                 .map(|(shards, cancelled, _)| ObservedMigration { shards, cancelled }),
             balanced: cluster.balanced,
             better_weights: None,
-            cross_slot_command: cluster.is_cross_slot_used.then(|| "MSET".into()),
         })
     }
 
@@ -387,7 +372,7 @@ impl Simulation {
                     pod.terminating = true;
                 }
             }
-            Step::Scale { shards, epoch, force, .. } => self.scale(*shards, *epoch, *force),
+            Step::Scale { shards, epoch, .. } => self.scale(*shards, *epoch),
             Step::CancelScale => {
                 let migration =
                     self.cluster.as_mut().and_then(|cluster| cluster.migration.as_mut());
@@ -484,16 +469,12 @@ impl Simulation {
         cluster.epoch += 1;
     }
 
-    fn scale(&mut self, shards: u32, epoch: u64, force: bool) {
+    fn scale(&mut self, shards: u32, epoch: u64) {
         let led = self.led().iter().all(|led| *led);
         let Some(cluster) = &mut self.cluster else { return };
         let known = cluster.shards.len() as u32;
         if !led || epoch != cluster.epoch || cluster.migration.is_some() || shards > known {
             return;
-        }
-        if shards > 1 {
-            assert!(force || !cluster.is_cross_slot_used, "the cluster would refuse to scale");
-            (cluster.is_spread, cluster.is_cross_slot_used) = (true, false);
         }
         cluster.epoch += 1;
         cluster.migration = Some((shards, false, 3));
@@ -516,7 +497,6 @@ impl Simulation {
             cluster.epoch += 1;
             cluster.balanced = !cancelled;
             if !cancelled {
-                cluster.is_spread = shards > 1;
                 cluster.shards.truncate(shards as usize);
                 let left = cluster.shards.iter().flat_map(|shard| &shard.replicas);
                 let left: BTreeSet<u64> = left.map(|(id, _)| *id).collect();
@@ -569,12 +549,10 @@ impl Simulation {
             self.cluster = Some(Cluster {
                 epoch: 1,
                 next_node_id,
-                is_spread: shards.len() > 1,
                 shards,
                 migration: None,
                 balanced: true,
                 announced: BTreeMap::new(),
-                is_cross_slot_used: false,
             });
         }
     }
@@ -598,8 +576,7 @@ impl Simulation {
         }
     }
 
-    /// Asserts that the store matches its spec and that nothing is left over. One whose clients use several slots
-    /// together keeps one shard, unless more are forced.
+    /// Asserts that the store matches its spec and that nothing is left over.
     pub(crate) fn assert_matches_spec(&self) {
         let DesiredState { shards, replicas, deleted, retains_claims, exposes_replicas, .. } =
             self.desired;
@@ -608,8 +585,6 @@ impl Simulation {
             assert!(retains_claims || self.volumes.is_empty());
             return;
         }
-        let is_used = self.cluster.as_ref().is_some_and(|cluster| cluster.is_cross_slot_used);
-        let shards = if is_used && !self.desired.forces_shards { 1 } else { shards };
         let all =
             (0..shards).flat_map(|shard| (0..replicas).map(move |o| PodId { shard, ordinal: o }));
         let all: BTreeSet<PodId> = all.collect();

@@ -1,6 +1,5 @@
 //! The conditions of a store with problems.
 
-use cluster::admin::{Greeting, proto};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -8,10 +7,10 @@ use k8s_openapi::jiff::Timestamp;
 use operator::crd::{KVStore, KVStoreStatus};
 use operator::observe::{ClusterSnapshot, creation_error};
 use operator::plan::PodId;
-use operator::{objects, observed_state, status};
+use operator::{observed_state, status};
 use serde_json::{Value, json};
 
-use crate::objects::{defaults, store};
+use crate::objects::defaults;
 
 /// The first pod.
 const FIRST: PodId = PodId { shard: 0, ordinal: 0 };
@@ -118,55 +117,6 @@ fn a_store_with_a_problem_does_not_look_finished_to_tools_that_deploy() {
         json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable" });
     let status = status_with_pod(json!({ "conditions": [unscheduled] }), &[]);
     assert_eq!(conditions(&status), ["True", "Fals"], "a machine may be added");
-}
-
-/// One shard with one replica that serves, whose clients have used several slots in MSET.
-fn with_cross_slot_clients() -> ClusterSnapshot {
-    let template = objects::template_digest(&store(json!({})), &defaults().image);
-    let annotations = json!({ objects::TEMPLATE_DIGEST: template });
-    let pod = json!({ "metadata": { "name": "shop-shard-0-0", "annotations": annotations },
-        "status": { "conditions": [{ "type": "Ready", "status": "True" }] } });
-    let peer = format!("{}:{}", objects::host("shop", "market", FIRST), objects::PEER_PORT);
-    let replicas = vec![proto::Replica { node_id: 1, peer, ..Default::default() }];
-    let slots = vec![proto::SlotRange { first: 0, last: 16_383 }];
-    let topology = proto::Topology {
-        confirmed: true,
-        shards: vec![proto::Shard { id: 0, weight: 1, replicas, slots }],
-        cross_slot_command: "MSET".into(),
-        ..Default::default()
-    };
-    let mut node = proto::StatusResponse {
-        node_id: 1,
-        ready: true,
-        topology: Some(topology),
-        ..Default::default()
-    };
-    node.group.get_or_insert_default().leader = Some(1);
-    let mut snapshot = ClusterSnapshot::default();
-    snapshot.pods.insert(FIRST, serde_json::from_value(pod).expect("types are right"));
-    snapshot.nodes.insert(FIRST, Greeting::Placed(Box::new(node)));
-    snapshot
-}
-
-#[test]
-fn a_refused_second_shard_is_reported_with_its_cause_and_both_remedies() {
-    let snapshot = with_cross_slot_clients();
-    let status = status_with_spec(json!({ "shards": 2, "replicas": 1 }), &snapshot, &[]);
-    let why = "CrossSlotCommandsInUse: spec.shards is 2, but clients use keys of several hash slots together (first \
-               seen: MSET), which works only while the cluster has one shard: set spec.shards to 1, or set \
-               spec.forceShards to true and such commands fail with CROSSSLOT";
-    assert_eq!(condition(&status, "Degraded"), format!("True {why}"));
-    assert_eq!(condition(&status, "Stalled"), format!("True {why}"));
-    assert_eq!(condition(&status, "Progressing"), format!("False {why}"));
-    assert!(condition(&status, "Ready").starts_with("True"));
-
-    for remedy in [
-        json!({ "shards": 1, "replicas": 1 }),
-        json!({ "shards": 2, "replicas": 1, "forceShards": true }),
-    ] {
-        let status = status_with_spec(remedy, &snapshot, &[]);
-        assert_eq!(condition(&status, "Degraded"), "False AsExpected: no problems detected");
-    }
 }
 
 #[test]

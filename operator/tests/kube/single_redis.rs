@@ -2,26 +2,20 @@
 
 use std::time::Instant;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::Client;
-use kube::api::{Api, DeleteParams, Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams};
 use operator::crd::KVStore;
 use redis::RedisResult;
 use serde_json::{Value, json};
 
 use crate::kubelet::NEXT_IMAGE;
-use crate::lifecycle::{Store, condition, connect, health_in_argocd, kubectl};
+use crate::lifecycle::{Store, connect};
 
 const NAME: &str = "jobs";
 const REPLICAS: u32 = 3;
-const REFUSED: &str = "CrossSlotCommandsInUse";
 
 pub(crate) async fn run(client: &Client, started: Instant) {
     let store = Store::new(client, NAME, started);
-    let refused = apply(&store, json!({ "singleRedis": true, "shards": 2 })).await;
-    let refused = refused.expect_err("a new single Redis has one shard").to_string();
-    assert!(refused.contains("singleRedis needs one shard"), "{refused}");
-
     // This version's image, also if the default is an older one.
     let retention = json!({ "whenDeleted": "Delete" });
     store
@@ -48,33 +42,13 @@ pub(crate) async fn run(client: &Client, started: Instant) {
     store.until_gone().await;
 }
 
-/// A second shard is refused, until it is forced.
+/// Keys of two slots still work together with a second shard.
 async fn second_shard(store: &Store<'_>) {
     // Not forced: the default that the operator wrote must not conflict with it.
     apply(store, json!({ "shards": 2 })).await.expect("it is applied");
-    let is_refused = |store: &KVStore| {
-        condition(store, "Degraded") == ("True".into(), REFUSED.into())
-            && condition(store, "Progressing") == ("False".into(), REFUSED.into())
-    };
-    store.until("refuses a second shard", is_refused).await;
-    kubectl(&["describe", "kvs", NAME]);
-    assert_eq!(health_in_argocd(&store.now().await), "Degraded");
-    let sets: Api<StatefulSet> = Api::default_namespaced(store.client.clone());
-    let second = sets.get_opt("jobs-shard-1").await.expect("the API server answers");
-    assert_eq!(second, None);
-    write_two_slots(0).expect("clients work as before");
-
-    // Same as `kubectl scale kvs/jobs --replicas=1`.
-    let scale = Patch::Merge(json!({ "spec": { "replicas": 1 } }));
-    store.stores.patch_scale(NAME, &PatchParams::default(), &scale).await.expect("it scales");
-    store.until_settled("asks for one shard again").await;
-    assert_eq!(health_in_argocd(&store.now().await), "Healthy");
-
-    store.patch(json!({ "shards": 2, "forceShards": true })).await;
-    store.until_settled("has a second shard by force").await;
+    store.until_settled("has a second shard").await;
     assert_eq!(shards(store).await, 2);
-    let broken = write_two_slots(0).expect_err("the keys have different slots");
-    assert_eq!(broken.code(), Some("CROSSSLOT"));
+    write_two_slots(0).expect("clients work as before");
 }
 
 /// `kubectl apply --server-side`, by a field manager that owns only these fields.

@@ -273,6 +273,27 @@ pub struct MeasurementsResponse {
     /// Set while a backup of the node's shard is read from it.
     #[prost(message, optional, tag = "10")]
     pub backup: ::core::option::Option<BackupProgress>,
+    /// Not before 0.3.0.
+    #[prost(message, optional, tag = "11")]
+    pub transactions: ::core::option::Option<TransactionRates>,
+}
+/// Transactions across shards, over the last seconds.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct TransactionRates {
+    /// Those of this node's clients, and all their commands.
+    #[prost(double, tag = "1")]
+    pub per_second: f64,
+    #[prost(double, tag = "2")]
+    pub client_commands_per_second: f64,
+    #[prost(double, tag = "3")]
+    pub p50_us: f64,
+    #[prost(double, tag = "4")]
+    pub p99_us: f64,
+    /// Commands and transactions that waited for a lock at this node.
+    #[prost(double, tag = "5")]
+    pub lock_waits_per_second: f64,
+    #[prost(double, tag = "6")]
+    pub lock_wait_p99_us: f64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HotKey {
@@ -436,6 +457,30 @@ pub struct StatusResponse {
     /// Since it started.
     #[prost(uint64, tag = "26")]
     pub evicted_keys: u64,
+    /// At most 16, the longest wait first.
+    #[prost(message, repeated, tag = "27")]
+    pub in_doubt: ::prost::alloc::vec::Vec<InDoubt>,
+}
+/// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
+/// second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InDoubt {
+    /// The shard that decides them.
+    #[prost(uint32, tag = "1")]
+    pub home: u32,
+    #[prost(uint64, tag = "2")]
+    pub batches: u64,
+    /// Of the oldest.
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
+    /// The keys that they have locked, and the names of at most ten. Long names are cut.
+    #[prost(uint64, tag = "4")]
+    pub key_count: u64,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// One has locked the whole shard.
+    #[prost(bool, tag = "6")]
+    pub locks_all: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeSetting {
@@ -485,10 +530,6 @@ pub struct Topology {
     /// The number of databases; 0: the node's version has one.
     #[prost(uint32, tag = "10")]
     pub databases: u32,
-    /// The first command in which a client used several slots while one shard owned all; empty: none. With one, a
-    /// second shard gets slots only by force.
-    #[prost(string, tag = "11")]
-    pub cross_slot_command: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Announced {
@@ -652,9 +693,6 @@ pub struct ScaleRequest {
     /// New weights of the first `shards` shards, in order; none: they keep theirs. Needs feature level 2.
     #[prost(uint32, repeated, tag = "3")]
     pub weights: ::prost::alloc::vec::Vec<u32>,
-    /// Spread the slots although clients use several of them in one command.
-    #[prost(bool, tag = "4")]
-    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ScaleResponse {

@@ -41,9 +41,6 @@ pub struct Topology {
     /// The number of databases; 0 stands for 1.
     #[prost(uint32, tag = "11")]
     pub databases: u32,
-    /// The first command in which a client used several slots while one shard owned all; empty: none.
-    #[prost(string, tag = "12")]
-    pub cross_slot_command: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "13")]
     pub settings: ::core::option::Option<Settings>,
 }
@@ -246,9 +243,6 @@ pub struct Scale {
     /// nodes would ignore them.
     #[prost(uint32, repeated, tag = "4")]
     pub weights: ::prost::alloc::vec::Vec<u32>,
-    /// Spread the slots although clients use several of them in one command.
-    #[prost(bool, tag = "5")]
-    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Resolve {

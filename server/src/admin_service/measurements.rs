@@ -8,6 +8,7 @@ use cluster::admin::proto;
 use keyspace::{BigKey, TypeSize};
 use metrics::command_log::Reason;
 use metrics::heat::HotKey;
+use metrics::recent::RecentTransactions;
 
 use super::keys;
 use crate::node::Node;
@@ -36,12 +37,25 @@ pub(crate) fn measurements(node: &Node, per_slot: bool) -> proto::MeasurementsRe
         types: node.shard.keyspace().type_sizes().into_iter().map(type_size).collect(),
         slow_commands: slow_commands(node),
         backup: backup(node),
+        transactions: Some(transactions(&recent.transactions)),
     }
 }
 
 /// The node's own answer to `Admin.History`.
 pub(crate) fn history(node: &Node, request: &proto::HistoryRequest) -> Vec<proto::HistoryStep> {
     node.history.steps(request, unix_ms())
+}
+
+fn transactions(recent: &RecentTransactions) -> proto::TransactionRates {
+    let us = |ns: u64| ns as f64 / 1_000.0;
+    proto::TransactionRates {
+        per_second: recent.rate,
+        client_commands_per_second: recent.client_commands_rate,
+        p50_us: us(recent.times.percentile(50.0)),
+        p99_us: us(recent.times.percentile(99.0)),
+        lock_waits_per_second: recent.lock_waits_rate,
+        lock_wait_p99_us: us(recent.lock_waits.percentile(99.0)),
+    }
 }
 
 fn hot_key((HotKey { db, slot, key }, rate): (HotKey, f64)) -> proto::HotKey {

@@ -112,7 +112,7 @@ impl Admin for AdminService {
         request: Request<proto::ScaleRequest>,
     ) -> Result<Response<proto::ScaleResponse>, Status> {
         let node = &self.node;
-        let proto::ScaleRequest { shards, epoch, weights, force } = request.into_inner();
+        let proto::ScaleRequest { shards, epoch, weights } = request.into_inner();
         let weights = weights_to_set(node, shards, weights)?;
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         while let Some(shard) = shard_without_leader(node, shards, &weights).await {
@@ -122,7 +122,7 @@ impl Admin for AdminService {
             }
             tokio::time::sleep(ELECTION_POLL).await;
         }
-        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms(), force };
+        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms(), force: false };
         let epoch = change_topology(node, &change).await?;
         Ok(Response::new(proto::ScaleResponse { epoch }))
     }
@@ -361,6 +361,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         problem: node.problem().unwrap_or_default(),
         settings: settings(node),
         needs_login: !node.acl.users().default.is_open(),
+        in_doubt: Vec::new(),
     }
 }
 
@@ -491,7 +492,6 @@ pub(crate) fn topology(node: &Node) -> proto::Topology {
             .collect(),
         migrations_over: topology.migrations_over(),
         databases: node.router.databases().into(),
-        cross_slot_command: topology.cross_slot_command().unwrap_or_default().into(),
     }
 }
 

@@ -295,6 +295,16 @@ fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "slot_freeze_usec_max", totals.frozen_us_max);
     field(lines, "slots_coming_bytes", node.shard.status().incoming_bytes);
     field(lines, "slots_foreign_writes", node.shard.status().foreign_writes);
+    transactions(node, lines);
+}
+
+fn transactions(node: &Node, lines: &mut String) {
+    let (stats, read) = (&node.metrics.transactions, |of: &AtomicU64| of.load(Ordering::Relaxed));
+    field(lines, "cross_shard_transactions", read(&stats.executed));
+    field(lines, "cross_shard_transactions_failed", read(&stats.failed));
+    field(lines, "cross_shard_batches", read(&stats.batches));
+    field(lines, "cross_shard_batches_aborted", read(&stats.aborted_batches));
+    field(lines, "cross_shard_batches_resolved", read(&stats.resolved));
 }
 
 /// A setting's value, as CONFIG GET shows it.

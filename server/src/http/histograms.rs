@@ -1,8 +1,10 @@
-//! Latency histograms on `/metrics`: of clients, of each command, of log syncs, and of commits.
+//! Latency histograms on `/metrics`: of clients, of each command, of log syncs, of commits, and of transactions
+//! across shards.
 
 use std::fmt::Write as _;
 
 use metrics::client_latency::ClientLatency;
+use metrics::histogram::SharedHistogram;
 use metrics::table::Total;
 use raft::Times;
 
@@ -43,7 +45,28 @@ pub(super) fn page(node: &Node) -> String {
         "ringfort_raft_commit_duration_seconds",
         "Time from proposing an entry on this node until it was applied.",
         vec![of_log(&labels, &Times::of_commits())],
+    ) + &transactions(node, &labels)
+}
+
+fn transactions(node: &Node, labels: &str) -> String {
+    if !node.router.is_clustered() {
+        return String::new();
+    }
+    histogram(
+        "ringfort_cross_shard_transaction_duration_seconds",
+        "Time from the arrival of a transaction across shards to its reply, without blocked time.",
+        vec![of_shared(labels, &node.metrics.transactions.latency)],
+    ) + &histogram(
+        "ringfort_cross_shard_lock_wait_seconds",
+        "Time that commands and transactions waited for a lock at this node, if they had to.",
+        vec![of_shared(labels, &node.metrics.transactions.lock_waits)],
     )
+}
+
+fn of_shared(labels: &str, histogram: &SharedHistogram) -> Series {
+    let times = histogram.times();
+    let below = BOUNDS_US.map(|us| times.below(us * 1000));
+    Series { labels: labels.to_owned(), below, count: times.count(), seconds: histogram.seconds() }
 }
 
 fn of_log(labels: &str, times: &Times) -> Series {

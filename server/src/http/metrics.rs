@@ -52,6 +52,7 @@ pub(super) fn sample(node: &Node) -> Sample {
         metrics.extend(topology(node));
         metrics.extend(moves(node));
         metrics.extend(comparisons(node));
+        metrics.extend(transactions(node));
     }
     let assignment = Some((node.shard.id(), node.router.node_id()));
     Sample { assignment, metrics, archives: node.archives() }
@@ -374,6 +375,44 @@ fn comparisons(node: &Node) -> [Metric; 3] {
             "ringfort_replica_slots_digested_total",
             "Slots digested for comparisons because they had changed.",
             node.shard.status().digested_slots,
+        ),
+    ]
+}
+
+/// Transactions across shards. Their times are among the histograms.
+fn transactions(node: &Node) -> Vec<Metric> {
+    let stats = &node.metrics.transactions;
+    let counter = |name, help, value: &AtomicU64| Metric {
+        name,
+        kind: Kind::Counter,
+        help,
+        value: value.load(Ordering::Relaxed) as f64,
+    };
+    vec![
+        counter(
+            "ringfort_cross_shard_transactions_total",
+            "Commands, scripts and EXECs of this node's clients that were executed on several shards.",
+            &stats.executed,
+        ),
+        counter(
+            "ringfort_cross_shard_transactions_failed_total",
+            "Transactions across shards that were refused, or whose outcome is unknown.",
+            &stats.failed,
+        ),
+        counter(
+            "ringfort_cross_shard_batches_total",
+            "Batches in which this node executed transactions across shards.",
+            &stats.batches,
+        ),
+        counter(
+            "ringfort_cross_shard_batches_aborted_total",
+            "Batches that were aborted; their transactions ran again.",
+            &stats.aborted_batches,
+        ),
+        counter(
+            "ringfort_cross_shard_batches_resolved_total",
+            "Prepared batches that this node finished after asking the shard that decides them.",
+            &stats.resolved,
         ),
     ]
 }

@@ -7,7 +7,7 @@ use clap::Args;
 /// `ringfort up`.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct UpArgs {
-    /// Create one shard whose nodes answer as a single Redis does, for programs that know no cluster.
+    /// Create a cluster whose nodes answer as a single Redis does, for programs that know no cluster.
     #[arg(long)]
     pub(crate) single_redis: bool,
     /// Number of shards [default: as in the folder, or 3; 1 with --single-redis].
@@ -29,9 +29,6 @@ pub(crate) struct UpArgs {
     /// `ringfort admin --tls-dir` need.
     #[arg(long)]
     pub(crate) tls: bool,
-    /// Add a second shard although clients use several slots in one command. Such commands then fail with CROSSSLOT.
-    #[arg(long, requires = "shards")]
-    pub(crate) force: bool,
     /// Remove shards or replicas without asking. Without a terminal, a cluster shrinks only with this flag.
     #[arg(long)]
     pub(crate) shrink: bool,

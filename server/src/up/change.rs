@@ -7,7 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use admin::control::{self, ClusterChange, Progress};
-use admin::{check_second_shard, is_spread};
+use admin::is_spread;
 use base::Backoff;
 use cluster::admin::proto::{self, StatusResponse};
 use cluster::admin::{Admin, AdminError};
@@ -46,8 +46,7 @@ impl Changer<'_> {
         })?;
         match wanted {
             ClusterChange::Restart => restart::run(self.supervisor, &self.progress).await,
-            ClusterChange::Shards(count) => self.shards(count, false).await,
-            ClusterChange::ShardsByForce(count) => self.shards(count, true).await,
+            ClusterChange::Shards(count) => self.shards(count).await,
             ClusterChange::Replicas(count) => self.replicas(count).await,
             ClusterChange::Replaced(node) => self.replace(node).await,
         }
@@ -99,21 +98,18 @@ impl Changer<'_> {
         self.leave(id, old).await
     }
 
-    async fn shards(&self, count: u32, force: bool) -> Result<()> {
+    async fn shards(&self, count: u32) -> Result<()> {
         if count == 0 {
             return Err(UpError::Usage("a cluster has at least one shard".into()));
         }
         let (_, replicas) = self.supervisor.layout.borrow().size();
         let topology = self.topology().await?;
-        if !force {
-            check_second_shard(&topology, count)?;
-        }
         let mut known = topology.shards.len() as u32;
         while known < count {
             self.form(known, replicas).await?;
             known += 1;
         }
-        let request = move || proto::ScaleRequest { shards: count, force, ..Default::default() };
+        let request = move || proto::ScaleRequest { shards: count, ..Default::default() };
         let epoch = self.any(|mut admin| async move { admin.scale(request()).await }).await?;
         self.follow(count, epoch).await?;
         let nodes: Vec<NodeLayout> = self.supervisor.layout.borrow().nodes().collect();

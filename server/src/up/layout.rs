@@ -132,11 +132,6 @@ impl Layout {
         }
         let settings = new_settings(args)?;
         let is_single_redis = has_single_redis(&settings);
-        if is_single_redis && args.shards.is_some_and(|shards| shards > 1) {
-            return Err(UpError::Usage(
-                "a cluster that is a single Redis has one shard: leave out --shards".into(),
-            ));
-        }
         let shape = Shape {
             cluster_id: random_id(),
             shards: args.shards.unwrap_or(if is_single_redis { 1 } else { SHARDS }),

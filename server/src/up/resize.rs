@@ -43,11 +43,14 @@ pub(super) fn decide(
             }
         }
     }
-    let scale = if args.force { ClusterChange::ShardsByForce } else { ClusterChange::Shards };
     let mut changes = Vec::new();
     let differs = |count: &u32| *count != replicas || node_counts.iter().any(|has| has != count);
     changes.extend(args.replicas.filter(differs).map(ClusterChange::Replicas));
-    changes.extend(args.shards.filter(|count| *count != shards || *count != started).map(scale));
+    changes.extend(
+        args.shards
+            .filter(|count| *count != shards || *count != started)
+            .map(ClusterChange::Shards),
+    );
     Resize::Changes(changes)
 }
 

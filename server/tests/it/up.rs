@@ -117,13 +117,11 @@ fn a_stopped_cluster_starts_again_with_its_data() {
 }
 
 #[test]
-fn a_single_redis_keeps_its_queue_when_its_leader_is_killed_and_keeps_its_one_shard() {
+fn a_single_redis_keeps_its_queue_when_its_leader_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(3) };
     let (folder, first) = (dir.path().display().to_string(), up.port.to_string());
     let words = ["up", "--single-redis", "--dir", &folder, "--port", &first];
-    let (_, refused) = run(&[&words[..], &["--shards", "3"]].concat());
-    assert!(refused.contains("has one shard: leave out --shards"), "{refused}");
     let running = Running::start(&words);
     running.wait_for(&format!("ready: redis-cli -p {first}"));
 
@@ -133,14 +131,23 @@ fn a_single_redis_keeps_its_queue_when_its_leader_is_killed_and_keeps_its_one_sh
     assert_eq!(call(other, "LMOVE jobs running LEFT RIGHT").unwrap(), "$5\r\nfirst");
     signal_process(up.pid(leader), Signal::KILL);
     assert_eq!(call(other, "BLMOVE jobs running LEFT RIGHT 0").unwrap(), "$6\r\nsecond");
+}
 
-    until("the record of several slots", || {
-        let (_, output) = admin(other, &["scale", "--shards", "2", "--dry-run"]);
-        output.contains("several hash slots").then_some(())
-    });
-    let (status, refused) = run(&["up", "--dir", &folder, "--shards", "2"]);
-    assert!(!status.success() && refused.contains("add --force"), "{refused}");
-    assert!(!dir.path().join("node-4").exists(), "no node was started for it");
+#[test]
+fn a_single_redis_starts_with_several_shards() {
+    let dir = tempfile::tempdir().unwrap();
+    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
+    let (folder, first) = (dir.path().display().to_string(), up.port.to_string());
+    let words = ["up", "--single-redis", "--dir", &folder, "--port", &first];
+    let running = Running::start(&[&words[..], &["--shards", "2", "--replicas", "1"]].concat());
+    running.wait_for(&format!("ready: redis-cli -p {first}"));
+
+    let (fine, output) = up.admin(&["status"]);
+    assert!(fine && output.contains("2 of 2 shards have a leader"), "{output}");
+    assert_eq!(call(up.port, "SET k v").unwrap(), "+OK");
+    for port in up.ports() {
+        assert_eq!(call(port, "GET k").unwrap(), "$1\r\nv");
+    }
 }
 
 #[test]

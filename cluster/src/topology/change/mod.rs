@@ -35,11 +35,10 @@ pub enum Change {
         weights: Vec<u32>,
         /// Unix time in milliseconds, by the caller's clock.
         now_ms: u64,
-        /// Spread the slots although clients use several of them in one command.
+        /// Has no effect.
         force: bool,
     },
-    /// Records that a client used several slots in this command. Older versions stop at it, so it needs feature
-    /// level 3.
+    /// Has no effect.
     NoteCrossSlot(String),
     /// Records the outcome of a move.
     Resolve {
@@ -114,12 +113,6 @@ pub enum Refused {
         /// The number of shards that it leads to.
         shards: u32,
     },
-    /// A second shard would break clients, which use several slots in this command.
-    #[error(
-        "clients use keys of several hash slots together (first seen: {0}), which works only while the cluster has \
-         one shard"
-    )]
-    CrossSlot(String),
     /// There is no such migration to cancel.
     #[error("no migration {0} is in progress")]
     NoMigration(u64),
@@ -206,11 +199,10 @@ impl Topology {
                 false
             }
             Change::AddShard(shard) => next.add_shard(shard)?,
-            Change::Scale { epoch, shards, weights, now_ms, force } => {
-                next.admit_shards(*shards, *force)?;
+            Change::Scale { epoch, shards, weights, now_ms, force: _ } => {
                 next.scale(*epoch, *shards, weights, *now_ms)?
             }
-            Change::NoteCrossSlot(command) => next.note_cross_slot(command),
+            Change::NoteCrossSlot(_) => false,
             Change::Resolve { migration, number, moved } => {
                 next.resolve(*migration, *number, *moved)?
             }
@@ -271,23 +263,6 @@ impl Topology {
         let highest = replicas.iter().map(|replica| replica.node_id).max();
         self.next_node_id = highest.map_or(free, |highest| highest.saturating_add(1));
         Ok(())
-    }
-
-    fn note_cross_slot(&mut self, command: &str) -> bool {
-        let is_new = self.cross_slot_command.is_none() && self.sole_owner().is_some();
-        if is_new {
-            self.cross_slot_command = Some(command.to_owned());
-        }
-        is_new
-    }
-
-    /// Refuses to spread the slots over several shards if that breaks clients. After it was forced, there is nothing
-    /// left to protect.
-    fn admit_shards(&mut self, shards: u32, force: bool) -> Result<(), Refused> {
-        match self.cross_slot_command.take_if(|_| shards > 1) {
-            Some(command) if !force => Err(Refused::CrossSlot(command)),
-            _ => Ok(()),
-        }
     }
 
     fn scale(

@@ -42,24 +42,17 @@ fn moved(mut now: Topology) -> Topology {
 }
 
 #[test]
-fn a_second_shard_gets_slots_only_by_force_once_clients_use_several() {
-    let note = |command: &str| Change::NoteCrossSlot(command.into());
+fn a_shard_is_the_sole_owner_until_slots_begin_to_move() {
     let scale =
-        |shards, force| Change::Scale { epoch: 0, shards, weights: vec![], now_ms: 5, force };
-    let noted = after(&after(&formed(1), note("BRPOP")), note("MSET"));
-    assert_eq!((noted.epoch(), noted.cross_slot_command()), (2, Some("BRPOP")));
-    let noted = Topology::of_message(&noted.to_message()).unwrap();
-
-    let two = after(&noted, Change::AddShard(shard(1, 4)));
+        |shards| Change::Scale { epoch: 0, shards, weights: vec![], now_ms: 5, force: false };
+    let two = after(&formed(1), Change::AddShard(shard(1, 4)));
     assert_eq!(two.sole_owner(), Some(0), "the new shard has no slots yet");
-    assert!(refused(&two, scale(2, false)).contains("first seen: BRPOP"));
-    assert_eq!(after(&two, scale(1, false)).cross_slot_command(), Some("BRPOP"));
 
-    let moving = after(&after(&two, scale(2, true)), note("MSET"));
-    assert_eq!((moving.sole_owner(), moving.cross_slot_command()), (None, None));
+    let moving = after(&two, scale(2));
+    assert_eq!(moving.sole_owner(), None);
     let spread = moved(moving);
     assert_eq!(spread.sole_owner(), None);
-    assert_eq!(moved(after(&spread, scale(1, false))).sole_owner(), Some(0));
+    assert_eq!(moved(after(&spread, scale(1))).sole_owner(), Some(0));
 }
 
 #[test]

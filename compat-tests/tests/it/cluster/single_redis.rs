@@ -205,61 +205,30 @@ fn an_import_does_not_claim_to_have_paused_a_single_redis() {
     assert!(!is_done && output.contains("cannot pause them all"), "{output}");
 }
 
-/// Waits until the topology has recorded a use of several slots; returns the refusal.
-fn refusal(cluster: &Cluster) -> String {
-    wait::until("the refusal of a second shard", LIMIT, || {
-        let (_, output) = cluster.admin(&["scale", "--shards", "2", "--dry-run"]);
-        output.contains("several hash slots").then_some(output)
-    })
-}
-
 #[test]
-fn every_way_to_use_several_slots_is_recorded() {
-    for (name, lines) in [
-        ("BLPOP", &["BLPOP a b 0.01"][..]),
-        ("MULTI", &["MULTI", "GET a", "GET b", "EXEC"]),
-        ("WATCH", &["WATCH a", "MULTI", "GET b", "EXEC"]),
-        ("EVAL", &["EVAL return_redis.call('get','b') 1 a"]),
-        ("EVAL", &["EVAL return_redis.call('keys','*') 0"]),
-        ("SORT", &["SORT a BY *"]),
-    ] {
-        let cluster = Cluster::start(1, 1, SINGLE);
-        let mut client = cluster.client(0);
-        for line in ["MSET {a}1 1 {a}2 2", "DBSIZE", "EVAL return_redis.call('get','{a}1') 1 a"] {
-            assert!(!say(&mut client, line).starts_with('-'), "{line}");
-        }
-        lines.iter().for_each(|line| assert!(!say(&mut client, line).starts_with('-'), "{line}"));
-        let refusal = refusal(&cluster);
-        assert!(refusal.contains(&format!("first seen: {name})")), "{refusal}");
-    }
-}
-
-#[test]
-fn a_second_shard_is_refused_until_it_is_forced_and_then_every_key_stays_in_its_database() {
+fn a_second_shard_leaves_every_key_in_its_database_and_any_keys_still_work_together() {
     let mut cluster = Cluster::start(1, 1, &["single-redis=yes"]);
     let mut client = cluster.client(0);
     for number in 0..200 {
         say(&mut client, &format!("SET key{number} {number}"));
     }
     expect(&mut client, &[("SWAPDB 0 7", "+OK")]);
-    refusal(&cluster);
     cluster.kill_node(0);
     cluster.start_node(0);
     cluster.wait_until_ready();
     cluster.add_shard();
-    let (is_done, output) = cluster.admin(&["scale", "--shards", "2"]);
-    assert!(!is_done && output.contains("SWAPDB") && output.contains("--force"), "{output}");
     // The second shard has no slots yet, so its node forwards everything.
     let story = [("MSETNX a 1 b 2", ":1"), ("EVAL return_redis.call('dbsize') 0", ":2")];
     expect(&mut cluster.client(1), &story);
 
-    let (is_done, output) = cluster.admin(&["scale", "--shards", "2", "--force", "--wait"]);
+    let (is_done, output) = cluster.admin(&["scale", "--shards", "2", "--wait"]);
     assert!(is_done, "{output}");
     for index in 0..2 {
         let mut client = cluster.client(index);
-        wait::until_true("CROSSSLOT", LIMIT, || {
-            say(&mut client, "MSETNX a 1 b 2").starts_with("-CROSSSLOT")
-        });
+        expect(
+            &mut client,
+            &[("MSETNX a 1 b 2", ":0"), ("RENAME a c", "+OK"), ("RENAME c a", "+OK")],
+        );
         expect(&mut client, &[("DBSIZE", ":2"), ("SELECT 7", "+OK"), ("DBSIZE", ":200")]);
         for number in 0..200 {
             assert_eq!(say(&mut client, &format!("GET key{number}")), format!("\"{number}\""));

@@ -130,7 +130,10 @@ fn alerts_and_the_dashboard_use_existing_metrics() {
         let text = std::fs::read_to_string(monitoring.join(file)).expect("the file is there");
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         for metric in words.filter(|word| word.starts_with("ringfort_") && *word != LABEL) {
-            let printed = page.lines().any(|line| line.starts_with(&format!("# TYPE {metric} ")));
+            // The series of a histogram have a suffix, and no type of their own.
+            let beginnings = [format!("# TYPE {metric} "), format!("{metric}{{")];
+            let printed =
+                page.lines().any(|line| beginnings.iter().any(|one| line.starts_with(one)));
             assert!(printed, "{file} names {metric}, which no node has:\n{page}");
             named += 1;
         }

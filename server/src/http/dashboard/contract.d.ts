@@ -16,6 +16,28 @@ export interface Status {
   hot_keys: { shares: number[] };
   big_keys: { bytes: number[] };
   backups: { shard: number; keys_sent: number; keys: number }[];
+  transactions: Transactions;
+  in_doubt: InDoubt[];
+}
+
+/** Transactions across shards. */
+export interface Transactions {
+  per_second: number;
+  share: number;
+  p50_us: number;
+  p99_us: number;
+  lock_waits_per_second: number;
+  lock_wait_p99_us: number;
+}
+
+/** What a shard keeps locked while transactions wait for their home shard. */
+export interface InDoubt {
+  shard: number;
+  home: number;
+  batches: number;
+  age_ms: number;
+  key_count: number;
+  locks_all: boolean;
 }
 
 export interface Migration {
@@ -68,6 +90,7 @@ export interface Keys {
   hot: HotKey[];
   big: BigKey[];
   slow: SlowCommand[];
+  locked: (InDoubt & { keys: string[] })[];
 }
 
 export interface HotKey {

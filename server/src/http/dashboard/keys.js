@@ -3,7 +3,7 @@
 /** @import { Keys, Status } from "./contract" */
 
 import { showBars } from "./bars.js";
-import { byId, setText } from "./elements.js";
+import { byId, html, repeat, setText } from "./elements.js";
 import { bytes, count, latency, percent, time, visible } from "./format.js";
 import { ask, poll, Refusal } from "./poll.js";
 
@@ -69,7 +69,7 @@ export class KeyLists {
   }
 
   /** @param {Keys} keys */
-  #showNames({ hot, big, slow }) {
+  #showNames({ hot, big, slow, locked }) {
     this.#hasNames = true;
     this.#form.hidden = true;
     this.#logout.hidden = this.#credentials === null;
@@ -85,6 +85,7 @@ export class KeyLists {
       name: command.map(visible).join(" "), value: latency(us), size: us,
       about: `${time(at_ms, "both")}, node ${node}`,
     })));
+    showLocked(locked);
   }
 
   /**
@@ -99,7 +100,17 @@ export class KeyLists {
     this.#logout.hidden = true;
     setText(this.#message, why);
     for (const list of [this.#hot, this.#big, this.#slow]) showBars(list, []);
+    showLocked([]);
   }
+}
+
+/** @param {Keys["locked"]} locked */
+function showLocked(locked) {
+  const lines = locked.filter(({ keys }) => keys.length).map(({ shard, home, keys, key_count }) => {
+    const more = key_count > keys.length ? ` and ${count(key_count - keys.length)} more` : "";
+    return `Locked in shard ${shard}, waiting for shard ${home}: ${keys.map(visible).join(" ")}${more}`;
+  });
+  repeat(byId("locked"), lines, () => html("li"), setText);
 }
 
 /** @param {number} shard @param {number} db @param {string} text */

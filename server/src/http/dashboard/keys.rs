@@ -1,6 +1,7 @@
 //! `/keys.json`: what only users of the store may see.
 
 use cluster::overview::ClusterView;
+use cluster::overview::in_doubt::{LockedKeys, locked_keys};
 use cluster::overview::keys::{BigKey, HotKey, SlowCommand, biggest, hottest, slowest};
 use serde::Serialize;
 
@@ -9,9 +10,11 @@ struct Keys {
     hot: Vec<HotKey>,
     big: Vec<BigKey>,
     slow: Vec<SlowCommand>,
+    locked: Vec<LockedKeys>,
 }
 
 pub(super) fn json(view: &ClusterView) -> String {
-    let keys = Keys { hot: hottest(view), big: biggest(view), slow: slowest(view) };
+    let locked = locked_keys(view.answers());
+    let keys = Keys { hot: hottest(view), big: biggest(view), slow: slowest(view), locked };
     serde_json::to_string(&keys).expect("it has only text keys")
 }

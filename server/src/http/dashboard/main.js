@@ -3,8 +3,8 @@
 /** @import { Status } from "./contract" */
 
 import { showBars } from "./bars.js";
-import { byId } from "./elements.js";
-import { bytes, plural } from "./format.js";
+import { byId, setText } from "./elements.js";
+import { bytes, count, latency, percent, plural } from "./format.js";
 import { KeyLists } from "./keys.js";
 import { Overview } from "./overview.js";
 import { ask, poll } from "./poll.js";
@@ -47,8 +47,19 @@ function show(status) {
   ring.show(status);
   table.show(status.shards);
   traffic.add(status);
+  showTransactions(status);
   showTypes(status);
   keys.showNumbers(status);
+}
+
+/** @param {Status} status */
+function showTransactions({ shards, transactions }) {
+  byId("transactions").hidden = shards.length < 2;
+  setText(byId("transactions-rate"), count(transactions.per_second));
+  setText(byId("transactions-share"), percent(transactions.share));
+  setText(byId("transactions-p99"), latency(transactions.p99_us));
+  setText(byId("lock-waits"), count(transactions.lock_waits_per_second));
+  setText(byId("lock-wait-p99"), latency(transactions.lock_wait_p99_us));
 }
 
 /** @param {Status} status */

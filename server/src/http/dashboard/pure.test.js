@@ -21,7 +21,7 @@ function shard(id, replicas = [replica(id + 1, "leader"), replica(id + 4), repli
 
 function status(shards, more = {}) {
   const cluster = { id: "6f1c", is_standalone: false, epoch: 1, feature_level: 2, migration: null };
-  return { now_ms: 0, node: 1, cluster, shards, backups: [], ...more };
+  return { now_ms: 0, node: 1, cluster, shards, backups: [], in_doubt: [], ...more };
 }
 
 test("values are short and have a unit", () => {
@@ -58,6 +58,22 @@ test("a shard without a leader comes before everything else", () => {
   const { level, headline, details } = assess(status([shard(0), shard(2, gone)]));
   assert.deepEqual([level, headline], ["critical", "Shard 2 has no leader: its keys are unavailable."]);
   assert.equal(details[0], "Nodes 3 and 6 are unreachable.");
+});
+
+test("keys that wait for another shard are a warning, with its remedy", () => {
+  const waiting = (id, more) => ({ shard: id, home: 2, age_ms: 12_000, key_count: 3, locks_all: false, ...more });
+  const down = status([shard(0), shard(2, [replica(3)])], { in_doubt: [waiting(0), waiting(2, { home: 0 })] });
+  assert.deepEqual(assess(down).details, [
+    "Shard 0 has kept 3 keys locked for 12 s, waiting for shard 2: restart its nodes that are down.",
+    "Version 0.2.0.",
+  ]);
+  const in_doubt = [waiting(0, { locks_all: true }), waiting(1), waiting(3)];
+  const { level, headline, details } = assess(status([0, 1, 2, 3].map((id) => shard(id)), { in_doubt }));
+  assert.deepEqual([level, headline, details[1]], [
+    "warning",
+    "Shard 0 has kept all its keys locked for 12 s, waiting for shard 2: check the network if this lasts.",
+    "Shard 3 has more locked keys.",
+  ]);
 });
 
 test("an unreachable replica is a warning, with the shard that has none to spare", () => {

@@ -1,6 +1,7 @@
 //! `/status.json`: the state of the cluster in numbers, without names of keys.
 
 use cluster::admin::proto;
+use cluster::overview::in_doubt::{InDoubt, locked_keys};
 use cluster::overview::keys::{biggest, hottest};
 use cluster::overview::progress::Progress;
 use cluster::overview::{ClusterView, SeenNode};
@@ -21,6 +22,8 @@ struct Status<'a> {
     hot_keys: HotKeys,
     big_keys: BigKeys,
     backups: Vec<Backup>,
+    transactions: Transactions,
+    in_doubt: Vec<InDoubt>,
 }
 
 #[derive(Serialize)]
@@ -98,10 +101,20 @@ struct Backup {
     keys: u64,
 }
 
+/// Transactions across shards. Rates are sums, and times are those of the slowest node.
+#[derive(Serialize)]
+struct Transactions {
+    per_second: f64,
+    share: f64,
+    p50_us: f64,
+    p99_us: f64,
+    lock_waits_per_second: f64,
+    lock_wait_p99_us: f64,
+}
+
 /// `node` is the one that asked.
 pub(super) fn json(node: &Node, view: &ClusterView) -> String {
     let ClusterView { at_ms, topology, nodes } = view;
-    let answers = || nodes.iter().filter_map(|node| node.status.as_ref().ok());
     let migration = topology.migration.as_ref().map(|moving| Progress::of(moving, *at_ms));
     let status = Status {
         now_ms: *at_ms,
@@ -110,7 +123,7 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
             id: &topology.cluster_id,
             is_standalone: !node.router.is_clustered(),
             epoch: topology.epoch,
-            feature_level: answers().map(|answer| answer.level).min().unwrap_or(0),
+            feature_level: view.answers().map(|answer| answer.level).min().unwrap_or(0),
             migration,
         },
         shards: topology.shards.iter().map(|shard| of_shard(shard, view)).collect(),
@@ -119,6 +132,8 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
         hot_keys: HotKeys { shares: hottest(view).iter().map(|hot| hot.share).collect() },
         big_keys: BigKeys { bytes: biggest(view).iter().map(|big| big.bytes).collect() },
         backups: backups(nodes),
+        transactions: transactions(nodes),
+        in_doubt: locked_keys(view.answers()).into_iter().map(|locked| locked.in_doubt).collect(),
     };
     serde_json::to_string(&status).expect("it has only text keys")
 }
@@ -197,4 +212,23 @@ fn backups(nodes: &[SeenNode]) -> Vec<Backup> {
     running
         .map(|(shard, backup)| Backup { shard, keys_sent: backup.keys_sent, keys: backup.keys })
         .collect()
+}
+
+fn transactions(nodes: &[SeenNode]) -> Transactions {
+    type Field = fn(&proto::TransactionRates) -> f64;
+    let all =
+        |of: Field| nodes.iter().filter_map(|node| node.measured.transactions.as_ref()).map(of);
+    // The sum of no floats is -0.
+    let sum = |of: Field| all(of).fold(0.0, |sum, value| sum + value);
+    let max = |of: Field| all(of).fold(0.0, f64::max);
+    let per_second = sum(|rates| rates.per_second);
+    let commands = sum(|rates| rates.client_commands_per_second);
+    Transactions {
+        per_second,
+        share: if commands > 0.0 { (per_second / commands).min(1.0) } else { 0.0 },
+        p50_us: max(|rates| rates.p50_us),
+        p99_us: max(|rates| rates.p99_us),
+        lock_waits_per_second: sum(|rates| rates.lock_waits_per_second),
+        lock_wait_p99_us: max(|rates| rates.lock_wait_p99_us),
+    }
 }

@@ -21,7 +21,7 @@ export function assess(status) {
   const down = status.shards.filter((shard) => shard.leader === null).map(({ id }) => id);
   const its = down.length === 1 ? "its" : "their";
   const leaderless = `${some("Shard", down, "has", "have")} no leader: ${its} keys are unavailable.`;
-  const warnings = [...unreachable(status.shards), ...complaints(status.shards)];
+  const warnings = [...locks(status, down), ...unreachable(status.shards), ...complaints(status.shards)];
   const notes = [...lastStart(status.shards), versions(status.shards)];
   const [headline, ...details] = [...(down.length ? [leaderless] : []), ...warnings];
   if (headline === undefined) return { level: "ok", headline: healthy(status), details: notes };
@@ -83,6 +83,22 @@ function healthy({ cluster, shards }) {
   if (migration) return `All is well, and slots move to ${plural(migration.to_shards, "shard")}.`;
   const nodes = sum(shards, (shard) => shard.replicas.length);
   return `All is well: ${plural(shards.length, "shard")} on ${plural(nodes, "node")}.`;
+}
+
+/**
+ * What transactions across shards keep locked, and what frees it. A shard without a leader is reported as a whole.
+ * @param {Status} status
+ * @param {number[]} down the shards without a leader
+ */
+function locks({ in_doubt }, down) {
+  const waiting = in_doubt.filter(({ shard }) => !down.includes(shard));
+  const said = waiting.slice(0, 2).map(({ shard, home, age_ms, key_count, locks_all }) => {
+    const locked = `${locks_all ? "all its keys" : plural(key_count, "key")} locked for ${duration(age_ms / 1_000)}`;
+    const remedy = down.includes(home) ? "restart its nodes that are down" : "check the network if this lasts";
+    return `Shard ${shard} has kept ${locked}, waiting for shard ${home}: ${remedy}.`;
+  });
+  const others = [...new Set(waiting.slice(2).map(({ shard }) => shard))];
+  return others.length ? [...said, `${some("Shard", others, "has", "have")} more locked keys.`] : said;
 }
 
 /**
