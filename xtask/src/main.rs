@@ -89,7 +89,7 @@ enum Task {
     Sim(sim::Options),
     /// Injects faults into real clusters: crashes, partitions, power cuts, damaged disks.
     Faults {
-        /// Passed on: names of faults [default: all], `--rounds N`, `--seconds S`, `--shards N`.
+        /// Passed on: names of faults [default: all], `--rounds N`, `--seconds S`, `--shards N`, `--transactions`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

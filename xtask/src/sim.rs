@@ -25,6 +25,9 @@ pub(crate) struct Options {
     /// Print its events, one per line.
     #[arg(long, requires = "seed")]
     trace: bool,
+    /// Use clusters of several shards that forward, and send transactions across them.
+    #[arg(long)]
+    transactions: bool,
     /// Plant a bug that the simulation has to find: one by name, or `all`.
     #[arg(long)]
     planted: Option<String>,
@@ -35,6 +38,9 @@ pub(crate) fn run(options: &Options) -> TaskResult {
     let test = match (options.seed, &options.planted) {
         (Some(_), _) => "one_seed",
         (None, Some(_)) => "planted_bugs_are_found",
+        (None, None) if options.transactions => {
+            "transactions_across_shards_are_strictly_serializable_whatever_happens"
+        }
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
     let mut tests = suite::tests(&suite::SIMULATION);
@@ -43,6 +49,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
     tests.env("SIM_SECONDS", options.seconds.to_string());
     tests.envs(options.seed.map(|seed| ("SIM_SEED", seed.to_string())));
     tests.envs(options.trace.then_some(("SIM_TRACE", "1")));
+    tests.envs(options.transactions.then_some(("SIM_TRANSACTIONS", "1")));
     tests.envs(options.planted.as_ref().map(|name| ("SIM_PLANTED", name)));
     run_program(&mut tests)
 }

@@ -8,6 +8,7 @@
 mod clocks;
 mod crash;
 mod damage;
+mod moves;
 mod partition;
 mod power;
 
@@ -18,10 +19,11 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use self::moves::Moves;
 use crate::cluster::{Cluster, Site};
 use crate::cluster_client::slot;
 use crate::disk::Disk;
-use crate::histories::Histories;
+use crate::histories::{Histories, Transactions};
 use crate::load::{Load, Record};
 use crate::network::Network;
 use crate::random::Random;
@@ -31,6 +33,8 @@ const CLIENTS: usize = 8;
 /// Acknowledged writes before a fault, so that there is something to lose, and after it.
 const WRITES_BEFORE: usize = 300;
 const WRITES_AFTER: usize = 100;
+/// The same for writes across shards, before and after.
+const TRANSACTIONS_EACH: u64 = 30;
 const REPLICAS: usize = 3;
 /// Enough for two log segments of 64 MiB, a spare one, and checkpoints.
 const DISK_MIB: u64 = 400;
@@ -40,7 +44,7 @@ pub const GAP_MAX: Duration = Duration::from_secs(4);
 /// Faults after which the old leader can still be reached, but does not answer.
 const SILENT_LEADERS: [&str; 2] = ["pause-leader", "isolate-leader"];
 /// Makes checkpoints and purges the log all the time, also during a fault.
-const SETTINGS: [&str; 1] = ["checkpoint-entries=300"];
+const CHECKPOINTS: &str = "checkpoint-entries=300";
 
 /// A machine fault.
 pub struct Fault {
@@ -143,6 +147,8 @@ pub struct FaultTest {
     disks: Vec<Disk>,
     network: Network,
     dir: TempDir,
+    /// Whether nodes forward, clients send transactions across shards, and slots move all the time.
+    has_transactions: bool,
     random: Random,
     started: Instant,
     rounds: u64,
@@ -157,6 +163,16 @@ pub struct FaultTest {
 impl FaultTest {
     /// Starts a cluster with shards of three replicas; `seed` determines the affected nodes.
     pub fn start(shards: usize, seed: u64) -> FaultTest {
+        FaultTest::start_with(shards, seed, &[CHECKPOINTS])
+    }
+
+    /// The same for rounds with transactions across shards, in which slots move.
+    pub fn start_with_transactions(shards: usize, seed: u64) -> FaultTest {
+        let test = FaultTest::start_with(shards, seed, &[CHECKPOINTS, "redirect=forward"]);
+        FaultTest { has_transactions: true, ..test }
+    }
+
+    fn start_with(shards: usize, seed: u64, settings: &[&str]) -> FaultTest {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let count = shards * REPLICAS;
         let network = Network::create(count);
@@ -167,12 +183,13 @@ impl FaultTest {
             through: [network.on(index), clocks::own_clock(dir.path(), index)].concat(),
             program: None,
         };
-        let cluster = Cluster::start_at(network.port(0), shards, REPLICAS, &SETTINGS, site);
+        let cluster = Cluster::start_at(network.port(0), shards, REPLICAS, settings, site);
         FaultTest {
             cluster,
             disks,
             network,
             dir,
+            has_transactions: false,
             random: Random::new(seed),
             started: Instant::now(),
             rounds: 0,
@@ -190,16 +207,11 @@ impl FaultTest {
         let tags = self.cluster.tags();
         let shard_slot = slot(tags[self.shard()].as_bytes());
         let load = Load::start(&name, &self.cluster.ports(), CLIENTS, &tags);
-        let histories = Histories::start(&name, &self.cluster.ports(), &tags[self.shard()]);
-        load.wait_for_more(WRITES_BEFORE);
-        let injected_at = Instant::now();
-        (fault.inject)(self, &load);
-        self.cluster.wait_until_ready();
-        load.wait_for_more(WRITES_AFTER);
-        let record = load.stop();
-        let mut client = self.cluster.cluster_client();
-        record.expect_consistent(&mut client);
-        println!("{}", histories.expect_consistent(&mut client));
+        let (injected_at, record) = match self.has_transactions {
+            true => self.strike_transactions(fault, &name, load),
+            false => self.strike_histories(fault, &name, load),
+        };
+        record.expect_consistent(&mut self.cluster.cluster_client());
         self.cluster.wait_until_replicas_agree();
         let gap = record.longest_gap(injected_at, None, |slot| slot == shard_slot);
         self.rounds += 1;
@@ -208,6 +220,40 @@ impl FaultTest {
         let Record { acknowledged, counters, .. } = record;
         self.expected.add(Record { acknowledged, counters, ..Record::default() });
         gap
+    }
+
+    /// Injects a fault while more clients work on the affected shard, and checks their histories.
+    fn strike_histories(&mut self, fault: &Fault, name: &str, load: Load) -> (Instant, Record) {
+        let tag = &self.cluster.tags()[self.shard()];
+        let histories = Histories::start(name, &self.cluster.ports(), tag);
+        let struck = self.strike(fault, load);
+        println!("{}", histories.expect_consistent(&mut self.cluster.cluster_client()));
+        struck
+    }
+
+    /// Injects a fault while slots move and more clients send transactions across shards, and checks their history.
+    fn strike_transactions(&mut self, fault: &Fault, name: &str, load: Load) -> (Instant, Record) {
+        let transactions = Transactions::start(name, &self.cluster.ports(), &mut self.random);
+        let moves = Moves::start(&self.cluster, Random::new(self.random.bits()));
+        transactions.wait_for_more(TRANSACTIONS_EACH);
+        let struck = self.strike(fault, load);
+        transactions.wait_for_more(TRANSACTIONS_EACH);
+        // The last migration has to end while the transactions go on.
+        *self.outcomes.entry("migrations").or_default() += moves.finish(&self.cluster);
+        let counts = transactions.expect_consistent();
+        *self.outcomes.entry("transactions strictly serializable").or_default() += counts.done;
+        println!("{counts}");
+        struck
+    }
+
+    /// Injects a fault, and stops the load after it. Returns when it was injected, and the load's record.
+    fn strike(&mut self, fault: &Fault, load: Load) -> (Instant, Record) {
+        load.wait_for_more(WRITES_BEFORE);
+        let injected_at = Instant::now();
+        (fault.inject)(self, &load);
+        self.cluster.wait_until_ready();
+        load.wait_for_more(WRITES_AFTER);
+        (injected_at, load.stop())
     }
 
     /// Panics if a write of an earlier round is lost; returns a line of counts.

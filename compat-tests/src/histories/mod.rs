@@ -1,12 +1,15 @@
 //! Clients whose commands depend on each other, and checkers of their histories: transfers between accounts,
-//! appends to lists, and queues.
+//! appends to lists, and queues. `across` has clients whose keys are on several shards.
 //!
 //! Each checker is a pure function of a recorded history and the final data. A write with an unknown outcome
 //! may have been executed once, or not at all.
 
+mod across;
 mod appends;
 mod queues;
 mod transfers;
+
+pub use across::Transactions;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

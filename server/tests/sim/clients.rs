@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use resp::{ReplyDecoder, Value, encode_request};
+use test_transactions::{SendError, Workload};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -20,7 +21,7 @@ use super::random::Random;
 use super::{CLIENT_PORT, trace};
 
 /// Longer than a node searches for a leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long an insistent client waits before it disconnects and sends the command again, as client libraries
 /// do.
 const INSISTENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long a client searches for a node that accepts its operation.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two operations of a client.
-const PAUSE_MS: (u64, u64) = (1, 25);
+pub const PAUSE_MS: (u64, u64) = (1, 25);
 /// Operations on a key before a new one replaces it: the linearizability check takes longer with each.
 const OPERATIONS_MAX: u64 = 60;
 /// The same for operations with an unknown outcome, which take it the longest.
@@ -52,6 +53,8 @@ const POP_SECONDS: [&str; 3] = ["0.05", "0.2", "0.6"];
 pub struct Clients {
     /// Their operations and the outcomes.
     pub history: RefCell<History>,
+    /// The same for the clients of `transactions`.
+    pub transactions: RefCell<Workload>,
     /// Set to make them stop.
     pub over: Cell<bool>,
     /// The number of clients that have not stopped.
@@ -84,15 +87,6 @@ enum Form {
     Once(String),
 }
 
-/// Why there is no answer.
-#[derive(Debug)]
-enum SendError {
-    /// Nothing was sent.
-    NotSent,
-    /// The requests were sent, so the outcome is unknown.
-    Unanswered,
-}
-
 /// The meaning of a node's replies.
 enum Answer {
     Values(Vec<i64>),
@@ -102,7 +96,8 @@ enum Answer {
     Unknown,
 }
 
-struct Connection {
+/// A connection to a node.
+pub struct Connection {
     stream: TcpStream,
     decoder: ReplyDecoder,
     input: BytesMut,
@@ -111,8 +106,10 @@ struct Connection {
 impl Clients {
     /// Clients for the cluster of a plan.
     pub fn new(plan: &Plan) -> Rc<Clients> {
+        let seed = plan.transactions.unwrap_or_default();
         Rc::new(Clients {
             history: RefCell::default(),
+            transactions: RefCell::new(Workload::new(&format!("across{seed}"), seed)),
             over: Cell::new(false),
             busy: Cell::new(0),
             servers: plan.nodes(),
@@ -396,12 +393,7 @@ impl Client<'_> {
         requests: &[Vec<String>],
     ) -> Result<Vec<Value>, SendError> {
         if !self.connections.contains_key(&host) {
-            let connecting = TcpStream::connect(address(host, CLIENT_PORT));
-            let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, connecting).await else {
-                return Err(SendError::NotSent);
-            };
-            let decoder = ReplyDecoder::new(1 << 20);
-            let mut connection = Connection { stream, decoder, input: BytesMut::new() };
+            let mut connection = Connection::open(host).await?;
             if self.all.planted == Some(Planted::AnyReplicaAnswers) {
                 let readonly = [args(&["READONLY"])];
                 connection
@@ -425,7 +417,17 @@ impl Client<'_> {
 }
 
 impl Connection {
-    async fn exchange(
+    /// Connects to a node.
+    pub async fn open(host: Host) -> Result<Connection, SendError> {
+        let connecting = TcpStream::connect(address(host, CLIENT_PORT));
+        let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, connecting).await else {
+            return Err(SendError::NotSent);
+        };
+        Ok(Connection { stream, decoder: ReplyDecoder::new(1 << 20), input: BytesMut::new() })
+    }
+
+    /// Sends requests in one write, and waits for their replies.
+    pub async fn exchange(
         &mut self,
         requests: &[Vec<String>],
         answer_timeout: Duration,

@@ -99,6 +99,8 @@ const KINDS_AT_FIRST: usize = 17;
 
 /// Kinds that a seed has.
 const KINDS_EACH: (u64, u64) = (2, 6);
+/// With weights from 1 to this, about a fifth of the slots move each time.
+const WEIGHT_MAX: u64 = 4;
 /// The largest drift of clocks, in millionths: as much as leases allow for.
 const DRIFT_PPM: u64 = 4_000;
 
@@ -141,7 +143,11 @@ pub struct Faults {
 impl Faults {
     /// Faults of a seed, the first of them after `first_ns`.
     pub fn new(mut random: Random, first_ns: u64, plan: &Plan) -> Faults {
-        let known = if plan.is_full { &KINDS[..] } else { &KINDS[..KINDS_AT_FIRST] };
+        let known = if plan.is_full || plan.transactions.is_some() {
+            &KINDS[..]
+        } else {
+            &KINDS[..KINDS_AT_FIRST]
+        };
         let mut kinds: Vec<Kind> =
             (0..random.between(KINDS_EACH.0, KINDS_EACH.1)).map(|_| *random.pick(known)).collect();
         kinds.extend((plan.shards > 1).then_some(Kind::Scale));
@@ -166,6 +172,11 @@ impl Faults {
     /// No faults at all.
     pub fn none() -> Faults {
         Faults { next_ns: u64::MAX, ..Faults::default() }
+    }
+
+    /// Sets the time of the first fault.
+    pub fn begin(&mut self, first_ns: u64) {
+        self.next_ns = first_ns;
     }
 
     /// When the next fault or repair is due.
@@ -426,15 +437,30 @@ fn scale(world: &mut World, host: Host, random: &mut Random) -> bool {
         return false;
     }
     let Some(server) = world.nodes[host].server() else { return false };
-    let shards = random.between(1, world.plan.shards as u64) as u32;
+    let mut shards = random.between(1, world.plan.shards as u64) as u32;
+    let mut weights = Vec::new();
+    // A shard that has left stays away, and transactions across shards need several.
+    if world.plan.transactions.is_some() && random.percent(80) {
+        shards = server.router.topology().shards().len() as u32;
+        weights = (0..shards).map(|_| random.between(1, WEIGHT_MAX) as u32).collect();
+    }
+    request_scale(world, host, shards, weights);
+    true
+}
+
+/// Starts to move slots to the shards that have joined.
+pub fn spread_slots(world: &mut World) {
+    request_scale(world, 0, world.plan.shards as u32, Vec::new());
+}
+
+fn request_scale(world: &mut World, host: Host, shards: u32, weights: Vec<u32>) {
+    let Some(server) = world.nodes[host].server() else { return };
     let router = server.router.clone();
     world.nodes[host].machine.spawn(world.now_ns, async move {
-        let change =
-            Change::Scale { epoch: 0, shards, weights: Vec::new(), now_ms: unix_ms(), force: true };
+        let change = Change::Scale { epoch: 0, shards, weights, now_ms: unix_ms(), force: true };
         // Refused while other slots move, which the meta group logs.
         let _ = router.meta().change(&change).await;
     });
-    true
 }
 
 /// Flips a bit in a replica's log. The replica may be lost for good, so its shard must have all others.

@@ -10,6 +10,7 @@
 //!   node     a machine, its disks, and the server on it: starts, dies, starts again
 //!   clients  send commands, and record the replies (history)
 //!   faults   kills, power cuts, packet loss, migrations
+//! transactions  more clients, with `--transactions`: transactions across shards
 //! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses
 //! upgrade  begins at the lowest feature level, and raises it while faults are injected
 //! runs     many seeds, each in a process of its own, since a process keeps global state
@@ -37,6 +38,7 @@ mod runs;
 mod stories;
 mod threads;
 mod trace;
+mod transactions;
 mod upgrade;
 mod world;
 
@@ -84,6 +86,8 @@ pub struct RunOptions {
     pub seconds: u64,
     /// Whether the trace is printed.
     pub is_traced: bool,
+    /// Whether the cluster has several shards and forwards, and clients send transactions across them.
+    pub has_transactions: bool,
     /// A planted bug, which the run should find.
     pub planted: Option<Planted>,
 }
@@ -101,6 +105,8 @@ pub struct Report {
     pub refused: u64,
     /// Operations with an unknown outcome.
     pub unknown: u64,
+    /// Executed writes with several keys, of the clients that send transactions across shards.
+    pub across: u64,
     /// Leaders that were elected.
     pub leaders: u64,
     /// Entries that were committed.
@@ -131,8 +137,9 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
         "seed {}: {} shards of {} replicas, the others join: {}, {:?}",
         options.seed, plan.shards, plan.replicas, plan.joins, plan.settings
     ));
-    let faults = Faults::new(random.branch(), START_NS, &plan);
-    let clients = random.between(3, 8) as usize;
+    let first_ns = if options.has_transactions { u64::MAX } else { START_NS };
+    let faults = Faults::new(random.branch(), first_ns, &plan);
+    let clients = if options.has_transactions { 2 } else { random.between(3, 8) as usize };
     // Chosen without `random`, so that older seeds give the same runs as before.
     let readers = if options.seed % 2 == 1 { READERS } else { 0 };
     let insistent = usize::from(options.seed.is_multiple_of(4));
@@ -147,10 +154,14 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
 fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Plan {
     let shapes =
         [(1, 3, false), (1, 3, false), (1, 3, false), (1, 5, false), (2, 3, false), (2, 3, true)];
-    let (shards, replicas, joins) = *random.pick(&shapes);
+    let shapes_across = [(2, 3, false), (3, 3, false), (3, 3, false), (2, 3, true)];
+    let (shards, replicas, joins) =
+        *random.pick(if options.has_transactions { &shapes_across } else { &shapes });
+    let redirects: &[&str] =
+        if options.has_transactions { &["forward"] } else { &["moved", "forward"] };
     let mut settings = vec![
         ("tls-cluster", "no".to_owned()),
-        ("redirect", (*random.pick(&["moved", "forward"])).to_owned()),
+        ("redirect", (*random.pick(redirects)).to_owned()),
         ("read-consistency", (*random.pick(&["lease", "lease", "read-index"])).to_owned()),
         ("checkpoint-entries", random.between(10, 200).to_string()),
         ("forward-timeout-ms", "1500".to_owned()),
@@ -167,7 +178,7 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
     // A generator of its own, so that older seeds give the same runs as before.
     let mut added = Random::new(!options.seed);
     let settings_next = vec![
-        ("redirect", (*added.pick(&["moved", "forward"])).to_owned()),
+        ("redirect", (*added.pick(redirects)).to_owned()),
         ("checkpoint-entries", added.between(10, 200).to_string()),
         ("raft-election-ms", added.between(200, 900).to_string()),
     ];
@@ -182,12 +193,13 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         is_legacy: is_upgraded(options) || options.planted == Some(Planted::CheckpointNotSynced),
         sync_time_max: Duration::from_micros(random.between(100, 12_000)),
         dir: dir.to_owned(),
+        transactions: options.has_transactions.then_some(options.seed),
         planted: options.planted,
     }
 }
 
 fn is_upgraded(options: &RunOptions) -> bool {
-    options.seed % UPGRADE_EVERY == 2 && options.planted.is_none()
+    options.seed % UPGRADE_EVERY == 2 && options.planted.is_none() && !options.has_transactions
 }
 
 fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Result<(), String> {
@@ -199,7 +211,13 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         world.run(START_NS + options.seconds * 500 * MS)?;
         upgrade::finish(world);
     }
-    world.run(START_NS + options.seconds * 1_000 * MS)?;
+    let mut first_ns = START_NS;
+    if options.has_transactions {
+        transactions::start(world, random)?;
+        first_ns = world.now_ns;
+        world.faults.begin(first_ns);
+    }
+    world.run(first_ns + options.seconds * 1_000 * MS)?;
     let mut faults = std::mem::take(&mut world.faults);
     faults.cease(world);
     world.faults = faults;
@@ -213,6 +231,10 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         "clients get no replies after the last fault was repaired",
         |world| (world.clients.busy.get() == 0).then_some(()),
     )?;
+    if options.has_transactions {
+        transactions::check(world)?;
+        transactions::expect_enough(world, options.seconds)?;
+    }
     read_and_converge(world, random)?;
     // With a replica gone for good, the next accident is one too many.
     let is_whole = !world.nodes.iter().any(|node| node.is_damaged);
@@ -238,6 +260,12 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
         "some keys cannot be read after the last fault was repaired",
         |world| (world.clients.busy.get() == 0).then_some(()),
     )?;
+    if world.plan.transactions.is_some() {
+        transactions::write_all(world, random.branch());
+        let error = "transactions: some keys cannot be written after the last fault was repaired";
+        wait_until(world, FINISH_NS, error, |world| (world.clients.busy.get() == 0).then_some(()))?;
+        transactions::check(world)?;
+    }
     let mut different = String::new();
     wait_until(world, CONVERGE_NS, "convergence: the replicas still differ", |world| {
         if faults::repair_members(world) {
@@ -268,6 +296,7 @@ fn judge(options: &RunOptions, world: &World) -> Result<(), String> {
     let done =
         |operation: &&history::Operation| matches!(operation.outcome, Some(Outcome::Done(_)));
     let done = history.operations.iter().filter(done).count() as u64;
+    let done = done + world.clients.transactions.borrow().counts().done;
     if done < OPERATIONS_MIN * options.seconds || world.faults.counts.is_empty() {
         return Err(format!(
             "too little was tested: {done} operations, faults {:?}",
@@ -301,12 +330,14 @@ fn report(world: &World, violation: Option<String>) -> Report {
         outcomes.filter(|outcome| wanted(outcome)).count() as u64
     };
     let faults = world.faults.counts.iter().map(|(kind, count)| (format!("{kind:?}"), *count));
+    let transactions = world.clients.transactions.borrow().counts();
     Report {
         violation,
         simulated_ms: world.now_ns / MS,
-        done: count(|outcome| matches!(outcome, Outcome::Done(_))),
-        refused: count(|outcome| *outcome == Outcome::NotExecuted),
-        unknown: count(|outcome| *outcome == Outcome::Unknown),
+        done: count(|outcome| matches!(outcome, Outcome::Done(_))) + transactions.done,
+        refused: count(|outcome| *outcome == Outcome::NotExecuted) + transactions.failed,
+        unknown: count(|outcome| *outcome == Outcome::Unknown) + transactions.unknown,
+        across: transactions.done_across,
         leaders: world.invariants.seen.leaders,
         entries: world.invariants.seen.entries,
         compared: world.invariants.seen.compared,

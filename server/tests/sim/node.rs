@@ -52,6 +52,8 @@ pub struct Plan {
     pub sync_time_max: Duration,
     /// The folder for the nodes' files other than logs and checkpoints.
     pub dir: PathBuf,
+    /// The seed of the transactions across shards, if clients send any.
+    pub transactions: Option<u64>,
     /// A planted bug.
     pub planted: Option<Planted>,
 }

@@ -5,6 +5,7 @@
 //! | `SIM_SEEDS` | number of seeds |
 //! | `SIM_FIRST` | the first seed |
 //! | `SIM_SECONDS` | for how many simulated seconds each seed injects faults |
+//! | `SIM_TRANSACTIONS` | clients send transactions across shards, if set |
 //! | `SIM_PLANTED` | a planted bug to find, or `all` |
 //! | `SIM_SEED` | runs only this seed, in this process |
 //! | `SIM_TRACE` | prints its trace, if set |
@@ -23,6 +24,8 @@ use super::{Report, RunOptions, simulate, trace};
 const REPORT_PREFIX: &str = "simulated: ";
 /// Default of `SIM_SEEDS`: few enough for every test run.
 const SEEDS: u64 = 50;
+/// The same with transactions across shards, whose clusters are larger.
+const SEEDS_ACROSS: u64 = 6;
 /// Default of `SIM_SECONDS`.
 const SECONDS: u64 = 4;
 /// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents and of ONCE.
@@ -40,24 +43,27 @@ const PLANTED: [&str; 8] = [
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
 
+/// What a seed's run has beyond the usual.
+#[derive(Clone, Copy, Default)]
+struct Variant<'a> {
+    has_transactions: bool,
+    planted: Option<&'a str>,
+}
+
 fn number(name: &str) -> Option<u64> {
     let text = env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text}")))
 }
 
 /// Runs one seed in a process of its own. Returns its report, and everything that it printed.
-fn run_in_process(
-    seed: u64,
-    seconds: u64,
-    planted: Option<&str>,
-    traced: bool,
-) -> (Report, String) {
+fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -> (Report, String) {
     let program = env::current_exe().expect("it runs");
     let mut run = Command::new(program);
     run.args(["--exact", "runs::one_seed", "--nocapture", "--test-threads=1"]);
     run.env("SIM_SEED", seed.to_string()).env("SIM_SECONDS", seconds.to_string());
-    run.env_remove("SIM_TRACE").env_remove("SIM_PLANTED");
-    run.envs(planted.map(|name| ("SIM_PLANTED", name)));
+    run.env_remove("SIM_TRACE").env_remove("SIM_PLANTED").env_remove("SIM_TRANSACTIONS");
+    run.envs(variant.planted.map(|name| ("SIM_PLANTED", name)));
+    run.envs(variant.has_transactions.then_some(("SIM_TRANSACTIONS", "1")));
     run.envs(traced.then_some(("SIM_TRACE", "1")));
     // The process creates its folder in this one, and does not delete it if it exits with a violation.
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -81,7 +87,7 @@ fn run_in_process(
 fn run_many(
     seeds: impl Iterator<Item = u64> + Send,
     seconds: u64,
-    planted: Option<&str>,
+    variant: Variant<'_>,
     each: impl Fn(u64, Report) -> bool + Sync,
 ) {
     let seeds = Mutex::new(seeds);
@@ -91,7 +97,7 @@ fn run_many(
             scope.spawn(|| {
                 loop {
                     let Some(seed) = seeds.lock().next() else { return };
-                    let (report, _) = run_in_process(seed, seconds, planted, false);
+                    let (report, _) = run_in_process(seed, seconds, variant, false);
                     if !each(seed, report) {
                         return;
                     }
@@ -109,12 +115,13 @@ fn one_seed() {
         found.unwrap_or_else(|| panic!("there is no planted bug {name}")).1
     });
     let Some(seed) = number("SIM_SEED") else {
-        let (report, _) = run_in_process(1, 1, None, false);
+        let (report, _) = run_in_process(1, 1, Variant::default(), false);
         return assert_eq!(report.violation, None);
     };
     let is_traced = env::var_os("SIM_TRACE").is_some();
-    let options =
-        RunOptions { seed, seconds: number("SIM_SECONDS").unwrap_or(SECONDS), is_traced, planted };
+    let has_transactions = env::var_os("SIM_TRANSACTIONS").is_some();
+    let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
+    let options = RunOptions { seed, seconds, is_traced, has_transactions, planted };
     let dir = tempfile::tempdir().expect("a temporary folder");
     // A panic anywhere is a violation, even in a task whose result is not awaited. So it ends the process.
     let print = std::panic::take_hook();
@@ -137,15 +144,27 @@ fn one_seed() {
 
 #[test]
 fn clusters_keep_their_promises_whatever_happens() {
-    let (count, first) = (number("SIM_SEEDS").unwrap_or(SEEDS), number("SIM_FIRST").unwrap_or(1));
+    expect_no_violation(SEEDS, Variant::default());
+}
+
+#[test]
+fn transactions_across_shards_are_strictly_serializable_whatever_happens() {
+    expect_no_violation(SEEDS_ACROSS, Variant { has_transactions: true, planted: None });
+}
+
+fn expect_no_violation(seeds: u64, variant: Variant<'_>) {
+    let (count, first) = (number("SIM_SEEDS").unwrap_or(seeds), number("SIM_FIRST").unwrap_or(1));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
     let started = Instant::now();
     let (total, failed) = (Mutex::new(Report::default()), AtomicU64::new(0));
-    run_many(first..first + count, seconds, None, |seed, report| {
+    run_many(first..first + count, seconds, variant, |seed, report| {
         if let Some(violation) = &report.violation {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {violation}");
-            println!("  to repeat it: cargo xtask sim --seed {seed} --seconds {seconds} --trace");
+            let flag = if variant.has_transactions { " --transactions" } else { "" };
+            println!(
+                "  to repeat it: cargo xtask sim{flag} --seed {seed} --seconds {seconds} --trace"
+            );
         }
         add(&mut total.lock(), &report);
         true
@@ -153,13 +172,14 @@ fn clusters_keep_their_promises_whatever_happens() {
     let (total, failed) = (total.into_inner(), failed.into_inner());
     println!(
         "{count} seeds, {:.1} simulated minutes in {:.0} s: {} operations done, {} refused, {} \
-         unknown; {} leaders elected, {} entries committed, {} replicas compared; faults {:?}; \
-         {failed} seeds failed",
+         unknown; {} writes across shards; {} leaders elected, {} entries committed, \
+         {} replicas compared; faults {:?}; {failed} seeds failed",
         total.simulated_ms as f64 / 60_000.0,
         started.elapsed().as_secs_f64(),
         total.done,
         total.refused,
         total.unknown,
+        total.across,
         total.leaders,
         total.entries,
         total.compared,
@@ -173,6 +193,7 @@ fn add(total: &mut Report, one: &Report) {
     total.done += one.done;
     total.refused += one.refused;
     total.unknown += one.unknown;
+    total.across += one.across;
     total.leaders += one.leaders;
     total.entries += one.entries;
     total.compared += one.compared;
@@ -183,8 +204,13 @@ fn add(total: &mut Report, one: &Report) {
 
 #[test]
 fn a_seed_gives_the_same_trace_byte_for_byte() {
+    expect_same_trace(2, Variant::default());
+    expect_same_trace(1, Variant { has_transactions: true, planted: None });
+}
+
+fn expect_same_trace(seconds: u64, variant: Variant<'_>) {
     let trace = |seed| {
-        let (report, stdout) = run_in_process(seed, 2, None, true);
+        let (report, stdout) = run_in_process(seed, seconds, variant, true);
         assert_eq!(report.violation, None);
         // libtest prints its run time in this line.
         let lines = stdout.lines().filter(|line| !line.starts_with("test result"));
@@ -208,7 +234,8 @@ fn planted_bugs_are_found() {
     for (name, _, words) in ALL.iter().filter(|(name, ..)| is_wanted(name)) {
         let found = Mutex::new(None);
         let tried = AtomicU64::new(0);
-        run_many(1..=SEEDS_PLANTED, SECONDS, Some(name), |seed, report| {
+        let variant = Variant { planted: Some(name), ..Variant::default() };
+        run_many(1..=SEEDS_PLANTED, SECONDS, variant, |seed, report| {
             tried.fetch_add(1, Ordering::Relaxed);
             let violation = report.violation.unwrap_or_default();
             let first = violation.lines().next().unwrap_or_default();

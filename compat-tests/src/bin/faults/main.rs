@@ -1,6 +1,6 @@
-//! `faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--megabytes N]`: injects faults into real
-//! clusters, for any number of rounds. `outage` compares the time until a new leader serves clients with
-//! etcd's.
+//! `faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--transactions] [--megabytes N]`: injects faults into
+//! real clusters, for any number of rounds. `outage` compares the time until a new leader serves clients with
+//! etcd's. With `--transactions`, clients send transactions across shards while slots move.
 //!
 //! Continues after a failure, so that one run covers all faults, and fails at the end.
 
@@ -20,13 +20,17 @@ const ROUNDS: u64 = 10;
 const ROUNDS_PER_CLUSTER: u64 = 50;
 /// Default size of the largest value in `large-values`; larger ones need gigabytes of memory.
 const MEGABYTES: usize = 64;
+/// Default number of shards with `--transactions`.
+const SHARDS_ACROSS: usize = 3;
 const OUTAGE: &str = "outage";
 
+#[derive(Clone)]
 struct Arguments {
     names: Vec<String>,
     rounds: u64,
     time: Duration,
-    shards: usize,
+    shards: Option<usize>,
+    has_transactions: bool,
     megabytes: usize,
 }
 
@@ -45,9 +49,9 @@ fn main() -> ExitCode {
     let mut failed = Vec::new();
     for fault in FAULTS.iter().filter(|fault| is_wanted(fault.name)) {
         println!("\n{}: {}", fault.name, fault.about);
-        let (rounds, time, shards) = (arguments.rounds, arguments.time, arguments.shards);
+        let arguments = arguments.clone();
         // A failure panics in that thread, which prints the reason.
-        match std::thread::spawn(move || run_fault(fault, seed, rounds, time, shards)).join() {
+        match std::thread::spawn(move || run_fault(fault, seed, &arguments)).join() {
             Ok(line) => println!("SURVIVED {}: {line}", fault.name),
             Err(_) => failed.push(fault.name),
         }
@@ -78,11 +82,16 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn run_fault(fault: &Fault, seed: u64, rounds: u64, time: Duration, shards: usize) -> String {
+fn run_fault(fault: &Fault, seed: u64, arguments: &Arguments) -> String {
+    let Arguments { rounds, time, shards, has_transactions, .. } = *arguments;
     let started = Instant::now();
     let (mut gaps, mut summaries) = (Vec::new(), Vec::new());
     while (gaps.len() as u64) < rounds && started.elapsed() < time {
-        let mut test = FaultTest::start(shards, seed + summaries.len() as u64);
+        let seed = seed + summaries.len() as u64;
+        let mut test = match has_transactions {
+            true => FaultTest::start_with_transactions(shards.unwrap_or(SHARDS_ACROSS), seed),
+            false => FaultTest::start(shards.unwrap_or(1), seed),
+        };
         for _ in 0..ROUNDS_PER_CLUSTER.min(rounds - gaps.len() as u64) {
             gaps.push(test.run_round(fault));
             if started.elapsed() >= time {
@@ -103,7 +112,8 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         names: Vec::new(),
         rounds: ROUNDS,
         time: Duration::MAX,
-        shards: 1,
+        shards: None,
+        has_transactions: false,
         megabytes: MEGABYTES,
     };
     while let Some(word) = words.next() {
@@ -115,11 +125,16 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
         match word.as_str() {
             "--rounds" => arguments.rounds = number()?,
             "--seconds" => arguments.time = Duration::from_secs(number()?),
-            "--shards" => arguments.shards = number()? as usize,
+            "--shards" => arguments.shards = Some(number()? as usize),
+            "--transactions" => arguments.has_transactions = true,
             "--megabytes" => arguments.megabytes = number()? as usize,
             name if is_known(name) => arguments.names.push(word),
             unknown => return Err(usage(unknown)),
         }
+    }
+    if arguments.has_transactions && arguments.names.is_empty() {
+        // The trials and the outage have clusters and clients of their own.
+        arguments.names = FAULTS.iter().map(|fault| fault.name.to_owned()).collect();
     }
     Ok(arguments)
 }
@@ -131,7 +146,7 @@ fn is_known(name: &str) -> bool {
 fn usage(unknown: &str) -> String {
     let mut text = format!(
         "no fault `{unknown}`; \
-         faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--megabytes N]"
+         faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--transactions] [--megabytes N]"
     );
     let faults = FAULTS.iter().map(|fault| (fault.name, fault.about));
     for (name, about) in faults.chain(TRIALS.iter().map(|trial| (trial.name, trial.about))) {

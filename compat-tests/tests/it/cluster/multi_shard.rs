@@ -55,12 +55,11 @@ fn one_command_may_have_keys_of_several_shards() {
         client.call(&["MSET", "a", "1", "b"]).to_string(),
         "-ERR wrong number of arguments for 'mset' command"
     );
-    for crossed in [&["SINTER", "a", "b"][..], &["MSETNX", "a", "1", "b", "2"]] {
-        assert!(client.call(crossed).to_string().starts_with("-CROSSSLOT "), "{crossed:?}");
-    }
+    assert_eq!(client.call(&["SINTER", "a", "b"]).to_string(), "[]");
+    assert_eq!(client.call(&["MSETNX", "a", "1", "b", "2"]).integer(), 1);
     client.call(&["MULTI"]);
-    assert!(client.call(&["MGET", "a", "b"]).to_string().starts_with("-CROSSSLOT "));
-    assert!(client.call(&["EXEC"]).to_string().starts_with("-EXECABORT "));
+    assert_eq!(client.call(&["MGET", "a", "b"]).to_string(), "+QUEUED");
+    assert_eq!(client.call(&["EXEC"]).to_string(), "[[\"1\", \"2\"]]");
 }
 
 #[test]
@@ -113,7 +112,7 @@ fn commands_about_all_keys_cover_the_whole_cluster() {
         assert!(client.call(bad).is_error(), "{bad:?}");
     }
     client.call(&["MULTI"]);
-    assert!(client.call(&["FLUSHALL"]).to_string().contains("cannot run in a transaction"));
+    assert_eq!(client.call(&["FLUSHALL"]).to_string(), "+QUEUED");
     client.call(&["DISCARD"]);
     assert_eq!(client.call(&["FLUSHALL", "NOW"]).to_string(), "-ERR syntax error");
     assert_eq!(client.call(&["FLUSHALL", "ASYNC"]).to_string(), "+OK");
@@ -147,7 +146,7 @@ fn scripts_and_functions_are_loaded_into_every_shard() {
 }
 
 #[test]
-fn a_partly_executed_command_gets_an_unknown_error() {
+fn a_command_changes_no_shard_while_one_of_them_is_down() {
     let mut cluster = Cluster::start(3, 1, &["redirect=forward", "forward-timeout-ms=500"]);
     let keys = names("k", 100);
     write(&mut cluster.client(0), &keys);
@@ -155,12 +154,15 @@ fn a_partly_executed_command_gets_an_unknown_error() {
     let mut client = cluster.client(0);
     let read = client.call(&command("MGET", keys.clone())).to_string();
     assert!(read.starts_with("-CLUSTERDOWN "), "{read}");
-    let partly = client.call(&command("DEL", keys)).to_string();
-    assert!(partly.starts_with("-UNKNOWN some shards executed their part"), "{partly}");
+    let refused = client.call(&command("DEL", keys.clone())).to_string();
+    assert!(refused.starts_with("-CLUSTERDOWN "), "{refused}");
     assert!(client.call(&["DBSIZE"]).is_error(), "the count of some shards is not DBSIZE");
     let tag = &cluster.tags()[2];
     let alone = client.call(&["DEL", &format!("{{{tag}}}1"), &format!("{{{tag}}}2")]).to_string();
     assert!(alone.starts_with("-CLUSTERDOWN "), "{alone}");
+    cluster.start_node(2);
+    cluster.wait_until_ready();
+    assert!(!cluster.cluster_client().get_all(&keys).contains(&Value::Null), "a key was deleted");
 }
 
 #[test]

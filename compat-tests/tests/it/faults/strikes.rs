@@ -27,6 +27,17 @@ fn acknowledged_writes_survive_every_fault() {
 }
 
 #[test]
+fn transactions_across_shards_survive_the_loss_of_a_leader_while_slots_move() {
+    let seed = seed();
+    println!("COMPAT_SEED={seed}");
+    let mut test = FaultTest::start_with_transactions(2, seed);
+    for name in ["kill-leader", "isolate-leader"] {
+        test.run_round(Fault::named(name).expect("it is in the list"));
+    }
+    println!("{}", test.finish());
+}
+
+#[test]
 fn a_killed_leader_is_replaced_soon() {
     let mut test = FaultTest::start(2, seed());
     let kill = Fault::named("kill-leader").expect("it is in the list");

@@ -65,6 +65,7 @@ impl TestCluster {
             is_full: true,
             sync_time_max: Duration::from_millis(1),
             dir: dir.to_owned(),
+            transactions: None,
             planted: None,
         };
         let world = World::new(plan, Faults::none(), (0, 0, 0), &mut Random::new(1));

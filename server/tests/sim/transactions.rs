@@ -1,0 +1,143 @@
+//! Clients that send transactions across shards to any node. `test_transactions` chooses their operations and checks
+//! their history.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use raft::LEVEL_MAX;
+use resp::Value;
+use test_transactions::{Operation, Outcome, Reply, Role, SendError};
+use tokio::time::sleep;
+
+use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
+use super::net::Host;
+use super::random::Random;
+use super::world::World;
+use super::{MS, faults, trace, wait_until};
+
+/// Time for a new cluster to reach the feature level that has transactions across shards.
+const RISE_NS: u64 = 10_000 * MS;
+/// Executed writes with several keys in each simulated second. A run with fewer fails, since it tested too little.
+const WRITES_MIN: u64 = 1;
+/// Time for them before the first fault, which may leave a shard without a quorum for most of a run.
+const CALM_MS: u64 = 300;
+/// Pause after an operation that was not executed or not answered.
+const RETRY_MS: (u64, u64) = (5, 40);
+
+/// Waits until the cluster is ready for transactions across shards, and starts the clients.
+pub fn start(world: &mut World, random: &mut Random) -> Result<(), String> {
+    wait_until(world, RISE_NS, "a new cluster does not reach its feature level", |world| {
+        let servers = world.servers();
+        let mut groups = servers.iter().flat_map(|server| server.router.groups());
+        let has_risen = groups.all(|group| group.level() == LEVEL_MAX);
+        (servers.len() == world.nodes.len() && has_risen).then_some(())
+    })?;
+    if world.plan.joins {
+        faults::spread_slots(world);
+    }
+    for (name, role) in Role::CLIENTS.into_iter().enumerate() {
+        let mut client = Client::new(world, name, random.branch());
+        world.add_client(async move {
+            while !client.all.over.get() {
+                client.pause(PAUSE_MS).await;
+                let operation = client.all.transactions.borrow_mut().choose(role);
+                client.attempt(&operation).await;
+            }
+        });
+    }
+    world.run_for(CALM_MS)
+}
+
+/// Adds a client that writes and reads every key. It stays busy while a key is locked.
+pub fn write_all(world: &mut World, random: Random) {
+    let mut client = Client::new(world, Role::CLIENTS.len(), random);
+    let operations = world.clients.transactions.borrow().closing();
+    world.add_client(async move {
+        for operation in operations {
+            while client.attempt(&operation).await != Outcome::Done {}
+        }
+    });
+}
+
+/// Checks what the clients saw.
+pub fn check(world: &World) -> Result<(), String> {
+    world.clients.transactions.borrow().check().map_err(|why| format!("transactions: {why}"))
+}
+
+/// Fails if the clients have executed too few transactions in this many seconds of faults.
+pub fn expect_enough(world: &World, seconds: u64) -> Result<(), String> {
+    let counts = world.clients.transactions.borrow().counts();
+    match counts.done_across >= WRITES_MIN * seconds {
+        true => Ok(()),
+        false => Err(format!("too little was tested: {counts}")),
+    }
+}
+
+/// Counts as busy for as long as it exists.
+struct Client {
+    all: Rc<Clients>,
+    name: usize,
+    nodes: usize,
+    random: Random,
+    connection: Option<(Host, Connection)>,
+}
+
+impl Client {
+    fn new(world: &World, name: usize, random: Random) -> Client {
+        let all = world.clients.clone();
+        all.busy.set(all.busy.get() + 1);
+        Client { all, name, nodes: world.nodes.len(), random, connection: None }
+    }
+
+    async fn attempt(&mut self, operation: &Operation) -> Outcome {
+        let mut attempt = self.all.transactions.borrow_mut().begin(operation);
+        let outcome = loop {
+            let replies = self.send(attempt.requests()).await;
+            if let Some(outcome) = self.all.transactions.borrow_mut().advance(&mut attempt, replies)
+            {
+                break outcome;
+            }
+        };
+        if outcome != Outcome::Done {
+            self.connection = None;
+            self.pause(RETRY_MS).await;
+        }
+        outcome
+    }
+
+    async fn send(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, SendError> {
+        if self.connection.is_none() {
+            let host = self.random.below(self.nodes as u64) as usize;
+            self.connection = Some((host, Connection::open(host).await?));
+        }
+        let (host, connection) = self.connection.as_mut().expect("it was opened above");
+        let name = format!("transaction client {} at node {}", self.name, *host + 1);
+        trace::note(&format!("{name}: {requests:?}"));
+        let values = connection.exchange(requests, ANSWER_TIMEOUT).await;
+        let replies = values.map(|values| values.iter().map(reply).collect());
+        trace::note(&format!("{name} gets {replies:?}"));
+        replies
+    }
+
+    async fn pause(&mut self, (from_ms, to_ms): (u64, u64)) {
+        sleep(Duration::from_millis(self.random.between(from_ms, to_ms))).await;
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.all.busy.set(self.all.busy.get() - 1);
+    }
+}
+
+fn reply(value: &Value) -> Reply {
+    match value {
+        Value::Status(text) => Reply::Text(text.clone()),
+        Value::Bulk(bytes) => Reply::Text(String::from_utf8_lossy(bytes).into_owned()),
+        Value::Integer(number) => Reply::Text(number.to_string()),
+        Value::Error(text) => Reply::Error(text.clone()),
+        Value::Null => Reply::Null,
+        Value::Array(values) => Reply::Array(values.iter().map(reply).collect()),
+        other => panic!("{other:?} is not RESP2"),
+    }
+}
