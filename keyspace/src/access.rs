@@ -277,6 +277,11 @@ impl<'v> Found<'v> {
         self.packed.value()
     }
 
+    /// The key as it is stored.
+    pub(crate) fn packed(&self) -> &'v Packed {
+        self.packed
+    }
+
     /// When it expires, in Unix milliseconds; `None`: never.
     pub fn expires_at_ms(&self) -> Option<u64> {
         self.packed.expires_at_ms()

@@ -99,7 +99,7 @@ fn evict_volatile(txn: &mut Txn<'_>, args: Args<'_>) -> Reply<'static> {
         if !stays && txn.remove(key) {
             evicted += 1;
             if is_enabled {
-                txn.notify(Event { name: "evicted", db, key });
+                txn.notify(Event { class: Class::Evicted, name: "evicted", db, key });
             }
         }
     }

@@ -18,6 +18,7 @@
 mod access;
 mod access_data;
 mod access_reports;
+pub mod across;
 mod argument;
 mod bitmap;
 mod bloom;

@@ -63,12 +63,13 @@ impl Keyspace {
         writer.allowance = Allowance::UNLIMITED;
         for record in all {
             let Record { command, now_ms, random, db, args } = record;
-            writer.random = random;
+            (writer.random, writer.fixed_now_ms) = (random, Some(now_ms));
             let calls = [Call { command, args: &args, db }];
             let clock = Clock { now_ms, seed: random };
             let ignore = &mut |_: Reply<'_>| {};
             self.run(&mut writer, &calls, clock, &mut NoObserver, ignore, &mut |_, _| {});
         }
+        writer.fixed_now_ms = None;
         Ok(())
     }
 

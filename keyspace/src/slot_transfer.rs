@@ -54,6 +54,17 @@ impl Keyspace {
         self.run(writer, &[], clock, &mut NoObserver, &mut |_| {}, &mut |_, _| {});
     }
 
+    /// Takes over the scripts of a shard whose slots arrive, and its functions if they are the `first` slots here.
+    /// Later ones need not, since every shard with slots takes part in a change of the functions.
+    pub fn adopt_catalog(&self, from: &Keyspace, first: bool) {
+        self.edit_catalog(|catalog| catalog.adopt(&from.catalog(), first));
+    }
+
+    /// Forgets scripts and functions when the last slot has left, since this shard will miss their changes.
+    pub fn clear_catalog(&self) {
+        self.edit_catalog(|catalog| *catalog = Default::default());
+    }
+
     /// Deletes all keys in these slots. Large values are freed by another thread.
     pub fn drop_slots(&self, slots: &[u16]) {
         let mut writer = self.writer();

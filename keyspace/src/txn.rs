@@ -238,6 +238,11 @@ impl<'a> Txn<'a> {
         self.discard(before);
     }
 
+    /// Stores a key as it is, with its TTL, replacing any value.
+    pub(crate) fn put_packed(&mut self, packed: Packed, key: &[u8]) {
+        self.insert(self.key_ref(key), packed);
+    }
+
     /// Sets the idle time and access counter of a key, if given; does not count as a change.
     pub(crate) fn set_use(&self, key: &[u8], idle_seconds: Option<u64>, frequency: Option<u8>) {
         if let Some(packed) = self.stored(self.key_ref(key)) {

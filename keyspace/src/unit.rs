@@ -234,6 +234,25 @@ fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
     }
 }
 
+/// One key with its value, for another shard.
+pub(crate) fn encode_one_key(packed: &Packed) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    WireWriter::append_to(&mut bytes, |out| encode_key(packed, out));
+    bytes
+}
+
+/// The length of that.
+pub(crate) fn encoded_len(packed: &Packed) -> usize {
+    WireWriter::count(|out| encode_key(packed, out))
+}
+
+/// Decodes that. Fails unless the key has this name.
+pub(crate) fn decode_one_key(bytes: &[u8], name: &[u8]) -> Result<Packed, Fault> {
+    let mut reader = WireReader::new(bytes);
+    let packed = decode_key(&mut reader)?;
+    if reader.is_done() && packed.key() == name { Ok(packed) } else { Err("another key") }
+}
+
 /// A copy of a key in new memory, except for the pages of a large value.
 pub(crate) fn reallocated(packed: &Packed) -> Packed {
     const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -242,9 +261,7 @@ pub(crate) fn reallocated(packed: &Packed) -> Packed {
     if !is_shared || packed.heap_bytes() > SMALL_BYTES_MAX {
         return packed.clone();
     }
-    let mut bytes = Vec::new();
-    WireWriter::append_to(&mut bytes, |out| encode_key(packed, out));
-    decode_key(&mut WireReader::new(&bytes)).unwrap_or_else(|_| packed.clone())
+    decode_one_key(&encode_one_key(packed), packed.key()).unwrap_or_else(|_| packed.clone())
 }
 
 fn collection_byte(kind: Kind) -> u8 {

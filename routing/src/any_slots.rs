@@ -1,7 +1,7 @@
-//! Keys of any slots in one command, transaction or script. That works while nodes forward and one shard owns all
-//! slots (decision 0031).
+//! Keys of any slots in one command, transaction or script. That works while nodes forward: directly if one shard owns all
+//! slots (decision 0031), and otherwise as a transaction across shards (decision 0040).
 //!
-//! The topology only admits a command. Whether the shard still has all slots when it runs is checked by the shard's
+//! The topology only chooses the way. Whether the shard still has all slots when a request runs is checked by the shard's
 //! own gate ([`shard::Request::needs_all_slots`]).
 
 use std::sync::Arc;
@@ -42,26 +42,20 @@ impl AnySlots {
         self.is_enabled().then(|| self.topology.now().sole_owner()).flatten()
     }
 
-    /// The same for a command that names keys of several slots.
-    pub fn admit(&self, _command: &'static str) -> Option<u32> {
-        self.shard()
-    }
-
-    /// Applies a cluster's rules to the arguments of a command. Returns the shard to execute it if it reaches keys
-    /// that it does not name, and fails with the reply if it is refused.
-    pub fn check(&self, spec: &'static Spec, args: Args<'_>) -> Result<Option<u32>, &'static str> {
-        let shard = spec.reaches_any_slot.and_then(|reaches| reaches(args)).map(|refusal| {
-            // SWAPDB belongs to a single Redis, not to every cluster of one shard.
-            let is_offered =
-                !spec.flags.has(Flags::KEYLESS_DATA) || self.settings.is_single_redis();
-            is_offered.then(|| self.admit(spec.name)).flatten().ok_or(refusal)
-        });
-        let shard = shard.transpose()?;
+    /// Applies a cluster's rules to the arguments of a command. Returns whether it reaches keys that it does not name,
+    /// and fails with the reply if it is refused.
+    pub fn check(&self, spec: &'static Spec, args: Args<'_>) -> Result<bool, &'static str> {
+        let reach = spec.reaches_any_slot.and_then(|reaches| reaches(args));
+        // SWAPDB belongs to a single Redis, not to every cluster that forwards.
+        let is_offered = || !spec.flags.has(Flags::KEYLESS_DATA) || self.settings.is_single_redis();
+        if let Some(refusal) = reach.filter(|_| !(self.is_enabled() && is_offered())) {
+            return Err(refusal);
+        }
         let databases = self.topology.now().databases();
         // With all databases the handler refuses the same, and a transaction queues the command, as in Redis.
         let refuses = spec.refused_in_cluster.filter(|_| databases < self.keyspace.databases());
         let refusal = refuses.and_then(|refuses| refuses(args, databases));
-        refusal.map_or(Ok(shard), Err)
+        refusal.map_or(Ok(reach.is_some()), Err)
     }
 
     /// Whether only an unfinished upgrade keeps a single Redis from admitting keys of any slots.
@@ -69,18 +63,20 @@ impl AnySlots {
         self.settings.is_single_redis() && self.keyspace.level() < levels::ANY_SLOTS
     }
 
-    fn is_enabled(&self) -> bool {
+    /// Whether commands may have keys of any slots.
+    pub fn is_enabled(&self) -> bool {
         self.settings.redirect() == Redirect::Forward && self.keyspace.level() >= levels::ANY_SLOTS
     }
 }
 
 impl ClusterRules for AnySlots {
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str> {
-        Ok(self.check(&call.command.spec, call.args)?.is_some())
+        Ok(self.check(&call.command.spec, call.args)?
+            || (covers_all_shards(call.command) && self.is_enabled()))
     }
 
     fn admits_any_slot(&self) -> bool {
-        self.admit("eval").is_some()
+        self.is_enabled()
     }
 
     fn databases(&self) -> u8 {

@@ -10,6 +10,7 @@
 // Segments stay boxed as they pass between threads.
 #![allow(clippy::vec_box)]
 
+mod across;
 mod any_slots;
 mod configure;
 mod databases;

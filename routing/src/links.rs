@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::{Group, Identity, NodeId, Peers, uptime};
 use tokio::runtime::Handle;
@@ -73,12 +74,14 @@ pub(crate) struct Links {
 }
 
 /// A leader's answer to a request without commands.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     /// Its term.
     pub term: u64,
     /// The last entry that it had begun to apply; 0: its version does not say.
     pub as_of: u64,
+    /// To a step of a transaction across shards.
+    pub to_step: Bytes,
 }
 
 /// A request to a link.
@@ -99,7 +102,7 @@ enum LinkRequest {
         ticket: u64,
         ending: Ending,
     },
-    /// A request without commands, which can be repeated: a WATCH, or a revocation.
+    /// A request without commands, which its sender may give up: a WATCH, a revocation, or a step.
     Question {
         request: ExecuteRequest,
         shard: u32,
@@ -178,6 +181,19 @@ impl Links {
     ) -> Option<Answer> {
         let revoke = Some(receipt.into());
         self.ask(to, ExecuteRequest { revoke, ..self.request(shard, deadline) }, deadline).await
+    }
+
+    /// Sends an encoded step of a transaction across shards. `None`: it may or may not have arrived.
+    pub(crate) async fn step(
+        &self,
+        to: NodeId,
+        shard: u32,
+        step: Bytes,
+        deadline: Instant,
+    ) -> Option<Bytes> {
+        let answer =
+            self.ask(to, ExecuteRequest { step, ..self.request(shard, deadline) }, deadline).await;
+        answer.map(|answer| answer.to_step)
     }
 
     async fn ask(&self, to: NodeId, request: ExecuteRequest, deadline: Instant) -> Option<Answer> {
@@ -484,7 +500,8 @@ impl InFlight {
                 segment.deliver();
             }
             Some(LinkRequest::Question { answer, .. }) => {
-                let done = Answer { term: response.term, as_of: response.as_of };
+                let done =
+                    Answer { term: response.term, as_of: response.as_of, to_step: response.answer };
                 // An error means that the connection is gone. It also sends an unwatch.
                 let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
             }
@@ -554,7 +571,7 @@ impl InFlight {
                 }
                 LinkRequest::Segment { sent_at, .. } => now - *sent_at >= NO_KEEPALIVE_TIMEOUT,
                 LinkRequest::Question { shard, deadline, .. } => {
-                    *deadline <= now || context.is_led_elsewhere(*shard)
+                    *deadline <= now || is_unresponsive || context.is_led_elsewhere(*shard)
                 }
                 LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. } => true,
             };

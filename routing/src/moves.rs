@@ -94,7 +94,14 @@ impl MigrationHost for TopologyHost {
         moved: bool,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         let change = Change::Resolve { migration, number, moved };
-        async move { Ok(self.0.meta.change(&change).await.map(drop)?) }.boxed()
+        async move {
+            // After its last move the shard may be removed, and could not be asked any more.
+            while !self.0.shard.gate().serves_any() && self.0.shard.has_undelivered_outcomes() {
+                tokio::time::sleep(RETRY).await;
+            }
+            Ok(self.0.meta.change(&change).await.map(drop)?)
+        }
+        .boxed()
     }
 
     fn hold_writes(&self, slots: &SlotSet) -> BoxFuture<'_, WriteHold> {

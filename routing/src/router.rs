@@ -11,6 +11,7 @@ use resp::Reply;
 use settings::Settings;
 use shard::{Ending, Shard, Ticket, uptime_ms};
 
+use crate::across::Coordinator;
 use crate::any_slots::AnySlots;
 use crate::leaders::Leaders;
 use crate::links::Links;
@@ -36,6 +37,7 @@ pub struct Router {
     pub(crate) any_slots: Arc<AnySlots>,
     pub(crate) leaders: Leaders,
     pub(crate) links: Links,
+    pub(crate) coordinator: Coordinator,
     /// They own this.
     pub(crate) clients: Weak<dyn LocalClients>,
     /// The last entry with a request of a single Redis' client that the leader has answered.
@@ -119,6 +121,19 @@ impl Router {
             true => self.shard.id(),
             false => self.shard.owner(&self.topology(), slot),
         }
+    }
+
+    /// The shards that have slots, or are getting some.
+    pub(crate) fn shards_with_slots(&self) -> Vec<u32> {
+        let topology = self.topology();
+        let has_slots =
+            |id: &u32| topology.migration().is_some() || !topology.ranges(*id).is_empty();
+        topology.shards().iter().map(|shard| shard.id).filter(has_slots).collect()
+    }
+
+    /// A shard for what names no key. One without slots may lack scripts and functions.
+    pub fn any_shard(&self) -> u32 {
+        if self.shard.gate().serves_any() { self.shard.id() } else { self.owner(0) }
     }
 
     /// Who leads a shard, as far as this node knows.

@@ -23,7 +23,7 @@ use crate::local_clients::LocalClients;
 use crate::meta::{Meta, TOPOLOGY_BYTES_MAX};
 use crate::meta_service::MetaService;
 use crate::router::Router;
-use crate::{databases, limits, moves, replicas, topology_tasks, upgrade};
+use crate::{across, databases, limits, moves, replicas, topology_tasks, upgrade};
 
 /// How long a starting node refuses clients until it knows every shard's leader: an election and a margin.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,6 +67,7 @@ impl Router {
             any_slots: Arc::new(any_slots),
             leaders,
             clients,
+            coordinator: across::Coordinator::new(),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),
         })
@@ -92,6 +93,7 @@ impl Router {
         if !self.clustered {
             return;
         }
+        across::start(self, tasks);
         tasks.spawn(moves::claim(self.clone()));
         tasks.spawn(self.meta.topology.clone().persist());
         tasks.spawn(replicas::notice_removal(self.clone()));

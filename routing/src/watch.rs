@@ -67,7 +67,7 @@ impl Router {
         let link_breaks = self.links.breaks();
         self.forget_at_leader(watch);
         let fresh = Watch::new(watch.session, watch.shard);
-        let (home, Answer { term, as_of }) = self.place(&fresh, &watch.keys, deadline).await?;
+        let (home, Answer { term, as_of, .. }) = self.place(&fresh, &watch.keys, deadline).await?;
         (watch.flag, watch.home, watch.term) = (fresh.flag, home, term);
         // The leader notices the entries after this one, and the shadow those up to it.
         timeout_at(deadline, self.shard.group().wait_applied(as_of)).await.ok()?.ok()?;
@@ -129,6 +129,6 @@ impl Router {
             return None;
         }
         self.shard.watch(keys, &watch.flag);
-        Some((Home::Here, Answer { term, as_of: self.shard.reached_index() }))
+        Some((Home::Here, Answer { term, as_of: self.shard.reached_index(), ..Answer::default() }))
     }
 }

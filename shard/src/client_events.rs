@@ -33,7 +33,7 @@ impl ClientEvents {
 /// An event, kept until its entry was applied.
 pub struct KeyspaceEvent {
     /// The event's name, as subscribers get it.
-    pub name: &'static str,
+    pub name: Box<str>,
     /// The key's database.
     pub db: u8,
     /// The key.
@@ -43,7 +43,7 @@ pub struct KeyspaceEvent {
 impl KeyspaceEvent {
     /// Copies an event from apply.
     pub fn of(event: Event<'_>) -> KeyspaceEvent {
-        KeyspaceEvent { name: event.name, db: event.db, key: event.key.to_vec() }
+        KeyspaceEvent { name: event.name.into(), db: event.db, key: event.key.to_vec() }
     }
 }
 

@@ -48,7 +48,7 @@ impl Evictor<'_> {
     pub(crate) fn make_room(
         &self,
         coming: usize,
-        may_evict: &dyn Fn(u16) -> bool,
+        (may_evict, is_locked): (&dyn Fn(u16) -> bool, &dyn Fn(&[u8]) -> bool),
         writer: &mut EntryWriter,
     ) -> usize {
         let limit = self.settings.maxmemory_bytes();
@@ -65,7 +65,8 @@ impl Evictor<'_> {
         let victims = long_work::run(|| {
             self.keyspace.victims(eviction, bytes, most, self.now_ms, self.seed, may_evict)
         });
-        let victims: Vec<&(u8, Vec<u8>)> = victims.iter().collect();
+        let victims: Vec<&(u8, Vec<u8>)> =
+            victims.iter().filter(|(_, key)| !is_locked(key)).collect();
         // A write in flight may remove a key's expiry. A volatile policy then has to keep the key.
         let name: &[u8] = match eviction.volatile_only {
             true => b"ringfort.evict-volatile",
@@ -142,7 +143,10 @@ mod tests {
         settings.set("maxmemory-policy", policy).unwrap();
         let evictor = Evictor { keyspace, settings: &settings, now_ms: NOW_MS, seed: 1 };
         let mut writer = EntryWriter::default();
-        assert_eq!(evictor.make_room(coming, &|_| true, &mut writer), writer.records());
+        assert_eq!(
+            evictor.make_room(coming, (&|_| true, &|_| false), &mut writer),
+            writer.records()
+        );
         let (mut records, mut commands) = (writer.reader(), Vec::new());
         while let Some(Record::Command { args, .. }) = records.next_record().unwrap() {
             commands.push((String::from_utf8_lossy(args[0]).into(), args.len() - 1));

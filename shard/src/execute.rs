@@ -5,6 +5,7 @@ use std::future::{Ready, ready};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use keyspace::across::Reach;
 use keyspace::{Call, Keyspace};
 use metrics::{Meter, Timed};
 use raft::ReadError;
@@ -12,6 +13,7 @@ use resp::{Protocol, Reply};
 use settings::ReadConsistency;
 use tokio::sync::oneshot;
 
+use crate::across::{Mode, Scope};
 use crate::long_commands::encode_reply;
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
@@ -22,6 +24,9 @@ use crate::request::{
 };
 use crate::shard::Shard;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
+
+/// How often a script waits for the keys that it has met so far. After that it waits for the whole shard.
+const KEY_CLAIMS_MAX: usize = 3;
 
 /// A read that a connection answers from this replica, without a request.
 pub struct LocalRead<'a> {
@@ -53,7 +58,20 @@ impl Shard {
             segment.response.outcome = Outcome::NotLeader;
             return segment;
         }
-        let (mut segment, result) = self.reader.read(segment, self.now_ms()).await;
+        let (locks, glance) = (&self.across.locks, self.across.locks.glance());
+        let mut result = None;
+        if !locks.blocks(Mode::Read, || segment.request.reach().into()) {
+            let read;
+            (segment, read) = self.reader.read(segment, self.now_ms()).await;
+            result = Some(read).filter(|_| !locks.has_granted_since(glance));
+        }
+        if result.is_none() {
+            (segment, result) = Box::pin(self.read_after_locks(segment)).await;
+        }
+        let Some(result) = result else {
+            segment.response.outcome = Outcome::Locked;
+            return segment;
+        };
         match result {
             ReadResult::Done => segment.response.outcome = Outcome::Done,
             ReadResult::Moved => segment.response.outcome = Outcome::Moved,
@@ -67,7 +85,50 @@ impl Shard {
         segment
     }
 
-    async fn write(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
+    /// Reads while transactions across shards are kept away from the keys; `None`: they stay locked.
+    async fn read_after_locks(
+        &self,
+        mut segment: Box<Segment>,
+    ) -> (Box<Segment>, Option<ReadResult>) {
+        segment.response.clear_replies();
+        let Some(_claim) = self.wait_for_locks(Mode::Read, segment.request.reach().into()).await
+        else {
+            return (segment, None);
+        };
+        let (segment, result) = self.reader.read(segment, self.now_ms()).await;
+        (segment, Some(result))
+    }
+
+    async fn write(&self, sink: &impl ReplySink, segment: Box<Segment>) -> Box<Segment> {
+        let segment = self.write_once(sink, segment).await;
+        match segment.response.outcome {
+            Outcome::Locked => Box::pin(self.write_after_locks(sink, segment)).await,
+            _ => segment,
+        }
+    }
+
+    async fn write_after_locks(
+        &self,
+        sink: &impl ReplySink,
+        mut segment: Box<Segment>,
+    ) -> Box<Segment> {
+        let mut reach = segment.request.reach();
+        for attempt in 0..=KEY_CLAIMS_MAX {
+            reach.add(&segment.met.take().unwrap_or_default());
+            let scope = if attempt < KEY_CLAIMS_MAX { reach.clone().into() } else { Scope::All };
+            let Some(claim) = self.wait_for_locks(Mode::Write, scope).await else { break };
+            segment.claim = Some(Box::new(claim));
+            segment = self.write_once(sink, segment).await;
+            segment.claim = None;
+            if segment.response.outcome != Outcome::Locked {
+                break;
+            }
+        }
+        segment
+    }
+
+    #[inline]
+    async fn write_once(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);
         sink.submit(self, segment);
@@ -117,7 +178,8 @@ impl Shard {
     /// caller has checked that this replica may answer.
     ///
     /// `false`: there is no reply, and the read needs a request. Its slot moved meanwhile, so it may have missed data.
-    /// Or a key has just expired, and all replicas have to agree on that before a client sees it.
+    /// Or a key has just expired, and all replicas have to agree on that before a client sees it. Or a
+    /// transaction across shards has locked a key.
     #[inline]
     pub fn read_now(
         &self,
@@ -126,6 +188,15 @@ impl Shard {
         out: &mut BytesMut,
         meter: &mut Meter,
     ) -> bool {
+        let (locks, glance) = (&self.across.locks, self.across.locks.glance());
+        let scope = || {
+            let mut reach = Reach::default();
+            reach.add_command(read.call.args);
+            reach.into()
+        };
+        if glance.any() && locks.blocks(Mode::Read, scope) {
+            return false;
+        }
         let (before, calls) = (out.len(), std::slice::from_ref(&read.call));
         let mut timed = Timed::begin(meter, calls);
         let mut put = |reply: Reply<'_>| {
@@ -136,6 +207,7 @@ impl Shard {
             false => self.keyspace.read(calls, read.now_ms, &mut put),
             true => self.keyspace.read_untouched(&read.call, read.now_ms, &mut put),
         };
+        let is_settled = is_settled && !locks.has_granted_since(glance);
         let since = std::mem::replace(admission, self.gate().admission());
         let has_kept_slots = since == *admission
             || (!read.needs_all_slots

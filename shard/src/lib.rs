@@ -40,6 +40,8 @@
 //!   it may serve, so that all replicas serve the same.
 //! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
 //!   it in its own log if the leader fails (`receipts`).
+//! - **A transaction across shards** has a session here, with locks and a draft (`participant`, `across`). Other
+//!   requests wait for its keys before the batcher (`locked`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.
 //!
 //! # Adding a kind of request
@@ -60,6 +62,7 @@
 // Segments stay boxed as they pass between threads: a move copies a pointer, not 300 bytes.
 #![allow(clippy::vec_box)]
 
+mod across;
 mod admit;
 mod apply;
 mod blocked;
@@ -69,8 +72,10 @@ mod consistency;
 mod eviction;
 mod execute;
 mod interpreter;
+mod locked;
 mod long_commands;
 mod moving;
+mod participant;
 mod propose;
 mod psync;
 mod reading;
@@ -105,6 +110,12 @@ pub use self::request::{
 pub use self::watch::{
     ExecWatch, Home, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };
+
+// Transactions across shards.
+pub use self::across::{BatchInDoubt, Unresolved};
+pub use self::interpreter::Planned;
+pub use self::propose::Linger;
+pub use self::scripts::{Ran, Runner, RunnerEvent};
 
 // What it needs of its node, and tells it.
 pub use self::client_events::{

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cluster::migration::SlotSet;
 use cluster::topology::Topology;
 use keyspace::command::Flags;
 use keyspace::{Keyspace, Needs, Pin, Spec};
@@ -12,17 +11,18 @@ use raft::Group;
 use resp::Reply;
 use settings::Settings;
 
+use crate::across::Across;
 use crate::blocked::Blocked;
 use crate::client_events::TrackingProgress;
 use crate::clock::{shard_ms, uptime_ms};
 use crate::consistency::Consistency;
 use crate::eviction::is_full;
-use crate::moving::{MoveProgress, MoveTracker, WriteHold};
+use crate::moving::{MoveProgress, MoveTracker};
 use crate::propose::Batcher;
 use crate::psync::{PsyncFeed, PsyncPosition};
 use crate::reading::Reader;
 use crate::replica_lag::ReplicaLag;
-use crate::scripts::{ScriptServer, Scripts};
+use crate::scripts::{Runner, ScriptServer, Scripts};
 use crate::slots::{SlotGate, Slots};
 use crate::watch::Watches;
 
@@ -34,6 +34,7 @@ pub struct Shard {
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) batcher: Arc<Batcher>,
+    pub(crate) across: Arc<Across>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) watches: Arc<Watches>,
     pub(crate) blocked: Arc<Blocked>,
@@ -141,6 +142,11 @@ impl Shard {
         self.batcher.scripts().map(Scripts::server)
     }
 
+    /// Starts a thread for requests across shards; `None`: the node is still starting, or has no more threads.
+    pub fn start_runner(&self) -> Option<Runner> {
+        self.batcher.scripts()?.start_runner(self.metrics.clone()).ok()
+    }
+
     /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.
     #[cfg(feature = "sim")]
     pub fn run_scripts_in_lockstep(&self) {
@@ -184,11 +190,6 @@ impl Shard {
     /// Whether its log says which slots it began with.
     pub fn has_claimed_slots(&self) -> bool {
         self.slots.look(|group| group.is_claimed())
-    }
-
-    /// Holds writes to some slots back until the result is dropped. Resolves when no such write is in flight.
-    pub async fn hold_writes(&self, slots: &SlotSet) -> WriteHold {
-        Box::new(self.batcher.hold_writes(slots).await)
     }
 }
 

@@ -90,6 +90,7 @@ impl Shard {
             settings,
             metrics,
             batcher: machine.batcher.clone(),
+            across: machine.across.clone(),
             reader: Arc::new(reader),
             watches: machine.watches.clone(),
             blocked: machine.blocked.clone(),
@@ -122,7 +123,7 @@ impl Shard {
         server: Arc<dyn ScriptServer>,
         cluster: Option<Arc<dyn ClusterRules>>,
     ) -> Result<(), StartError> {
-        let data = (self.keyspace.clone(), self.slots.clone());
+        let data = (self.keyspace.clone(), self.slots.clone(), self.across.locks.clone());
         let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
         let scripts = Scripts::start(host, self.metrics.clone()).map_err(StartError::Thread)?;
         self.batcher.run_scripts(scripts);

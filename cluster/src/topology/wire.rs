@@ -178,16 +178,13 @@ impl Change {
         let kind = match self {
             Change::Found(topology) => Kind::Found(topology.to_message()),
             Change::AddShard(shard) => Kind::AddShard(shard_message(shard)),
-            Change::Scale { epoch, shards, weights, now_ms, force: _ } => {
-                Kind::Scale(proto::Scale {
-                    epoch: *epoch,
-                    shards: *shards,
-                    now_ms: *now_ms,
-                    weights: weights.clone(),
-                })
-            }
+            Change::Scale { epoch, shards, weights, now_ms } => Kind::Scale(proto::Scale {
+                epoch: *epoch,
+                shards: *shards,
+                now_ms: *now_ms,
+                weights: weights.clone(),
+            }),
             Change::SetSettings(settings) => Kind::SetSettings(settings.to_message()),
-            Change::NoteCrossSlot(command) => Kind::NoteCrossSlot(command.clone()),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
                 migration: *migration,
                 number: *number,
@@ -228,12 +225,10 @@ impl Change {
                 shards: scale.shards,
                 weights: scale.weights.clone(),
                 now_ms: scale.now_ms,
-                force: false,
             },
             Kind::SetSettings(settings) => {
                 Change::SetSettings(SharedSettings::of_message(settings))
             }
-            Kind::NoteCrossSlot(command) => Change::NoteCrossSlot(command.clone()),
             Kind::Resolve(resolve) => Change::Resolve {
                 migration: resolve.migration,
                 number: resolve.number,

@@ -26,8 +26,8 @@ use crate::access::{Txn, View};
 use crate::put_back::PutBack;
 use crate::script::Engine;
 use crate::{
-    bitmap, bloom, countmin, cuckoo, expiry, generic, geo, hash, hyperloglog, importing, internal,
-    json, list, once, script, set, stream, string, tdigest, topk, zset,
+    across, bitmap, bloom, countmin, cuckoo, expiry, generic, geo, hash, hyperloglog, importing,
+    internal, json, list, once, script, set, stream, string, tdigest, topk, zset,
 };
 
 /// A request's arguments, the command's name first.
@@ -127,6 +127,7 @@ static FAMILIES: &[&[Command]] = &[
     importing::COMMANDS,
     generic::SLOT_COMMANDS,
     script::CATALOG_COMMANDS,
+    across::COMMANDS,
 ];
 
 /// The rows with their numbers, and their names.

@@ -5,6 +5,7 @@ use super::{
     AccessRule, Arg, Args, ChannelArgs, Coverage, Due, Flags, KeyAccess, Keys, Level, Misses,
     NeededLevel,
 };
+use crate::across::Spread;
 use crate::events::Events;
 use crate::psync::Repeat;
 use crate::slot::slot_of;
@@ -94,6 +95,8 @@ pub struct Spec {
     pub misses: Misses,
     /// The data that it covers: its keys, a database, or scripts.
     pub coverage: Coverage,
+    /// How it runs on keys of several shards.
+    pub spread: Spread,
     /// The channels that it publishes or subscribes to.
     pub channels: ChannelArgs,
     /// The arguments that hold a password, which MONITOR and the slow log do not show.
@@ -133,6 +136,7 @@ impl Spec {
         events: Events::NONE,
         misses: Misses::OfReads,
         coverage: Coverage::Keys,
+        spread: Spread::Copies,
         channels: ChannelArgs::None,
         secrets: None,
         refused_in_cluster: None,

@@ -20,6 +20,14 @@ impl EntriesInFlight {
         self.readers().map(|entry| entry.clock().now_ms).max().unwrap_or(0)
     }
 
+    /// Whether one of the entries may change a key for which `is_wanted` holds.
+    pub fn may_change(&self, is_wanted: &dyn Fn(u8, &[u8]) -> bool) -> bool {
+        self.readers().any(|entry| {
+            let mut is_named = false;
+            !entry.records().each_key(&mut |db, key| is_named |= is_wanted(db, key)) || is_named
+        })
+    }
+
     /// Whether one of the entries may change a key that a transaction among `records` watches.
     pub fn may_change_watched(&self, records: &EntryWriter) -> bool {
         let mut watched = Vec::new();
@@ -30,13 +38,7 @@ impl EntriesInFlight {
             }
         }
         watched.sort_unstable();
-        !watched.is_empty()
-            && self.readers().any(|entry| {
-                let mut is_named = false;
-                let mut look =
-                    |db, key: &[u8]| is_named |= watched.binary_search(&(db, key)).is_ok();
-                !entry.records().each_key(&mut look) || is_named
-            })
+        !watched.is_empty() && self.may_change(&|db, key| watched.binary_search(&(db, key)).is_ok())
     }
 }
 

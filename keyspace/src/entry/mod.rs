@@ -6,6 +6,7 @@
 //! effects of scripts (tag, seed, commands), or concerns blocked clients: a waiter (tag, number,
 //! database, arguments) or a ready key (tag, database, key). Numbers in records are LEB128 varints.
 //! If a flag says so, a fence stands between header and records: a term, and a table of receipts (`receipts`).
+//! The records of transactions across shards follow, as one string that only the shard decodes.
 //! Other flags announce numbers of eight bytes after the records: a limit for the growth of the data, and then the
 //! seed of the entry before.
 //! Counts and lengths are checked against the remaining bytes before anything is allocated.
@@ -40,6 +41,12 @@ const FLAG_FOLLOWS: u8 = 8;
 
 /// The size of both together.
 const TRAILER_BYTES: usize = 16;
+
+/// Header flag: [`EntryReader::across`] precedes the records. From feature level 3 on.
+const FLAG_ACROSS: u8 = 16;
+
+/// Set in the version of such an entry. The log then syncs it whatever `fsync` is, since other shards rely on it.
+const DURABLE: u8 = 0x80;
 
 /// Version, flags, boot, batch, time, seed.
 const HEADER_BYTES: usize = 2 + 4 * 8;
@@ -112,6 +119,19 @@ pub enum Record<'a> {
     },
 }
 
+impl<'a> Record<'a> {
+    /// Calls `look` with each of its commands and their databases.
+    pub fn each_command(&self, look: &mut dyn FnMut(u8, &[&'a [u8]])) {
+        match self {
+            Record::Command { db, args } | Record::Waiter { db, args, .. } => look(*db, args),
+            Record::Transaction { commands, .. } | Record::Effects { commands, .. } => {
+                commands.iter().for_each(|(db, args)| look(*db, args));
+            }
+            Record::Ready { .. } => {}
+        }
+    }
+}
+
 /// The effects of scripts, as a list of commands: the content of a [`Record::Effects`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
@@ -129,6 +149,17 @@ impl Effects {
     pub(crate) fn push(&mut self, db: u8, args: &[&[u8]]) {
         self.count += 1;
         put_command(&mut self.commands, db, args);
+    }
+
+    /// How far they have come, for [`Effects::truncate`].
+    pub(crate) fn mark(&self) -> (usize, usize) {
+        (self.count, self.commands.len())
+    }
+
+    /// Drops the commands after a mark.
+    pub(crate) fn truncate(&mut self, (count, bytes): (usize, usize)) {
+        self.count = count;
+        self.commands.truncate(bytes);
     }
 
     /// How many commands there are.
@@ -176,6 +207,7 @@ pub struct EntryWriter {
     records: usize,
     watched: bool,
     fenced: bool,
+    has_across: bool,
 }
 
 impl EntryWriter {
@@ -208,6 +240,13 @@ impl EntryWriter {
         let buffer = self.open();
         put_number(buffer, term);
         put_bytes(buffer, receipts.raw());
+    }
+
+    /// Appends [`EntryReader::across`], directly after the fence.
+    pub fn across(&mut self, encoded: &[u8]) {
+        assert!(self.fenced && self.records == 0, "they stand between the fence and the records");
+        self.has_across = true;
+        put_bytes(self.open(), encoded);
     }
 
     /// Appends one command.
@@ -318,6 +357,7 @@ impl EntryWriter {
         self.records = 0;
         self.watched = false;
         self.fenced = false;
+        self.has_across = false;
     }
 
     /// Shrinks the buffer's capacity to `bytes`, or to its length if that is more.
@@ -336,14 +376,16 @@ impl EntryWriter {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.watched, FLAG_WATCHED)
             | flag(self.fenced, FLAG_FENCED)
+            | flag(self.has_across, FLAG_ACROSS)
             | flag(growth_max.is_some(), FLAG_GROWTH_MAX)
             | flag(follows.is_some(), FLAG_FOLLOWS);
         for number in growth_max.map(i64::cast_unsigned).into_iter().chain(follows) {
             self.open().reserve_exact(8);
             self.buffer.extend(number.to_le_bytes());
         }
+        let version = VERSION | flag(self.has_across, DURABLE);
         let header = &mut self.open()[..HEADER_BYTES];
-        header[..2].copy_from_slice(&[VERSION, flags]);
+        header[..2].copy_from_slice(&[version, flags]);
         let numbers = [origin.boot, origin.batch, clock.now_ms, clock.seed];
         for (place, number) in header[2..].as_chunks_mut::<8>().0.iter_mut().zip(numbers) {
             *place = number.to_le_bytes();
@@ -395,6 +437,7 @@ pub struct EntryReader<'a> {
     fence: Option<u64>,
     trailer: Trailer,
     receipts: &'a [u8],
+    across: &'a [u8],
     records: &'a [u8],
 }
 
@@ -403,8 +446,11 @@ impl<'a> EntryReader<'a> {
     pub fn new(payload: &'a [u8]) -> Result<EntryReader<'a>, BadEntry> {
         let (header, records) =
             payload.split_at_checked(HEADER_BYTES).ok_or(BadEntry("shorter than its header"))?;
-        check_version(header[0], VERSION).map_err(BadEntry)?;
-        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX | FLAG_FOLLOWS) != 0 {
+        let version = if header[1] & FLAG_ACROSS == 0 { header[0] } else { header[0] & !DURABLE };
+        check_version(version, VERSION).map_err(BadEntry)?;
+        if header[1] & !(FLAG_WATCHED | FLAG_FENCED | FLAG_GROWTH_MAX | FLAG_FOLLOWS | FLAG_ACROSS)
+            != 0
+        {
             return Err(BadEntry(NEWER));
         }
         let mut records = records;
@@ -423,6 +469,7 @@ impl<'a> EntryReader<'a> {
             0 => (None, &[][..]),
             _ => (Some(rest.number()?), rest.bytes()?),
         };
+        let across = if header[1] & FLAG_ACROSS == 0 { &[][..] } else { rest.bytes()? };
         let number = |n: usize| {
             let bytes = header[2 + 8 * n..].first_chunk().expect("the header has four numbers");
             u64::from_le_bytes(*bytes)
@@ -434,6 +481,7 @@ impl<'a> EntryReader<'a> {
             fence,
             trailer: Trailer { growth_max, follows },
             receipts,
+            across,
             records: rest.rest,
         })
     }
@@ -477,6 +525,11 @@ impl<'a> EntryReader<'a> {
         ReceiptReader::new(self.receipts)
     }
 
+    /// The encoded records of transactions across shards, which are applied first; empty if there are none.
+    pub fn across(&self) -> &'a [u8] {
+        self.across
+    }
+
     /// The records.
     pub fn records(&self) -> RecordReader<'a> {
         RecordReader { rest: self.records }
@@ -490,6 +543,11 @@ pub struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
+    /// Reads the records of an [`EntryWriter::raw`].
+    pub fn new(raw: &'a [u8]) -> RecordReader<'a> {
+        RecordReader { rest: raw }
+    }
+
     /// Whether the next record concerns blocked clients: [`Record::Waiter`] or [`Record::Ready`].
     pub fn next_is_about_waiters(&self) -> bool {
         matches!(self.rest, [TAG_WAITER | TAG_READY, ..])

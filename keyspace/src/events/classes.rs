@@ -64,6 +64,13 @@ const ALL: u16 = (Class::Module as u16 * 2 - 1) & !(Class::Generic as u16 - 1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Classes(pub u16);
 
+impl Class {
+    /// The class with this bit of [`Classes`].
+    pub(crate) fn of_bit(bit: u16) -> Option<Class> {
+        LETTERS.into_iter().map(|(_, class)| class).find(|class| *class as u16 == bit)
+    }
+}
+
 impl Classes {
     /// Parses letters; `None` if one is invalid.
     pub fn parse(letters: &str) -> Option<Classes> {

@@ -23,8 +23,10 @@ pub use self::rules::Events;
 /// Something that happened to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Event<'a> {
+    /// Its class.
+    pub class: Class,
     /// Its name: `set`, `del`, `expired`.
-    pub name: &'static str,
+    pub name: &'a str,
     /// The key's database.
     pub db: u8,
     /// The key.
@@ -60,7 +62,7 @@ impl EnabledEvents {
     /// Notifies of a key that a read did not find.
     fn notify_miss(&self, db: u8, key: &[u8]) {
         if let Some(sink) = self.misses.get() {
-            sink(Event { name: "keymiss", db, key });
+            sink(Event { class: Class::Miss, name: "keymiss", db, key });
         }
     }
 }

@@ -286,7 +286,7 @@ impl<'c> Notifier<'_, '_, 'c> {
 
     pub(crate) fn send(&mut self, class: Class, name: &'static str, key_ref: KeyRef<'_>) {
         if self.txn.keyspace.enabled_events().classes().has(class) {
-            self.txn.notify(Event { name, db: key_ref.db, key: key_ref.key });
+            self.txn.notify(Event { class, name, db: key_ref.db, key: key_ref.key });
         }
     }
 }

@@ -175,9 +175,9 @@ pub(crate) fn remove_expired(txn: &mut Txn<'_>, key: &[u8], count_max: usize) {
         .expect("the hash was found above");
     let classes = txn.keyspace.enabled_events().classes();
     if classes.has(Class::Hash) {
-        txn.notify(Event { name: "hexpired", db, key });
+        txn.notify(Event { class: Class::Hash, name: "hexpired", db, key });
     }
     if classes.has(Class::Generic) && !txn.contains(key) {
-        txn.notify(Event { name: "del", db, key });
+        txn.notify(Event { class: Class::Generic, name: "del", db, key });
     }
 }

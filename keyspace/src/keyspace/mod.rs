@@ -25,7 +25,7 @@ use crate::log_time::TimeJumps;
 use crate::long_work::LongWorkHost;
 use crate::once::KEPT_REPLIES;
 use crate::pin::{Pin, Pins};
-use crate::script::{Catalog, CurrentScript};
+use crate::script::{Catalog, CurrentScript, KillFlag};
 use crate::slot::slot_of;
 use crate::slot_data::{Hashed, SlotData};
 use crate::table::{self, Table};
@@ -122,6 +122,8 @@ pub struct Keyspace {
     catalog: Mutex<Arc<Catalog>>,
     /// The script that is running; not part of the replicated state.
     running: CurrentScript,
+    /// Scripts that other threads or nodes run on its keys, and whether they are functions.
+    announced: Mutex<Vec<(KillFlag, bool)>>,
     /// Whether this is the draft of a script, which only that script's commands use.
     is_draft: AtomicBool,
     discards: Discards,
@@ -149,6 +151,8 @@ pub(crate) struct Writer {
     /// Part of the replicated state, as is the next; see [`Keyspace::growth`].
     pub(crate) growth: i64,
     pub(crate) time_jumps: TimeJumps,
+    /// See [`Keyspace::fix_write_time`].
+    pub(crate) fixed_now_ms: Option<u64>,
 }
 
 impl Writer {
@@ -184,6 +188,7 @@ impl Keyspace {
             configured_limits: Mutex::default(),
             catalog: Mutex::default(),
             running: CurrentScript::default(),
+            announced: Mutex::default(),
             is_draft: AtomicBool::new(false),
             discards: Discards::default(),
             long_work: LongWorkHost::default(),
@@ -199,6 +204,7 @@ impl Keyspace {
                 allowance: Allowance::EACH_ALONE,
                 growth: 0,
                 time_jumps: TimeJumps::default(),
+                fixed_now_ms: None,
             }),
             access_notes: AccessNotes::default(),
         }
@@ -499,6 +505,25 @@ impl Keyspace {
         }
     }
 
+    /// Whether a function is running rather than a script; `None`: neither is.
+    pub fn runs_function(&self) -> Option<bool> {
+        self.running.lock().as_ref().map(|running| running.is_function)
+    }
+
+    /// Lets SCRIPT KILL, or FUNCTION KILL, set the result for as long as it exists.
+    pub fn announce_script(&self, is_function: bool) -> KillFlag {
+        let flag = KillFlag::default();
+        self.announced().push((flag.clone(), is_function));
+        flag
+    }
+
+    /// The scripts that are announced now.
+    pub(crate) fn announced(&self) -> MutexGuard<'_, Vec<(KillFlag, bool)>> {
+        let mut announced = self.announced.lock();
+        announced.retain(|(flag, _)| flag.is_shared());
+        announced
+    }
+
     /// The script that is running, if any.
     pub(crate) fn running(&self) -> &CurrentScript {
         &self.running
@@ -555,7 +580,7 @@ impl Keyspace {
     }
 
     /// Moves the last entry's time forward to at least this.
-    pub(crate) fn advance(&self, now_ms: u64) {
+    pub fn advance(&self, now_ms: u64) {
         let now_ms = now_ms.max(self.last_now_ms());
         self.last_now_ms.store(now_ms, Ordering::Relaxed);
     }

@@ -34,12 +34,37 @@ impl Keyspace {
     /// entry.
     pub fn read(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
         let bytes = self.bytes_of_long(calls);
+        let now_ms = || now_ms.max(self.last_now_ms());
         self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, now_ms, reply))
     }
 
-    fn read_now(&self, calls: &[Call<'_>], now_ms: u64, reply: &mut dyn FnMut(Reply<'_>)) -> bool {
+    /// The same at exactly this time, for a draft whose keys no entry has changed since then.
+    pub(crate) fn read_at(
+        &self,
+        calls: &[Call<'_>],
+        now_ms: u64,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> bool {
+        let bytes = self.bytes_of_long(calls);
+        self.long_work.run(LongWork::Read, bytes, || self.read_now(calls, || now_ms, reply))
+    }
+
+    /// Lets the next writes run at this time, though the log's may be later: they have run on a draft then, and their
+    /// keys were locked since. `None`: at their entry's time again.
+    pub fn fix_write_time(&self, now_ms: Option<u64>) {
+        self.writer.lock().fixed_now_ms = now_ms;
+    }
+
+    /// `now_ms` is called when the slots are locked.
+    #[inline]
+    fn read_now(
+        &self,
+        calls: &[Call<'_>],
+        now_ms: impl Fn() -> u64,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> bool {
         let locks = Locks::take(self, calls);
-        let mut view = View::new(self, locks, now_ms.max(self.last_now_ms()), None);
+        let mut view = View::new(self, locks, now_ms(), None);
         for call in calls {
             view.begin_read(call.db);
             match call.command.run.attempt() {
@@ -132,7 +157,7 @@ impl Keyspace {
     ) {
         let mut writer = self.writer.lock();
         writer.enter(clock);
-        let now_ms = clock.now_ms.max(self.last_now_ms());
+        let now_ms = writer.fixed_now_ms.unwrap_or(clock.now_ms.max(self.last_now_ms()));
         self.long_work.run(LongWork::Write, self.bytes_of_long(calls), || {
             self.run(&mut writer, calls, clock, observer, reply, &mut |call, random| {
                 replay::put(record, call, now_ms, random);
@@ -176,7 +201,8 @@ impl Keyspace {
             self.set_hash_seed(writer, next_random(&mut { clock.seed }) | 1);
         }
         let locks = Locks::take(self, calls);
-        let view = View::new(self, locks, now_ms, Some(writer.random));
+        let view =
+            View::new(self, locks, writer.fixed_now_ms.unwrap_or(now_ms), Some(writer.random));
         let mut txn = Txn::new(view, writer, observer);
         run(&mut txn);
         let random = txn.random_state().expect(HAS_RANDOM_STATE);

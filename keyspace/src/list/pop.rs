@@ -7,6 +7,7 @@ use resp::Reply;
 use super::element::{End, PoppedElement};
 use super::{KEY, List, NodeLimit, TIMEOUT, node_limit};
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
@@ -158,6 +159,7 @@ const fn blocking_row(name: &'static str, summary: &'static str) -> Spec {
         summary,
         arity: -3,
         keys: Keys::Range { first: 1, last: -2, step: 1 },
+        spread: Spread::FirstFound,
         flags: Flags::WRITE.and(Flags::BLOCKING),
         args: BLOCKING_ARGS,
         access: AccessRule::All(KeyAccess::Takes),

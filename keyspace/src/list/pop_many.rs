@@ -6,6 +6,7 @@ use super::element::End;
 use super::pop::{key_reply, pop_many};
 use super::{KEY, TIMEOUT, end, node_limit};
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
@@ -33,6 +34,7 @@ pub(super) const LMPOP: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::changed(notify_pop),
         repeat: Repeat::By(|executed| repeat(executed, 1)),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmpop(txn, args))),
@@ -63,6 +65,7 @@ pub(super) const BLMPOP: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::changed(notify_pop),
         repeat: Repeat::By(|executed| repeat(executed, 2)),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Block(&Block {

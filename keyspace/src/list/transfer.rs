@@ -6,6 +6,7 @@ use super::element::{End, PoppedElement};
 use super::pop::{last_timeout_ms, pop_one};
 use super::{List, TIMEOUT, end, node_limit};
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, Args, Block, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
@@ -34,6 +35,7 @@ pub(super) const LMOVE: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
         repeat: Repeat::Same,
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmove(txn, args))),
@@ -74,6 +76,7 @@ pub(super) const RPOPLPUSH: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(|notifier, _| notify_move(notifier, End::Right, End::Left)),
         repeat: Repeat::Same,
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| {
@@ -95,6 +98,7 @@ pub(super) const BLMOVE: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
         repeat: Repeat::By(|executed| psync::transfer(executed, "LMOVE")),
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -126,6 +130,7 @@ pub(super) const BRPOPLPUSH: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(|notifier, _| notify_move(notifier, End::Right, End::Left)),
         repeat: Repeat::By(|executed| psync::transfer(executed, "RPOPLPUSH")),
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Block(&Block {

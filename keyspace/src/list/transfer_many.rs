@@ -6,6 +6,7 @@ use super::element::{End, PoppedElement};
 use super::transfer::{BLOCKING_FLAGS, DESTINATION, FLAGS, SOURCE, notify_move_by_args};
 use super::{List, NodeLimit, TIMEOUT, end, node_limit};
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::level::NEW;
 use crate::command::{
@@ -51,6 +52,7 @@ pub(super) const LMOVEM: Command = Command {
         events: Events::changed(notify_move_by_args),
         needs_level: NEW,
         repeat: Repeat::By(repeat),
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(lmovem(txn, args))),
@@ -76,6 +78,7 @@ pub(super) const BLMOVEM: Command = Command {
         events: Events::changed(notify_move_by_args),
         needs_level: NEW,
         repeat: Repeat::By(repeat),
+        spread: Spread::ListMove,
         ..Spec::BASE
     },
     run: Run::Block(&Block {

@@ -138,7 +138,7 @@ impl Keyspace {
     }
 
     /// Tokens of ONCE up to this time may have lost their replies early.
-    pub(crate) fn tokens_lost_ms(&self) -> u64 {
+    pub fn tokens_lost_ms(&self) -> u64 {
         self.writer().time_jumps.tokens_lost_ms
     }
 }

@@ -7,14 +7,14 @@
 //! The command runs on a draft, like a script. Its entry contains its effects and its reply, so both are kept or
 //! neither is.
 
-mod reply_codec;
+pub(crate) mod reply_codec;
 mod store;
 mod token;
 
 use resp::Reply;
 
 use self::store::KeptReply;
-pub(crate) use self::store::{KEPT_REPLIES, record_name, slot_tag};
+pub(crate) use self::store::{KEPT_REPLIES, kept_reply_name, record_name, slot_tag};
 pub use self::store::{kept_replies_slot, kept_replies_unit};
 pub(crate) use self::token::KEPT_MS;
 use self::token::Token;
@@ -79,7 +79,7 @@ fn once(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
     let command = runnable(inner)?;
     let token = Token::read(args[2], engine.now_ms())?;
     let request = store::digest(args);
-    let name = store::name(args[1], args[2]);
+    let name = store::kept_reply_name(args[1], args[2]);
     if let Some(kept) = engine.kept_reply(&name) {
         let kept = KeptReply::decode(&kept)
             .map_err(|fault| Reply::Error(format!("ERR {fault}").into()))?;

@@ -30,7 +30,7 @@ const BY_PROTOCOL: u8 = 19;
 const FORMATS: [&str; 2] = ["txt", "mkd"];
 
 /// Appends a reply.
-pub(super) fn put(reply: &Reply<'_>, out: &mut Vec<u8>) {
+pub(crate) fn put(reply: &Reply<'_>, out: &mut Vec<u8>) {
     let mut text = |tag: u8, bytes: &[u8]| {
         out.push(tag);
         put_string(out, bytes);
@@ -84,7 +84,7 @@ fn put_pairs(tag: u8, pairs: &[(Reply<'_>, Reply<'_>)], out: &mut Vec<u8>) {
 }
 
 /// Reads a reply.
-pub(super) fn read(reader: &mut WireReader<'_>) -> Result<Reply<'static>, Fault> {
+pub(crate) fn read(reader: &mut WireReader<'_>) -> Result<Reply<'static>, Fault> {
     Ok(match reader.byte()? {
         STATUS => Reply::Status(text(reader)?.into()),
         ERROR => Reply::Error(text(reader)?.into()),

@@ -57,7 +57,7 @@ pub(super) fn digest(args: &[&[u8]]) -> u64 {
 }
 
 /// The name under which a token's reply is stored, in the slot of `key`.
-pub(super) fn name(key: &[u8], token: &[u8]) -> Vec<u8> {
+pub(crate) fn kept_reply_name(key: &[u8], token: &[u8]) -> Vec<u8> {
     record_name(slot_of(key), token)
 }
 

@@ -15,6 +15,7 @@ use resp::Reply;
 use crate::access::Txn;
 use crate::argument::integer;
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
+use crate::hashing::hash;
 use crate::pages::Sequence;
 use crate::psync::{self, Repeat};
 use crate::script::flags::ScriptFlags;
@@ -139,7 +140,44 @@ impl Catalog {
         found.map(|script| (index, script)).ok_or(index)
     }
 
-    fn add_script(&mut self, body: &[u8], pinned: bool) {
+    /// Whether `ringfort.script` with these arguments would change nothing.
+    pub(crate) fn has_cached(&self, args: Args<'_>) -> bool {
+        self.find(&sha_of(args[1])).is_ok_and(|(_, script)| script.pinned || args.len() == 2)
+    }
+
+    /// Differs for other libraries.
+    pub(crate) fn libraries_digest(&self) -> [u8; 8] {
+        self.libraries.values().fold(0, |digest, library| hash(digest, &library.code)).to_le_bytes()
+    }
+
+    /// Only the libraries, for another node.
+    pub(crate) fn encode_libraries(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        Catalog { libraries: self.libraries.clone(), ..Catalog::default() }.encode(&mut out);
+        out
+    }
+
+    pub(crate) fn decode_libraries(bytes: &[u8]) -> Result<Catalog, Fault> {
+        Catalog::decode(&mut WireReader::new(bytes))
+    }
+
+    /// Replaces the libraries by those of another catalog.
+    pub(crate) fn set_libraries(&mut self, from: &Catalog) {
+        self.libraries = from.libraries.clone();
+    }
+
+    /// Adds the scripts of another catalog as far as there is room, and its libraries if `with_libraries`.
+    pub(crate) fn adopt(&mut self, from: &Catalog, with_libraries: bool) {
+        for script in from.scripts.iter() {
+            let fits = self.pinned_bytes + script.body.len() <= SCRIPTS_BYTES_MAX;
+            self.add_script(&script.body, script.pinned && fits);
+        }
+        if with_libraries {
+            Arc::make_mut(&mut self.libraries).extend(Libraries::clone(&from.libraries));
+        }
+    }
+
+    pub(crate) fn add_script(&mut self, body: &[u8], pinned: bool) {
         let sha = sha_of(body);
         if let Ok((_, script)) = self.find(&sha) {
             if pinned && !script.pinned {

@@ -20,6 +20,16 @@ pub trait ScriptHost: Send + Sync {
     /// MONITOR.
     fn refuses(&self, call: &Call<'_>) -> Option<String>;
 
+    /// Whether the script cannot go on with this command here and now, so that its draft is thrown away.
+    fn interrupts(&self, _call: &Call<'_>) -> bool {
+        false
+    }
+
+    /// The same for a script that this shard lacks, and another one may have.
+    fn interrupts_for_script(&self) -> bool {
+        false
+    }
+
     /// The ACL error if the script's user may not run this command. A trial (`redis.acl_check_cmd`)
     /// is not recorded as a denial.
     fn denies(&self, _args: Args<'_>, _is_trial: bool) -> Option<String> {
@@ -91,6 +101,10 @@ impl KillFlag {
     /// Ends the script.
     pub fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// Whether the script has to end.

@@ -16,6 +16,7 @@ use super::draft::Draft;
 use super::flags::ScriptFlags;
 use super::lua::{FIRST_PROTOCOL, Interpreter};
 use crate::access::KeyRef;
+use crate::across::{Shards, ShardsState};
 use crate::command::{Args, Run};
 use crate::entry::{Effects, EntriesInFlight, EntryWriter};
 use crate::keyspace::{Call, Clock, Keyspace};
@@ -79,6 +80,34 @@ impl Engine {
         }
     }
 
+    /// An engine whose commands run on `shards`. `empty` stays so; its scripts can be killed there.
+    pub fn across(
+        empty: Arc<Keyspace>,
+        host: Arc<dyn ScriptHost>,
+        shards: Box<dyn Shards>,
+    ) -> Engine {
+        let engine = Engine::new(empty, host);
+        engine.context.borrow_mut().draft.run_on(shards);
+        engine
+    }
+
+    /// Starts a batch of such an engine, with the feature level and the limits of `like`.
+    pub fn begin_across(&mut self, clock: Clock, like: &Keyspace) {
+        self.keyspace.set_level(like.level());
+        self.keyspace.set_limits(like.limits());
+        self.begin(clock);
+    }
+
+    /// Lets its next commands send and copy this many bytes together.
+    pub fn limit_bytes(&self, bytes_max: usize) {
+        self.context.borrow_mut().draft.limit_bytes(bytes_max);
+    }
+
+    /// Whether they have tried to exceed that.
+    pub fn is_too_large(&self) -> bool {
+        self.context.borrow().draft.is_too_large()
+    }
+
     /// Starts a draft of the keyspace's current state, with the time and the seed of `clock`.
     pub fn begin(&mut self, clock: Clock) {
         self.begin_after(clock, &EntriesInFlight::default());
@@ -110,8 +139,25 @@ impl Engine {
         self.db = call.db;
         // The kill flag may still be set from an earlier script.
         self.context.borrow_mut().start_script();
+        if !self.has_catalog_for(call) {
+            return false;
+        }
         reply(run(self, call.args));
         !self.context.borrow().is_killed() && !self.must_wait()
+    }
+
+    /// Whether the draft has the script or function of a call, or no shard has.
+    fn has_catalog_for(&self, call: &Call<'_>) -> bool {
+        let EngineContext { draft, host, .. } = &mut *self.context.borrow_mut();
+        draft.fetch_catalog(call);
+        if host.is_cluster() && draft.lacks_script(call) && host.interrupts_for_script() {
+            draft.interrupt();
+        }
+        !draft.must_wait()
+    }
+
+    fn shards_state(&self) -> Option<ShardsState> {
+        self.context.borrow().draft.shards_state()
     }
 
     /// Whether the draft is useless, since a command has to wait until the entries in flight are applied.
@@ -175,7 +221,9 @@ impl Engine {
     /// Whether ONCE may keep another reply.
     pub(crate) fn may_keep_reply(&self) -> bool {
         let context = self.context.borrow();
-        context.draft.kept_replies_bytes() < context.host.kept_replies_bytes_max()
+        let has_room =
+            || context.draft.kept_replies_bytes() < context.host.kept_replies_bytes_max();
+        self.shards_state().map_or_else(has_room, |shards| !shards.keeps_no_replies)
     }
 
     /// Whether commands that take memory are refused.
@@ -185,7 +233,8 @@ impl Engine {
 
     /// See [`Keyspace::tokens_lost_ms`].
     pub(crate) fn tokens_lost_ms(&self) -> u64 {
-        self.keyspace.tokens_lost_ms()
+        self.shards_state()
+            .map_or_else(|| self.keyspace.tokens_lost_ms(), |shards| shards.tokens_lost_ms)
     }
 
     /// Keeps a reply for ONCE, as one of the effects.

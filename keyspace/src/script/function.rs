@@ -292,12 +292,13 @@ pub(crate) fn busy(is_function: bool) -> Reply<'static> {
 /// Kills the running script or function. Redis refuses that once it has written; here its writes
 /// are applied only after it has ended.
 pub(super) fn kill(view: &View<'_>, function: bool) -> Reply<'static> {
-    let running = view.running().lock();
-    match &*running {
+    let running =
+        view.running().lock().as_ref().map(|running| (running.killed.clone(), running.is_function));
+    match running.or_else(|| view.keyspace.announced().first().cloned()) {
         None => Reply::error("NOTBUSY No scripts in execution right now."),
-        Some(running) if running.is_function != function => busy(running.is_function),
-        Some(running) => {
-            running.killed.set();
+        Some((_, is_function)) if is_function != function => busy(is_function),
+        Some((killed, _)) => {
+            killed.set();
             Reply::OK
         }
     }

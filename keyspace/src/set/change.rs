@@ -4,6 +4,7 @@ use resp::Reply;
 
 use super::{Set, cost};
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
@@ -96,6 +97,7 @@ pub(super) const SMOVE: Command = Command {
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move),
         repeat: Repeat::Same,
+        spread: Spread::SetMove,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(smove(txn, args))),

@@ -44,6 +44,7 @@ pub(crate) use self::group::{Delivery, Group, Groups, Progress, Times};
 pub(crate) use self::id::Id;
 pub(crate) use self::idempotency::{Idempotency, Message};
 pub(crate) use self::log::{Counters, Log};
+pub(crate) use self::read_group::is_group_read_id;
 use crate::command::{Args, Command};
 use crate::object::{Data, Object};
 use crate::packed::Value;

@@ -12,6 +12,7 @@ use super::cost::{self, Reading};
 use super::id::{self, Id};
 use super::{Stream, range};
 use crate::access::View;
+use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
     Arg, ArgKind, Args, Block, Command, Flags, Group, Keys, Level, Run, Spec, level,
@@ -40,6 +41,7 @@ pub(super) const XREAD: Command = Command {
         flags: Flags::READONLY.and(Flags::BLOCKING).and(Flags::MOVABLE_KEYS),
         args: &[COUNT, MAXCOUNT, MAXSIZE, BLOCK, STREAMS],
         needs_level: Some(needed_level),
+        spread: Spread::Streams,
         ..Spec::BASE
     },
     run: Run::Block(&Block {

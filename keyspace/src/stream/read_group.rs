@@ -14,6 +14,7 @@ use super::read::{
 };
 use super::{Stream, Unreported, range, read_group_cost, repeat};
 use crate::access::{Txn, View};
+use crate::across::Spread;
 use crate::argument::{Answer, into_reply};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Due, Flags, Group, KeyAccess, Keys, Level,
@@ -62,6 +63,7 @@ pub(super) const XREADGROUP: Command = Command {
         }),
         misses: Misses::All,
         repeat: Repeat::By(repeat::read_group),
+        spread: Spread::Streams,
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -78,7 +80,17 @@ pub(super) const XREADGROUP: Command = Command {
 /// What a pending entry counts as, in the growth of a log entry.
 const PENDING_BYTES: i64 = 64;
 
+/// Whether XREADGROUP accepts an id.
+pub(crate) fn is_group_read_id(id: &[u8]) -> bool {
+    id == b">" || (id != b"+" && id::parse(id).is_ok())
+}
+
 impl<'a> Call<'a> {
+    /// The group of an XREADGROUP whose options are valid.
+    pub(crate) fn reading_group(&self) -> Option<&'a [u8]> {
+        Request::read(self.args, 0).ok()?.reader.map(|[group, _]| group)
+    }
+
     /// The group of an XREADGROUP that waits only for new entries. Each of them goes to one such command of the group.
     pub fn awaited_group(&self) -> Option<&'a [u8]> {
         if self.command.spec.name != XREADGROUP.spec.name {

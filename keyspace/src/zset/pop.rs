@@ -5,6 +5,7 @@ use resp::Reply;
 
 use super::Zset;
 use crate::access::Txn;
+use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
@@ -88,6 +89,7 @@ pub(super) const ZMPOP: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::changed(notify_pop),
         repeat: Repeat::By(psync::remove_popped),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(zmpop(txn, &args[1..]))),
@@ -120,6 +122,7 @@ pub(super) const BZPOPMIN: Command = Command {
             notifier.notify_popped(reply, Class::SortedSet, "zpopmin");
         }),
         repeat: Repeat::By(psync::remove_popped),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -148,6 +151,7 @@ pub(super) const BZPOPMAX: Command = Command {
             notifier.notify_popped(reply, Class::SortedSet, "zpopmax");
         }),
         repeat: Repeat::By(psync::remove_popped),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Block(&Block {
@@ -190,6 +194,7 @@ pub(super) const BZMPOP: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::changed(notify_pop),
         repeat: Repeat::By(psync::remove_popped),
+        spread: Spread::FirstFound,
         ..Spec::BASE
     },
     run: Run::Block(&Block {

@@ -178,7 +178,7 @@ pub struct Span {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 11")]
     pub change: ::core::option::Option<change::Change>,
 }
 /// Nested message and enum types in `Change`.
@@ -204,9 +204,6 @@ pub mod change {
         /// Only from feature level 2 on.
         #[prost(message, tag = "9")]
         SetDatabases(super::SetDatabases),
-        /// A client used several slots in this command. Only from feature level 3 on.
-        #[prost(string, tag = "10")]
-        NoteCrossSlot(::prost::alloc::string::String),
         /// Only from feature level 3 on.
         #[prost(message, tag = "11")]
         SetSettings(super::Settings),

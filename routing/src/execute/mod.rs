@@ -8,6 +8,7 @@ mod forwarding;
 mod in_doubt;
 mod put_back;
 mod split;
+mod spread;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::local_clients::RequestGrouping;
 use crate::router::{LEADER_POLL, Router};
 
 /// Retry interval while a slot's old and new owner do not yet agree on who owns it.
-const MOVED_POLL: Duration = Duration::from_millis(2);
+pub(crate) const MOVED_POLL: Duration = Duration::from_millis(2);
 
 /// The most that one attempt counts against the deadline. An attempt without a working leader takes
 /// at most this long: the link cannot be opened, or the leader has no quorum. A longer one had a
@@ -31,7 +32,7 @@ const LEADER_SEARCH_MAX: Duration = Duration::from_millis(600);
 
 /// A slot takes milliseconds to move, and longer only if one of the two shards has no leader. Up to
 /// this limit, waiting for the move does not count against the deadline.
-const MOVING_MAX: Duration = Duration::from_secs(4);
+pub(crate) const MOVING_MAX: Duration = Duration::from_secs(4);
 
 /// Renewals of one EXEC's watch. Each follows another change of leader or another broken stream.
 const RENEWALS_MAX: usize = 8;
@@ -39,8 +40,12 @@ const RENEWALS_MAX: usize = 8;
 /// Reply when nothing was executed because the shard has no leader.
 pub const NO_LEADER: &str = "CLUSTERDOWN The shard has no leader: the command was not executed";
 
+/// Reply when nothing was executed because a key stays locked.
+pub(crate) const LOCKED: &str = "CLUSTERDOWN A key is locked by a transaction across shards that takes long, or whose \
+    shard has no leader: the command was not executed";
+
 /// Reply to a client that closed only its sending side, and was taken for disconnected.
-const HUNG_UP: &str = "CLUSTERDOWN The client closed its connection while the command waited: the \
+pub(crate) const HUNG_UP: &str = "CLUSTERDOWN The client closed its connection while the command waited: the \
      command was not executed";
 
 impl Router {
@@ -52,25 +57,42 @@ impl Router {
         shard: u32,
         segment: Box<Segment>,
     ) -> Box<Segment> {
+        self.execute_with(sink, shard, segment, &mut []).await
+    }
+
+    async fn execute_with(
+        &self,
+        sink: &impl ReplySink,
+        shard: u32,
+        mut segment: Box<Segment>,
+        watches: &mut [Watch],
+    ) -> Box<Segment> {
         sink.set_in_flight(true);
         let mut deadline = Instant::now() + self.forward_timeout();
-        let mut segment = self.route(sink, shard, segment, &mut deadline).await;
-        if segment.response.outcome == Outcome::Moved {
+        let is_spread = self.is_spread(&segment.request) || watches.len() > 1;
+        if !is_spread {
+            segment = self.route(sink, shard, segment, &mut deadline).await;
+        }
+        if is_spread || self.has_left_shard(&segment) {
+            // Boxed, or every connection's future would have room for it.
+            segment = Box::pin(self.execute_spread(sink, segment, watches)).await;
+        } else if segment.response.outcome == Outcome::Moved {
             segment = self.route_pieces(sink, segment, &mut deadline).await;
         }
         sink.set_in_flight(false);
         segment
     }
 
-    /// The same for an EXEC with a watch, which is renewed if its leader has lost it and that is possible.
+    /// The same for an EXEC with a watch at each of some shards, which is renewed if its leader has lost it and that is possible.
     pub async fn execute_watched(
         &self,
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
-        watch: &mut Watch,
+        watches: &mut [Watch],
     ) -> Box<Segment> {
         for _ in 0..RENEWALS_MAX {
-            segment = self.execute(sink, watch.shard, segment).await;
+            segment = self.execute_with(sink, watches[0].shard, segment, watches).await;
+            let watch = &mut watches[0];
             if segment.response.outcome != Outcome::WatchOutdated {
                 return segment;
             }
@@ -102,6 +124,12 @@ impl Router {
                 Piece::Answered(reply) => whole.response.out.extend_from_slice(&reply),
                 Piece::Execute(shard, piece) => {
                     let piece = self.route(sink, shard, piece, deadline).await;
+                    let piece = match piece.response.outcome {
+                        Outcome::SpansShards => {
+                            Box::pin(self.execute_across(sink, piece, &[])).await
+                        }
+                        _ => piece,
+                    };
                     if piece.response.outcome != Outcome::Moved {
                         append_piece(&mut whole.response, piece.response, shard == self.shard.id());
                         continue;
@@ -141,12 +169,16 @@ impl Router {
                     segment.refuse(outcome, &cause.reply(), &self.metrics.errors);
                     return segment;
                 }
-                Outcome::WatchOutdated => return segment,
+                Outcome::WatchOutdated | Outcome::SpansShards => return segment,
                 Outcome::Moved if !split::belongs_to(self, shard, &segment.request) => {
                     return segment;
                 }
                 // This node does not know the new owner yet.
-                Outcome::Moved | Outcome::NotLeader | Outcome::Pending | Outcome::Unavailable => {}
+                Outcome::Moved
+                | Outcome::NotLeader
+                | Outcome::Pending
+                | Outcome::Unavailable
+                | Outcome::Locked => {}
             }
             if sink.has_hung_up().await {
                 return self.unavailable(segment, HUNG_UP);
@@ -163,7 +195,10 @@ impl Router {
             }
             // Without a quorum, this node does not learn of a new leader either.
             if now >= *deadline || (shard == self.shard.id() && self.shard.has_lost_quorum()) {
-                return self.unavailable(segment, NO_LEADER);
+                return self.unavailable(
+                    segment,
+                    if outcome == Outcome::Locked { LOCKED } else { NO_LEADER },
+                );
             }
             segment.response.clear_replies();
             segment.response.outcome = Outcome::Pending;

@@ -14,8 +14,11 @@ use ::proto::forward::{
     self as proto, ExecuteRequest, ExecuteResponse, FollowLeaderRequest, Leader, PublishRequest,
     PublishResponse,
 };
+use ::proto::transaction::Step;
+use ::proto::transaction::step::Action;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use prost::Message;
 use raft::{NodeId, uptime};
 use shard::{
     BlockedNote, Ending, Hangups, Outcome, Receipt, RequestReplySink, Segment, TaskReplySink,
@@ -150,10 +153,12 @@ async fn serve(
     // Kept apart, since they may block without limit. There is at most one for each of the other
     // node's clients.
     let mut waiting = FuturesUnordered::new();
+    // As those: bounded by the other node's batches, and by the keys of its blocked clients.
+    let mut steps = FuturesUnordered::new();
     let mut notes = FuturesUnordered::new();
     let mut silence = Silence::of(caller);
     loop {
-        let unanswered = in_flight.len() + waiting.len();
+        let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
         tokio::select! {
             biased;
@@ -166,6 +171,11 @@ async fn serve(
             Some(response) = waiting.next() => {
                 let response: ExecuteResponse = response;
                 sessions.tickets.remove(&response.id);
+                if responses.send(Ok(response)).await.is_err() {
+                    return;
+                }
+            }
+            Some(response) = steps.next() => {
                 if responses.send(Ok(response)).await.is_err() {
                     return;
                 }
@@ -193,6 +203,13 @@ async fn serve(
                 }
                 if request.unwatch {
                     sessions.unwatch(request.session);
+                    continue;
+                }
+                if !request.step.is_empty() {
+                    // A step that cannot be decoded has no action, and is refused.
+                    let step = Step::decode(request.step).unwrap_or_default();
+                    let flags = sessions.flags(&step);
+                    steps.push(answer_step(router.clone(), (request.id, request.shard), step, flags));
                     continue;
                 }
                 if request.block_ms.is_some() {
@@ -299,6 +316,15 @@ impl Sessions {
         Watched::Exec(watch.map_or_else(WatchFlag::broken, |watch| watch.flag.clone()))
     }
 
+    /// The flags of the watches that a step names. One that this node does not have has missed changes.
+    fn flags(&self, step: &Step) -> Vec<Arc<WatchFlag>> {
+        let Some(Action::Run(run)) = &step.action else { return Vec::new() };
+        let flag = |client| {
+            self.watches.get(&client).map_or_else(WatchFlag::broken, |watch| watch.flag.clone())
+        };
+        run.watches.iter().map(|watched| flag(watched.client)).collect()
+    }
+
     fn watch(&mut self, request: &ExecuteRequest) -> Watched {
         let term = self.router.shard.group().term();
         // A valid lease also means that all entries of earlier leaders are applied here.
@@ -367,6 +393,22 @@ impl Drop for Sessions {
         for (_, ticket) in self.tickets.drain() {
             self.router.shard.end_wait(&ticket, Ending::Gone);
         }
+    }
+}
+
+async fn answer_step(
+    router: Arc<Router>,
+    (id, shard): (u64, u32),
+    step: Step,
+    flags: Vec<Arc<WatchFlag>>,
+) -> ExecuteResponse {
+    let step = if shard == router.shard.id() { step } else { Step::default() };
+    let answer = router.shard.step(step, flags).await.encode_to_vec().into();
+    ExecuteResponse {
+        id,
+        outcome: proto::Outcome::Done.into(),
+        answer,
+        ..ExecuteResponse::default()
     }
 }
 

@@ -95,7 +95,7 @@ impl MetaHost {
                 "a node does not understand several databases yet".into(),
             );
         }
-        let is_new = matches!(change, Change::NoteCrossSlot(_) | Change::SetSettings(_));
+        let is_new = matches!(change, Change::SetSettings(_));
         if is_new && self.group.level() < levels::ANY_SLOTS {
             return ChangeAnswer::Refused(UPGRADE_UNFINISHED.into());
         }

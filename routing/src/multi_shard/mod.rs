@@ -1,9 +1,10 @@
-//! Commands about several shards, for clients that are served by forwarding (`redirect = forward`).
+//! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect = forward`).
 //!
-//! MGET, MSET, MSETEX, their like for JSON, DEL, UNLINK, EXISTS and TOUCH are split by key (`keys`). DBSIZE, KEYS,
-//! RANDOMKEY, SCAN, FLUSHALL and FLUSHDB are sent to every shard (`fan_out`, `scan`). Scripts and functions
-//! are loaded into every shard (`scripts`). Each shard's part is atomic, but the command as a whole
-//! is not. If only some shards executed their part, the reply says so.
+//! SCAN and RANDOMKEY ask every shard (`scan`, `fan_out`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
+//!
+//! Until an upgrade from 0.2.0 is finished there are no transactions across shards. Then MGET, MSET and their like are
+//! split by key here (`keys`), and DBSIZE, KEYS, FLUSHALL and FUNCTION go to every shard. Each shard's part is atomic, but
+//! the command as a whole is not. If only some shards executed their part, the reply says so.
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
@@ -20,7 +21,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use keyspace::command::{Coverage, DatabaseCommand};
+use keyspace::command::{Coverage, DatabaseCommand, Flags};
 use keyspace::slot::SLOTS;
 use keyspace::{Args, Command, Run, encode_slots};
 use resp::{Protocol, Reply, Value};
@@ -37,6 +38,17 @@ pub fn is_split(command: &Command, args: Args<'_>) -> bool {
         Coverage::Split(_) => true,
         Coverage::SplitIf(is_allowed, _) => is_allowed(args),
         _ => false,
+    }
+}
+
+/// Whether a command runs here even if transactions across shards are available.
+pub fn needs_no_transaction(command: &Command) -> bool {
+    match command.spec.coverage {
+        Coverage::Database(which) => {
+            matches!(which, DatabaseCommand::Scan | DatabaseCommand::RandomKey)
+        }
+        Coverage::Scripts => !command.spec.flags.has(Flags::WRITE) && command.spec.name != "flush",
+        _ => command.spec.name == "kill",
     }
 }
 
@@ -67,6 +79,7 @@ pub fn run(
             Coverage::Database(DatabaseCommand::Scan) => {
                 scan::run(&client, 0..SLOTS, &args[1..]).await
             }
+            _ if command.spec.name == "kill" => scripts::kill(&client, &args).await,
             Coverage::Scripts => scripts::run(&client, &args).await,
             Coverage::Keys | Coverage::Database(DatabaseCommand::Swap) => {
                 unreachable!("{} runs on one shard", command.spec.name)

@@ -2,7 +2,7 @@
 //! RESTORE, SCRIPT LOAD, FLUSH, EXISTS.
 //!
 //! Runs on one shard after the other, so that an error from the first shard stops the command
-//! before the others. A shard that is added later has no scripts or functions.
+//! before the others.
 
 use resp::{Reply, Value};
 
@@ -11,9 +11,12 @@ use super::ShardClient;
 pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static> {
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let mut answers = Vec::new();
-    for shard in client.router.topology().shards() {
+    // A shard asks the others for a script that it lacks, and gets them with its first slots.
+    let are_shared = client.router.any_slots.is_enabled();
+    let all = client.router.topology().shards().iter().map(|shard| shard.id).collect();
+    for shard in if are_shared { client.router.shards_with_slots() } else { all } {
         // The command names no key, so no shard can refuse it as moved.
-        let answer = client.execute_on(shard.id, &args).await.unwrap_or(Value::Null);
+        let answer = client.execute_on(shard, &args).await.unwrap_or(Value::Null);
         let failed = matches!(answer, Value::Error(_));
         answers.push(answer);
         if failed {
@@ -21,14 +24,30 @@ pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static
         }
     }
     let writes = !args[1].eq_ignore_ascii_case(b"exists");
-    client.failure(&answers, writes).unwrap_or_else(|| merged(answers))
+    client.failure(&answers, writes).unwrap_or_else(|| merged(answers, are_shared))
 }
 
-/// All shards reply alike, except to SCRIPT EXISTS: a script exists if all shards have it.
-fn merged(answers: Vec<Value>) -> Reply<'static> {
+/// SCRIPT KILL and FUNCTION KILL: the script may run at any shard.
+pub(super) async fn kill(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static> {
+    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    let asked =
+        client.router.shards_with_slots().into_iter().map(|shard| client.execute_on(shard, &args));
+    let rank = |answer: &Value| match answer {
+        Value::Error(text) => u8::from(!text.starts_with("NOTBUSY")),
+        _ => 2,
+    };
+    match futures::future::join_all(asked).await.into_iter().flatten().max_by_key(rank) {
+        Some(Value::Error(text)) => Reply::Error(text.into()),
+        _ => Reply::OK,
+    }
+}
+
+/// All shards reply alike, except to SCRIPT EXISTS: a script exists if all shards have it or, if they `are_shared`, any.
+fn merged(answers: Vec<Value>, are_shared: bool) -> Reply<'static> {
     let merged = answers.into_iter().reduce(|all, one| match (all, one) {
         (Value::Array(all), Value::Array(one)) => {
-            let both = |(all, one)| if all == Value::Integer(1) { one } else { all };
+            let both =
+                |(all, one)| if all == Value::Integer((!are_shared).into()) { one } else { all };
             Value::Array(all.into_iter().zip(one).map(both).collect())
         }
         (all, _) => all,

@@ -4,6 +4,7 @@ mod archive;
 mod configuration;
 mod copies;
 mod import;
+mod in_doubt;
 mod measurements;
 
 use std::collections::BTreeSet;
@@ -122,7 +123,7 @@ impl Admin for AdminService {
             }
             tokio::time::sleep(ELECTION_POLL).await;
         }
-        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms(), force: false };
+        let change = Change::Scale { epoch, shards, weights, now_ms: unix_ms() };
         let epoch = change_topology(node, &change).await?;
         Ok(Response::new(proto::ScaleResponse { epoch }))
     }
@@ -361,7 +362,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         problem: node.problem().unwrap_or_default(),
         settings: settings(node),
         needs_login: !node.acl.users().default.is_open(),
-        in_doubt: Vec::new(),
+        in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
 }
 

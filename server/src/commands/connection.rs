@@ -183,7 +183,7 @@ fn quit(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 }
 
 fn reset(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    if let Some(watch) = scope.session.watch.take() {
+    for watch in std::mem::take(&mut scope.session.watches) {
         scope.node.router.forget_watch(&watch);
     }
     client_tracking::stop(scope);

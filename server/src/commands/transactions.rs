@@ -95,7 +95,7 @@ const FLAGS: Flags = ANYTIME.and(Flags::FAST);
 
 /// May be queued by MULTI. Then EXEC has removed the watch before this runs.
 fn unwatch(scope: &mut Scope<'_>, _args: Args<'_>) -> Reply<'static> {
-    if let Some(watch) = scope.session.watch.take() {
+    for watch in std::mem::take(&mut scope.session.watches) {
         scope.node.router.forget_watch(&watch);
         scope.session.client.note_watched(0);
     }

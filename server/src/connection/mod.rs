@@ -351,9 +351,9 @@ impl Connection {
                 }
                 Action::Reply(answer) => self.answer(answer).await,
                 Action::ReplyLater(answer) => self.answer_later(answer).await?,
-                Action::Watch(shard, keys) => {
+                Action::Watch(keys) => {
                     self.dispatch.pause_meter();
-                    let reply = self.watch(shard, keys).await?;
+                    let reply = self.watch(keys).await?;
                     self.dispatch.reply(&reply);
                 }
                 Action::Exec(exec) => self.exec(exec).await?,
@@ -447,9 +447,11 @@ impl Connection {
         }
         let segment = std::mem::take(&mut dispatch.segment);
         let router = &dispatch.node.router;
-        let segment = match exec.as_mut().and_then(|exec| exec.watch.as_mut()) {
+        let segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
             // Boxed, or every connection's future would have room for a renewal.
-            Some(watch) => Box::pin(router.execute_watched(&self.sink, segment, watch)).await,
+            Some(exec) => {
+                Box::pin(router.execute_watched(&self.sink, segment, &mut exec.watches)).await
+            }
             None => router.execute(&self.sink, dispatch.shard, segment).await,
         };
         if segment.response.outcome != Outcome::Done {

@@ -1,7 +1,9 @@
 //! The parts of WATCH and EXEC that wait for the leader.
 
+use std::collections::BTreeMap;
+
 use resp::Reply;
-use shard::{Response, Watch};
+use shard::{Response, Watch, WatchedKey};
 
 use super::Connection;
 use super::stream::End;
@@ -13,7 +15,7 @@ impl Connection {
     /// Finishes a transaction. If it is watched or has to be merged, it is the whole segment.
     pub(super) async fn exec(&mut self, mut exec: Exec) -> Result<(), End> {
         let (before, mut flushed) = (self.dispatch.out.len(), Ok(()));
-        if exec.watch.is_some() || !exec.merge.is_empty() {
+        if !exec.watches.is_empty() || !exec.merge.is_empty() {
             if self.dispatch.segment.request.is_empty() {
                 self.merge(&exec, None);
             }
@@ -22,7 +24,7 @@ impl Connection {
         if exec.silent {
             self.dispatch.out.truncate(before);
         }
-        if let Some(watch) = &exec.watch {
+        for watch in &exec.watches {
             self.dispatch.node.router.forget_watch(watch);
             self.dispatch.session.client.note_watched(0);
         }
@@ -62,30 +64,29 @@ impl Connection {
         }
     }
 
-    /// Starts watching keys, here or at the leader.
+    /// Starts watching keys, here or at their shards' leaders.
     pub(super) async fn watch(
         &mut self,
-        shard: u32,
-        keys: Vec<(u8, Vec<u8>)>,
+        by_shard: BTreeMap<u32, Vec<WatchedKey>>,
     ) -> Result<Reply<'static>, End> {
         let Dispatch { node, session, .. } = &mut self.dispatch;
-        let client = session.client.clone();
-        let watch = session.watch.take().unwrap_or_else(|| Watch::new(client.id, shard));
-        let watched_shard = (!watch.keys.is_empty()).then_some(watch.shard);
-        match node.router.watch(watch, keys).await {
-            Some(watch) => {
-                client.note_watched(watch.keys.len());
-                session.watch = Some(watch);
-                self.dispatch.check_lease();
-                Ok(Reply::OK)
+        let (client, had_watch) = (session.client.clone(), !session.watches.is_empty());
+        for (shard, keys) in by_shard {
+            let earlier = session.watches.extract_if(.., |watch| watch.shard == shard).next();
+            let watch = earlier.unwrap_or_else(|| Watch::new(client.id, shard));
+            if let Some(watch) = node.router.watch(watch, keys).await {
+                session.watches.push(watch);
+                continue;
             }
-            None => {
-                // The earlier watch is lost too, so EXEC has to abort.
-                session.watch = watched_shard.map(|shard| Watch::new(client.id, shard));
-                session.watch.iter().for_each(|lost| lost.flag.set());
-                self.close_if_single_redis().await?;
-                Ok(Reply::error(routing::NO_LEADER))
-            }
+            session.watches.drain(..).for_each(|watch| node.router.forget_watch(&watch));
+            // An earlier watch is lost too, so EXEC has to abort.
+            session.watches.extend(had_watch.then(|| Watch::new(client.id, shard)));
+            session.watches.iter().for_each(|lost| lost.flag.set());
+            self.close_if_single_redis().await?;
+            return Ok(Reply::error(routing::NO_LEADER));
         }
+        client.note_watched(session.watches.iter().map(|watch| watch.keys.len()).sum());
+        self.dispatch.check_lease();
+        Ok(Reply::OK)
     }
 }

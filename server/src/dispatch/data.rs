@@ -14,7 +14,7 @@ impl Dispatch {
         args: Args<'_>,
     ) -> Action {
         let is_first = self.segment.request.is_empty();
-        if !is_first && self.shard != shard {
+        if self.needs_other_segment(shard) {
             return Action::Flush;
         }
         let (db, silent) = (self.session.db, self.silent());
@@ -108,7 +108,7 @@ impl Dispatch {
     pub(super) fn may_read_here(&self, shard: u32) -> bool {
         let may_lag = || {
             self.session.readonly
-                && self.session.watch.is_none()
+                && self.session.watches.is_empty()
                 && self.node.shard.allows_replica_reads()
         };
         shard == self.node.shard.id() && self.owned && (self.reads == Reads::Here || may_lag())

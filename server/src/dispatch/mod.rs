@@ -19,6 +19,7 @@ mod server_command;
 mod target;
 mod transaction;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -28,7 +29,7 @@ use keyspace::{Args, Spec, script};
 use metrics::Meter;
 use metrics::command_log::Logged;
 use resp::Reply;
-use shard::{Admission, Segment, Watch};
+use shard::{Admission, Segment, Watch, WatchedKey};
 
 use self::target::Target;
 use crate::commands::{self, Row, ServerRun};
@@ -59,8 +60,8 @@ pub enum Action {
     Reply(BoxFuture<'static, Reply<'static>>),
     /// The same, but it may take as long as the client asked for.
     ReplyLater(BoxFuture<'static, Reply<'static>>),
-    /// Watch these keys of this shard, then reply.
-    Watch(u32, Vec<(u8, Vec<u8>)>),
+    /// Watch these keys, by their shards, then reply.
+    Watch(BTreeMap<u32, Vec<WatchedKey>>),
     /// Finish the pending segment, which is this transaction.
     Exec(Exec),
     /// Finish the pending segment, which may block.
@@ -80,8 +81,8 @@ impl Action {
 
 /// A transaction to execute.
 pub struct Exec {
-    /// Its watch, to be removed afterwards.
-    pub watch: Option<Watch>,
+    /// Its watch at each shard, to be removed afterwards.
+    pub watches: Vec<Watch>,
     /// The transaction's commands, if the connection itself answers some of them: the replies have
     /// to be merged. Empty: nothing to merge.
     pub merge: Vec<Queued>,
@@ -237,10 +238,11 @@ impl Dispatch {
     }
 
     /// Runs a request. If it names a script by its hash and is for another shard, it is sent with the script's
-    /// text: only the shard that loaded a script knows its hash.
+    /// text: without transactions across shards, only the shard that loaded a script knows its hash.
     fn run_with_text(&mut self, row: Row, target: Target, args: Args<'_>) -> Action {
         if let Target::Shard(shard) = target
             && shard != self.node.shard.id()
+            && !self.node.router.any_slots().is_enabled()
             && let Some((name, text)) = script::evalsha_to_eval(self.node.shard.keyspace(), args)
         {
             let mut args = args.to_vec();

@@ -1,8 +1,8 @@
 //! The gate about slots: which shard a request is for, and whether its client has to ask another node.
 
-use keyspace::command::Flags;
+use keyspace::command::{Flags, Group};
 use keyspace::slot::slot_of;
-use keyspace::{Args, Command, Run, Spec, inner_command};
+use keyspace::{Args, Command, Spec, inner_command};
 use resp::Reply;
 use routing::RequestGrouping;
 use routing::SLOTS_SPREAD;
@@ -59,9 +59,9 @@ impl Dispatch {
         let is_well_formed = slots.add(spec, args);
         let has_rules = spec.refused_in_cluster.is_some() || spec.reaches_any_slot.is_some();
         if (has_rules || spec.flags.has(Flags::RUNS_COMMAND))
-            && let Some(shard) = self.check_rules(spec, args, &mut slots)?
+            && self.check_rules(spec, args, &mut slots)?
         {
-            return Ok(self.all_slots_of(shard));
+            return Ok(Target::Shard(self.any_slots()));
         }
         // The handler reports malformed key arguments, since it knows the text.
         let Some(slot) = slots.first.filter(|_| is_well_formed) else {
@@ -87,18 +87,15 @@ impl Dispatch {
     pub(super) fn transaction_target(&mut self) -> Result<u32, Reply<'static>> {
         let multi = self.session.multi.as_ref().expect("the caller checked");
         let Node { shard: local, router, .. } = &*self.node;
-        if multi.needs_all_slots {
-            let shard = router.any_slots().shard().ok_or(SLOTS_SPREAD)?;
-            self.all_slots_of(shard);
-            return Ok(shard);
-        }
-        if let Some(watch) = self.session.watch.as_ref().filter(|_| router.is_clustered()) {
-            let mut slots = watch.keys.iter().map(|(_, key)| slot_of(key)).chain(multi.slot);
+        if router.is_clustered() && router.any_slots().is_enabled() {
+            let watched = self.session.watches.iter().flat_map(|watch| &watch.keys);
+            let mut slots = watched.map(|(_, key)| slot_of(key)).chain(multi.slot);
             let first = slots.next();
-            if slots.any(|slot| Some(slot) != first) {
-                // It runs on any shard that has these slots, but a second one may get some of them.
-                router.any_slots().admit("watch");
+            if multi.needs_all_slots || slots.any(|slot| Some(slot) != first) {
+                return Ok(self.any_slots());
             }
+        } else if multi.needs_all_slots {
+            return Err(SLOTS_SPREAD);
         }
         let Some(slot) = multi.slot else {
             self.owned = !local.is_moving();
@@ -111,14 +108,14 @@ impl Dispatch {
     }
 
     /// Applies a cluster's rules to a command's arguments, and to those of the command that it runs (ONCE), whose
-    /// keys it adds to `slots`. Returns the shard for a command that reaches keys which it does not name.
+    /// keys it adds to `slots`. Returns whether the command reaches keys which it does not name.
     #[cold]
     fn check_rules(
         &self,
         spec: &'static Spec,
         args: Args<'_>,
         slots: &mut Slots,
-    ) -> Result<Option<u32>, Reply<'static>> {
+    ) -> Result<bool, Reply<'static>> {
         let inner =
             inner_command(spec, args).and_then(|args| Some((commands::lookup(args)?.spec(), args)));
         if let Some((spec, args)) = inner {
@@ -133,28 +130,25 @@ impl Dispatch {
         let Node { shard: local, router, .. } = &*self.node;
         // FLUSHALL covers every slot, including those that are moving.
         self.owned = !(row.spec().flags.has(Flags::WRITE) && local.is_moving());
-        let command = match row {
-            Row::Data(command) if self.forwards() && multi_shard::covers_all_shards(command) => {
-                command
-            }
-            // A script may access any key, also at the node of a shard that has no slots yet.
-            Row::Data(Command { run: Run::Draft(_), .. }) => {
-                let owner = router.any_slots().shard().filter(|owner| *owner != local.id());
-                let own = Target::Shard(local.id());
-                return Ok(owner.map_or(own, |owner| self.all_slots_of(owner)));
-            }
-            _ => return Ok(Target::Shard(local.id())),
-        };
-        if self.session.multi.is_some() {
-            let shard =
-                router.any_slots().admit("multi").ok_or_else(|| self.refusal(ACROSS_IN_MULTI))?;
-            return Ok(self.all_slots_of(shard));
+        let Row::Data(command) = row else { return Ok(Target::Shard(local.id())) };
+        let (is_queued, covers_all) =
+            (self.session.multi.is_some(), multi_shard::covers_all_shards(command));
+        if !router.any_slots().is_enabled() {
+            return match (self.forwards() && covers_all, is_queued) {
+                (false, _) => Ok(Target::Shard(local.id())),
+                (true, false) => Ok(Target::Several(command)),
+                (true, true) => Err(self.refusal(ACROSS_IN_MULTI)),
+            };
         }
-        // A single Redis runs the command itself, so that MONITOR and the statistics show it.
-        match router.any_slots().shard().filter(|_| self.node.config.settings.is_single_redis()) {
-            Some(shard) => Ok(self.all_slots_of(shard)),
-            None => Ok(Target::Several(command)),
+        // A single Redis of one shard runs the command itself, so that MONITOR and the statistics show it.
+        let runs_itself = router.any_slots().shard().is_some()
+            && (self.node.config.settings.is_single_redis() || !covers_all);
+        if multi_shard::needs_no_transaction(command) && !is_queued && !runs_itself {
+            return Ok(Target::Several(command));
         }
+        // A shard without slots may lack the scripts and functions.
+        let needs_other = command.spec.group == Group::Scripting && !local.gate().serves_any();
+        Ok(Target::Shard(if covers_all || needs_other { self.any_slots() } else { local.id() }))
     }
 
     fn target_of_several_slots(
@@ -162,14 +156,14 @@ impl Dispatch {
         row: Row,
         args: Args<'_>,
     ) -> Result<Target, Reply<'static>> {
-        let is_queued = self.session.multi.is_some();
-        let name = if is_queued { "multi" } else { row.spec().name };
-        if let Some(shard) = self.node.router.any_slots().admit(name) {
-            return Ok(self.all_slots_of(shard));
+        if self.node.router.any_slots().is_enabled() {
+            return Ok(Target::Shard(self.any_slots()));
         }
         match row {
             Row::Data(command)
-                if self.forwards() && !is_queued && multi_shard::is_split(command, args) =>
+                if self.forwards()
+                    && self.session.multi.is_none()
+                    && multi_shard::is_split(command, args) =>
             {
                 Ok(Target::Several(command))
             }
@@ -177,14 +171,27 @@ impl Dispatch {
         }
     }
 
-    /// Notes that the request, and the transaction that it is queued for, need all slots, which `shard` owns.
-    fn all_slots_of(&mut self, shard: u32) -> Target {
+    /// Notes that the request, and the transaction that it is queued for, may reach any slots. Returns the shard that owns
+    /// all. If there is none, the router finds the shards, and the result is this node's.
+    fn any_slots(&mut self) -> u32 {
         self.needs_all_slots = true;
         self.owned = self.node.shard.gate().state_of_all(None) == SlotState::Served;
         if let Some(multi) = &mut self.session.multi {
             multi.needs_all_slots = true;
         }
-        Target::Shard(shard)
+        self.node.router.any_slots().shard().unwrap_or(self.node.shard.id())
+    }
+
+    /// Whether the request has to follow the pending segment in another one.
+    #[inline]
+    pub(super) fn needs_other_segment(&self, shard: u32) -> bool {
+        let pending = &self.segment.request;
+        // Commands within one shard would become a part of a transaction across shards.
+        let differs = || {
+            pending.needs_all_slots != self.needs_all_slots
+                && self.node.router.any_slots().shard().is_none()
+        };
+        !pending.is_empty() && (self.shard != shard || differs())
     }
 
     /// The reply for one of a cluster's rules. A single Redis names the true cause while it is being upgraded.

@@ -1,9 +1,12 @@
 //! MULTI, DISCARD, WATCH and EXEC.
 
+use std::collections::BTreeMap;
+
 use keyspace::Args;
 use keyspace::command::Flags;
+use keyspace::slot::slot_of;
 use resp::Reply;
-use shard::{RunAs, Watch};
+use shard::{RunAs, Watch, WatchedKey};
 
 use super::target::CROSSSLOT;
 use super::{Action, Dispatch, Exec};
@@ -64,20 +67,30 @@ impl Dispatch {
             }
             // The client's own earlier writes must be applied first, or they would break the watch.
             Transaction::Watch if !self.segment.request.is_empty() => Action::Flush,
-            Transaction::Watch => {
-                if let Some(watch) = self.session.watch.as_ref().filter(|w| w.shard != shard) {
-                    if !self.node.router.has_watch_moved(watch, shard) {
-                        return self.reply(&Reply::error(CROSSSLOT));
-                    }
-                    // EXEC will abort, so these keys need no watch.
-                    watch.flag.set();
-                    return self.reply(&Reply::OK);
-                }
-                let db = self.session.db;
-                Action::Watch(shard, args[1..].iter().map(|key| (db, key.to_vec())).collect())
-            }
+            Transaction::Watch => self.watch(shard, args),
             Transaction::Exec => self.exec(),
         }
+    }
+
+    fn watch(&mut self, shard: u32, args: Args<'_>) -> Action {
+        let router = &self.node.router;
+        let has_any_slots = router.is_clustered() && router.any_slots().is_enabled();
+        if let Some(watch) =
+            self.session.watches.iter().find(|watch| watch.shard != shard && !has_any_slots)
+        {
+            if !router.has_watch_moved(watch, shard) {
+                return self.reply(&Reply::error(CROSSSLOT));
+            }
+            // EXEC will abort, so these keys need no watch.
+            watch.flag.set();
+            return self.reply(&Reply::OK);
+        }
+        let mut by_shard: BTreeMap<u32, Vec<WatchedKey>> = BTreeMap::new();
+        for key in &args[1..] {
+            let shard = if has_any_slots { router.owner(slot_of(key)) } else { shard };
+            by_shard.entry(shard).or_default().push((self.session.db, key.to_vec()));
+        }
+        Action::Watch(by_shard)
     }
 
     fn exec(&mut self) -> Action {
@@ -87,7 +100,7 @@ impl Dispatch {
         };
         let data = multi.queued.iter().filter(|queued| queued.is_data()).count();
         let merged = data < multi.queued.len();
-        if !self.segment.request.is_empty() && (merged || self.session.watch.is_some()) {
+        if !self.segment.request.is_empty() && (merged || !self.session.watches.is_empty()) {
             return Action::Flush;
         }
         let shard = match self.transaction_target() {
@@ -99,7 +112,7 @@ impl Dispatch {
                 return self.reply(&moved);
             }
         };
-        if !self.segment.request.is_empty() && self.shard != shard {
+        if self.needs_other_segment(shard) {
             return Action::Flush;
         }
         let multi = self.leave_multi().expect("checked above");
@@ -109,13 +122,14 @@ impl Dispatch {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        let watch = self.session.watch.take();
+        let watches = std::mem::take(&mut self.session.watches);
+        let watch = watches.first();
         // Without data commands, only the watch determines the shard.
-        let shard = watch.as_ref().filter(|_| data == 0).map_or(shard, |watch| watch.shard);
-        if let Some(watch) = watch.as_ref().filter(|watch| watch.shard != shard) {
+        let shard = watch.filter(|_| data == 0).map_or(shard, |watch| watch.shard);
+        if let Some(watch) = watch.filter(|watch| watch.shard != shard && !self.needs_all_slots) {
             if !self.node.router.has_watch_moved(watch, shard) {
                 self.session.client.note_watched(0);
-                self.node.router.forget_watch(watch);
+                watches.iter().for_each(|watch| self.node.router.forget_watch(watch));
                 return self.reply(&Reply::error(CROSSSLOT));
             }
             watch.flag.set();
@@ -123,9 +137,9 @@ impl Dispatch {
         self.open_segment(shard);
         // Merging needs the replies even if the client does not.
         let silent = self.silent();
-        self.add_transaction(&multi.queued, watch.as_ref(), data > 0, silent && !merged);
+        self.add_transaction(&multi.queued, watch, data > 0, silent && !merged);
         let merge = if merged { multi.queued } else { Vec::new() };
-        Action::Exec(Exec { watch, merge, silent })
+        Action::Exec(Exec { watches, merge, silent })
     }
 
     /// Adds a transaction to the segment.
@@ -156,7 +170,7 @@ impl Dispatch {
 
     /// Removes the watch.
     pub fn unwatch(&mut self) {
-        if let Some(watch) = self.session.watch.take() {
+        for watch in std::mem::take(&mut self.session.watches) {
             self.node.router.forget_watch(&watch);
             self.session.client.note_watched(0);
         }

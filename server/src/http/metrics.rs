@@ -414,6 +414,12 @@ fn transactions(node: &Node) -> Vec<Metric> {
             "Prepared batches that this node finished after asking the shard that decides them.",
             &stats.resolved,
         ),
+        Metric {
+            name: "ringfort_cross_shard_batches_in_doubt",
+            kind: Kind::Gauge,
+            help: "Prepared batches that have kept their keys locked for more than half a second.",
+            value: node.shard.batches_in_doubt().len() as f64,
+        },
     ]
 }
 

@@ -67,7 +67,7 @@ pub struct Session {
     /// The queue between MULTI and EXEC.
     pub multi: Option<Multi>,
     /// The keys under WATCH.
-    pub watch: Option<Watch>,
+    pub watches: Vec<Watch>,
     /// Subscribed channels.
     pub subscriptions: Option<Box<Subscriptions>>,
     /// CLIENT TRACKING: which reads are recorded.
@@ -97,7 +97,7 @@ impl Session {
             asking: false,
             reply_mode: ReplyMode::On,
             multi: None,
-            watch: None,
+            watches: Vec::new(),
             subscriptions: None,
             tracks: None,
             replica: FollowerInfo::default(),

@@ -65,7 +65,7 @@ pub struct Multi {
     pub refused: bool,
     /// The slot of the first key, in a cluster.
     pub slot: Option<u16>,
-    /// It reaches other slots too, so it runs only on a shard that owns all.
+    /// It reaches other slots too, so it needs a shard that owns all, or runs across shards.
     pub needs_all_slots: bool,
 }
 

@@ -457,7 +457,7 @@ fn request_scale(world: &mut World, host: Host, shards: u32, weights: Vec<u32>) 
     let Some(server) = world.nodes[host].server() else { return };
     let router = server.router.clone();
     world.nodes[host].machine.spawn(world.now_ns, async move {
-        let change = Change::Scale { epoch: 0, shards, weights, now_ms: unix_ms(), force: true };
+        let change = Change::Scale { epoch: 0, shards, weights, now_ms: unix_ms() };
         // Refused while other slots move, which the meta group logs.
         let _ = router.meta().change(&change).await;
     });

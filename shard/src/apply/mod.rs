@@ -22,6 +22,7 @@ use self::applying::{Applying, Disposition};
 use self::changes::Changes;
 use self::pacing::Pacing;
 pub(crate) use self::skipping::SkippingMachine;
+use crate::across::{Across, LEDGER_UNIT, Ledger, Stored};
 use crate::blocked::{Blocked, Listed};
 use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
@@ -32,6 +33,7 @@ use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
 use crate::watch::Watches;
 
+mod across;
 mod applying;
 mod blocking;
 mod changes;
@@ -47,6 +49,8 @@ pub(crate) struct ShardMachine {
     pub keyspace: Arc<Keyspace>,
     /// The batches in flight, whose clients wait for replies.
     pub batcher: Arc<Batcher>,
+    /// Transactions across shards.
+    pub across: Arc<Across>,
     /// The watched keys.
     pub watches: Arc<Watches>,
     /// The blocked clients.
@@ -84,7 +88,14 @@ impl Machine for ShardMachine {
     fn pin(&self, since: Option<u64>) -> Box<dyn Pinned> {
         let changes = self.metrics.stats.changes.load(Ordering::Relaxed);
         self.metrics.stats.changes_pinned.store(changes, Ordering::Relaxed);
-        Box::new(PinnedShard { keyspace: self.keyspace.pin(since), slots: self.slots.pin() })
+        let has_ledger =
+            !self.slots.is_standalone() && self.keyspace.level() >= crate::receipts::LEVEL;
+        let ledger = has_ledger.then(|| self.across.ledger.lock().encode());
+        Box::new(PinnedShard {
+            keyspace: self.keyspace.pin(since),
+            slots: self.slots.pin(),
+            ledger,
+        })
     }
 
     fn restore(&self, units: &mut raft::Units<'_>) -> Result<(), Unreadable> {
@@ -94,12 +105,18 @@ impl Machine for ShardMachine {
         self.batcher.begin_restoring();
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
+        self.across.sessions.clear();
+        *self.across.ledger.lock() = Ledger::default();
         self.metrics.stats.units_loaded.store(0, Ordering::Relaxed);
         self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);
         let mut restoring = Restoring::default();
         for unit in units {
             let (unit, mut bytes) = unit?;
             count(&self.metrics.stats.units_loaded, 1);
+            if unit == LEDGER_UNIT {
+                self.across.ledger.lock().restore(bytes.join()?, &self.across.locks)?;
+                continue;
+            }
             if unit >= SLOTS_UNIT {
                 let databases = self.keyspace.databases();
                 self.slots.restore_unit(&mut restoring, unit, bytes.join()?, databases)?;
@@ -137,9 +154,11 @@ impl ShardMachine {
         let (keyspace, slots) = (Arc::new(Keyspace::new(databases)), Arc::new(slots));
         let blocked = Arc::new(Blocked::new(metrics.clone()));
         let shared = (keyspace.clone(), slots.clone(), blocked.clone());
+        let batcher = Arc::new(Batcher::new(boot, shared, settings.clone(), metrics.clone()));
         ShardMachine {
-            pacing: Pacing::new(settings.clone()),
-            batcher: Arc::new(Batcher::new(boot, shared, settings, metrics.clone())),
+            pacing: Pacing::new(settings),
+            across: batcher.across.clone(),
+            batcher,
             consistency: Arc::new(Consistency::new(keyspace.clone(), slots.clone())),
             keyspace,
             blocked,
@@ -161,10 +180,16 @@ impl ShardMachine {
             self.batcher.skipped(origin);
             return Ok(());
         }
-        let flight = self.batcher.take(origin);
+        let mut flight = self.batcher.take(origin);
+        let records =
+            flight.as_mut().map(|flight| std::mem::take(&mut flight.records)).unwrap_or_default();
         let is_ours = flight.is_some();
         let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
         applying.begin(reader.growth_max());
+        let ending_locks = match reader.across() {
+            [] => Vec::new(),
+            encoded => applying.apply_across(entry.payload.slice_ref(encoded))?,
+        };
         let mut meter = Meter::new(self.metrics.clone());
         let mut published = Vec::new();
         let listed = match flight {
@@ -216,6 +241,8 @@ impl ShardMachine {
             self.notifier.notify(&applied.client_events, is_ours);
         }
         self.batcher.publish(&published);
+        drop(ending_locks);
+        records.into_iter().for_each(|queued| queued.answer(Stored::Applied));
         deliveries.flush();
         Ok(())
     }
@@ -228,11 +255,27 @@ impl ShardMachine {
             false => format!("a step {bad}").into(),
         })?;
         count(&self.metrics.stats.entries, 1);
+        if let Step::Freeze { id } = &step
+            && let Some(slots) =
+                self.slots.look(|group| group.outgoing().get(id).map(|given| given.slots.clone()))
+            && self.across.ledger.lock().changes_any(&slots)
+        {
+            // Its proposer waited for the locks in an earlier term. The attempt fails, and is repeated.
+            return Ok(());
+        }
         let _replacing = self.psync.begin_replacing();
         let effect = long_work::run(|| self.slots.apply(&step, entry.term, &self.keyspace));
         // The held segments check again who owns their slots.
         self.batcher.wake();
         match effect {
+            Effect::Exporting(..) => {
+                let mut deliveries = Deliveries::default();
+                self.blocked.reroute_segments(
+                    |segment| self.slots.is_spanned_by(&segment.request),
+                    &mut deliveries,
+                );
+                deliveries.flush();
+            }
             Effect::Frozen(_, slots) => self.notifier.slots_frozen(&slots),
             Effect::Released(_, slots) => {
                 let is_gone = |key: &[u8]| slots.contains(slot_of(key));
@@ -298,6 +341,7 @@ impl ShardMachine {
 struct PinnedShard {
     keyspace: keyspace::Pin,
     slots: PinnedSlots,
+    ledger: Option<Vec<u8>>,
 }
 
 impl Pinned for PinnedShard {
@@ -306,7 +350,10 @@ impl Pinned for PinnedShard {
     }
 
     fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
-        self.keyspace.write_unit(write).or_else(|| self.slots.write_unit(write))
+        self.keyspace.write_unit(write).or_else(|| self.slots.write_unit(write)).or_else(|| {
+            write(LEDGER_UNIT, &self.ledger.take()?);
+            Some(LEDGER_UNIT)
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use keyspace::command::{Flags, Group};
 use keyspace::entry::{EntryWriter, Record};
 use keyspace::{Args, Command, Run};
 
-use super::{Keys, Registry, Wanted};
+use super::{KeyFilter, Keys, Registry, Wanted};
 use crate::request::Receipt;
 
 /// Waiters that one entry lists. Each costs a command on every replica, a microsecond or two.
@@ -49,10 +49,10 @@ impl Registry {
         &mut self,
         batch: u64,
         writes: &[&EntryWriter],
-        is_closed: &dyn Fn(&[u8]) -> bool,
+        (is_closed, is_locked): (KeyFilter<'_>, KeyFilter<'_>),
         writer: &mut EntryWriter,
     ) -> Listed {
-        let mut plan = Plan::of(self);
+        let mut plan = Plan::of(self, is_locked);
         let ready_keys = plan.list_ready_keys(is_closed);
         for records in writes {
             plan.note_records(records);
@@ -105,6 +105,7 @@ struct Additions {
 
 struct Plan<'a> {
     registry: &'a Registry,
+    is_locked: KeyFilter<'a>,
     additions: HashMap<(u8, &'a [u8]), Additions>,
     /// Keys whose waiters are still to be chosen.
     queue: VecDeque<(u8, &'a [u8])>,
@@ -113,9 +114,10 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    fn of(registry: &'a Registry) -> Plan<'a> {
+    fn of(registry: &'a Registry, is_locked: KeyFilter<'a>) -> Plan<'a> {
         Plan {
             registry,
+            is_locked,
             additions: HashMap::new(),
             queue: VecDeque::new(),
             chosen: BTreeSet::new(),
@@ -243,11 +245,12 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Lists a waiter; `false`: another entry in flight lists it.
+    /// Lists a waiter; `false`: another entry in flight lists it, or one of its keys is locked.
     fn list(&mut self, waiter: u64) -> bool {
         let registry = self.registry;
         let blocked = &registry.blocked[&waiter];
-        if blocked.listed_in.is_some() {
+        let mut keys = blocked.awaited.iter().chain(&blocked.destination);
+        if blocked.listed_in.is_some() || keys.any(|key| (self.is_locked)(key)) {
             return false;
         }
         if self.chosen.insert(waiter) {

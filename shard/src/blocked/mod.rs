@@ -115,6 +115,9 @@ struct BlockedCommand {
     must_reroute: bool,
 }
 
+/// Holds for some keys.
+type KeyFilter<'f> = &'f dyn Fn(&[u8]) -> bool;
+
 /// What is known of a batch that was not applied here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
@@ -236,6 +239,18 @@ impl Blocked {
         self.note_counts(&registry);
     }
 
+    /// Lets the next entry list the waiters of a key that it changes before its commands.
+    pub(crate) fn make_ready(&self, db: u8, key: &[u8]) {
+        let mut registry = self.registry.lock();
+        if registry.queues.get(db, key).is_some() {
+            let groups = registry.queues.get(db, key).into_iter().flat_map(|queue| queue.groups());
+            let groups: Vec<Bytes> = groups.map(|(name, _)| name.clone()).collect();
+            registry.queues.set_groups_with_data(db, key, &groups);
+            registry.ready_keys.insert((db, key.to_vec()), 0);
+            self.note_counts(&registry);
+        }
+    }
+
     /// The consumer groups with waiters for which a key holds an entry or an error, sorted by name.
     fn groups_with_data(&self, db: u8, key: &[u8], keyspace: &Keyspace) -> Vec<Bytes> {
         let registry = self.registry.lock();
@@ -248,19 +263,24 @@ impl Blocked {
     }
 
     /// Lists in the entry of `batch` the waiters that `writes` may serve, and the ready keys.
-    /// Ready keys that are closed stay ready.
+    /// Ready keys that are closed stay ready, and waiters with a locked key are left out.
     pub(crate) fn list_waiters<'a>(
         &self,
         batch: u64,
         writes: impl Iterator<Item = &'a EntryWriter>,
-        is_closed: &dyn Fn(&[u8]) -> bool,
+        (is_closed, is_locked): (KeyFilter<'_>, KeyFilter<'_>),
         writer: &mut EntryWriter,
     ) -> Listed {
         if !self.any() && !self.has_ready_keys() {
             return Listed::default();
         }
         let mut registry = self.registry.lock();
-        let listed = registry.list_waiters(batch, &writes.collect::<Vec<_>>(), is_closed, writer);
+        let listed = registry.list_waiters(
+            batch,
+            &writes.collect::<Vec<_>>(),
+            (is_closed, is_locked),
+            writer,
+        );
         self.note_counts(&registry);
         listed
     }

@@ -4,6 +4,7 @@
 //! Leaves out: blocking commands, and the records that only a leader creates (`apply`).
 
 mod output;
+mod planned;
 
 use keyspace::entry::{Record, RecordReader};
 use keyspace::{Call, Command, Keyspace, Run};
@@ -13,6 +14,7 @@ use resp::{ArgVec, Reply};
 use smallvec::SmallVec;
 
 use self::output::Output;
+pub use self::planned::Planned;
 use crate::request::{OpKind, Request, Response};
 use crate::unreadable::of_entry;
 use crate::watch::holds_in_entry;

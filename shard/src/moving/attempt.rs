@@ -110,7 +110,10 @@ pub(super) async fn attempt(
     let Move { id, to, slots } = what;
     moving.stage(*id, *to, slots.len(), Stage::Opening);
     let export = local.slots.expect_export(*id);
+    // A write in flight may join these slots with others, which would end the export. Later ones are split.
+    let quiet = TimedHold::start(host, slots).await?;
     commit(local, "Export", &Step::Export { id: *id, slots: slots.clone(), to: *to }).await?;
+    drop(quiet);
     expect_standing(local, "Export", *id, Standing::Exporting)?;
     let mut sender = StepSender::new(local, host, *to);
     let open = Step::Open { id: *id, slots: slots.clone(), from: local.shard };

@@ -8,6 +8,7 @@ use keyspace::entry::{
 use keyspace::script::Published;
 use keyspace::slot::slot_of;
 
+use super::across::TakenRecords;
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
 use crate::blocked::Listed;
 use crate::eviction::{Evictor, growth_max};
@@ -81,28 +82,49 @@ impl Batcher {
     ) -> Option<Bytes> {
         let Batch { number, fence } = batch;
         let bytes: usize = contents.writes().map(EntryWriter::bytes).sum();
+        let records = match (fence, preamble) {
+            (Some(term), Preamble::WithRoomFor(_)) => self.take_records(term, bytes),
+            _ => TakenRecords::default(),
+        };
+        let now_ms = self.entry_time(now_ms, &records);
+        let is_locked = |key: &[u8]| self.across.locks.blocks_write(key, &records.ending);
         let is_open = |slot| self.slots.gate().takes_writes(slot, number);
         let seed = seed(self.boot, number);
         let evictor = Evictor { keyspace: &self.keyspace, settings: &self.settings, now_ms, seed };
         let mut before = EntryWriter::default();
         let evictions = match preamble {
             Preamble::None => 0,
-            Preamble::WithRoomFor(more) => evictor.make_room(bytes + more, &is_open, &mut before),
+            Preamble::WithRoomFor(more) => evictor.make_room(
+                bytes + more + records.effects_bytes,
+                (&is_open, &is_locked),
+                &mut before,
+            ),
         };
         let sets_time_back =
             preamble != Preamble::None && self.slots.sets_time_back(&self.keyspace, now_ms);
-        let is_needed = contents.writes().next().is_some() || evictions > 0 || sets_time_back;
+        let is_needed = contents.writes().next().is_some()
+            || evictions > 0
+            || sets_time_back
+            || !records.queued.is_empty();
         if !is_needed && !self.blocked.has_ready_keys() {
             return None;
         }
         let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
-        let listed = self.blocked.list_waiters(number, contents.writes(), &is_closed, &mut before);
+        let listed = self.blocked.list_waiters(
+            number,
+            contents.writes(),
+            (&is_closed, &is_locked),
+            &mut before,
+        );
         if !is_needed && listed.is_empty() {
             return None;
         }
         let receipts = Table::of(&listed, before.records(), &contents);
         let mut writer = EntryWriter::default();
-        let moves = before.records() == 0 && receipts.term.is_none() && bytes >= MOVED_BYTES_MIN;
+        let moves = before.records() == 0
+            && records.queued.is_empty()
+            && receipts.term.is_none()
+            && bytes >= MOVED_BYTES_MIN;
         let moves_segment = match (&contents.drafted[..], &mut contents.plain[..]) {
             // A segment that may block is needed again after its entry.
             ([], [only]) if moves && only.request.blocking().is_none() => {
@@ -114,7 +136,11 @@ impl Batcher {
                 false
             }
             _ => {
-                writer = receipts.begin_entry(fence, before.bytes() + bytes);
+                writer =
+                    receipts.begin_entry(fence, before.bytes() + bytes + records.encoded.len());
+                if !records.encoded.is_empty() {
+                    writer.across(&records.encoded);
+                }
                 writer.append(&before);
                 contents.writes().for_each(|records| writer.append(records));
                 false
@@ -123,7 +149,15 @@ impl Batcher {
         let payload = self.finish(writer, batch, Clock { now_ms, seed });
         let moved_into = moves_segment.then(|| payload.clone());
         let Contents { drafted, plain, messages, .. } = contents;
-        let in_flight = InFlight { evictions, drafted, plain, messages, listed, moved_into };
+        let in_flight = InFlight {
+            evictions,
+            drafted,
+            plain,
+            messages,
+            listed,
+            records: records.queued,
+            moved_into,
+        };
         self.in_flight.lock().push((number, in_flight));
         Some(payload)
     }

@@ -112,11 +112,12 @@ impl Batcher {
         let clock = Clock { now_ms, seed: seed(self.boot, batch.number) };
         let job = Job { segments, clock, term, batch: batch.number, before: before.clone() };
         let drafted = self.wait_for_scripts(scripts.run(job), group).await?;
-        let Drafted { segments, killed, deferred, effects, published } = drafted;
+        let Drafted { segments, killed, interrupted, deferred, effects, published } = drafted;
         if !deferred.is_empty() {
             self.drain();
         }
         self.queue.lock().put_back(deferred);
+        interrupted.into_iter().for_each(Segment::deliver);
         if !group.leads() {
             // The scripts were killed for that, or the proposal would fail. The new leader runs
             // them.

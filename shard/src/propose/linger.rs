@@ -29,30 +29,24 @@ const LINGER_MAX: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(40);
 
 /// See the module's documentation.
-pub(super) struct Linger {
+pub struct Linger {
     /// Number of segments that the next batch waits for; 0: it does not linger.
     wanted: usize,
     /// When it stops lingering.
-    pub(super) until: Instant,
+    pub until: Instant,
     /// When batches may linger again.
     next_allowed: Instant,
 }
 
 impl Linger {
     /// Before the first batch.
-    pub(super) fn new(now: Instant) -> Linger {
+    pub fn new(now: Instant) -> Linger {
         Linger { wanted: 0, until: now, next_allowed: now }
     }
 
     /// Called when a batch of `carried` segments came back after `round`, while `waiting` others
     /// are queued.
-    pub(super) fn completed(
-        &mut self,
-        carried: usize,
-        waiting: usize,
-        round: Duration,
-        now: Instant,
-    ) {
+    pub fn completed(&mut self, carried: usize, waiting: usize, round: Duration, now: Instant) {
         let segments = carried + waiting;
         if segments >= SEGMENTS_MIN && round >= ROUND_TRIP_MIN && now >= self.next_allowed {
             self.wanted = segments - segments / ABSENT_ONE_IN;
@@ -62,7 +56,7 @@ impl Linger {
 
     /// How many segments the next batch waits for, when `waiting` are queued; 0: it can be
     /// proposed.
-    pub(super) fn wanted(&mut self, waiting: usize, now: Instant) -> usize {
+    pub fn wanted(&mut self, waiting: usize, now: Instant) -> usize {
         if waiting >= self.wanted || now >= self.until {
             if (1..self.wanted).contains(&waiting) {
                 self.next_allowed = now + BACKOFF;

@@ -18,6 +18,7 @@
 //! date; only while a quorum answers (`quorum`); and only with segments whose clients are still
 //! connected (`hangups`).
 
+mod across;
 mod closing;
 mod drafting;
 mod keeping;
@@ -43,10 +44,12 @@ use resp::Reply;
 use tokio::sync::Notify;
 
 pub(crate) use self::closing::{Batch, Contents, Preamble};
+pub use self::linger::Linger;
 use self::pipeline::Pipeline;
 use self::queue::Queue;
 use self::quorum::Quorum;
 use self::revoking::Revoked;
+use crate::across::{Across, Queued, Stored};
 use crate::blocked::{Blocked, Failure, Listed};
 use crate::receipts::Receipts;
 use crate::request::Deliveries;
@@ -75,6 +78,8 @@ pub(crate) struct Batcher {
     abandoned: AtomicUsize,
     blocked: Arc<Blocked>,
     slots: Arc<Slots>,
+    /// Locks, and the records of transactions across shards.
+    pub(crate) across: Arc<Across>,
     /// A random number for this process, so that an entry from before a restart is never taken for
     /// one of ours.
     boot: u64,
@@ -110,6 +115,8 @@ pub(crate) struct InFlight {
     pub messages: Vec<Published>,
     /// The blocked commands that the entry may serve.
     pub listed: Listed,
+    /// Its records of transactions across shards.
+    pub records: Vec<Queued>,
     /// The entry, if the only segment's records were moved into it.
     moved_into: Option<Bytes>,
 }
@@ -130,6 +137,7 @@ impl Batcher {
             abandoned: AtomicUsize::new(0),
             blocked,
             slots,
+            across: Arc::default(),
             boot,
             quorum: Arc::new(Quorum::new(settings.clone())),
             settings,
@@ -277,6 +285,12 @@ impl Batcher {
         if let (Outcome::NotLeader, Some(payload)) = (outcome, &in_flight.moved_into) {
             // The router sends the segment again, to the new leader.
             in_flight.plain.iter_mut().for_each(|only| only.request.writes.restore(payload));
+        }
+        for queued in in_flight.records {
+            match failure {
+                Failure::NotExecuted => self.across.drop_record(queued),
+                Failure::Unknown(_) => queued.answer(Stored::Unknown),
+            }
         }
         let mut deliveries = Deliveries::default();
         for mut segment in in_flight.drafted.into_iter().chain(in_flight.plain) {

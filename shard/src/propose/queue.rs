@@ -134,6 +134,11 @@ impl Queue {
         self.in_flight.front().is_none_or(|oldest| *oldest >= batch)
     }
 
+    /// Batches that have begun and have not come back.
+    pub(super) fn batches_in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
     /// Number of the next batch.
     pub(super) fn next_batch(&self) -> u64 {
         self.next_batch

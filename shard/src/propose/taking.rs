@@ -95,6 +95,14 @@ impl Batcher {
             segment.response.outcome = Outcome::NotLeader;
             return true;
         }
+        if let Some(obstacle) = self.obstacle(&segment.request) {
+            segment.response.outcome = obstacle;
+            return true;
+        }
+        if ticket.is_some() {
+            // It may stay here for long. A transaction that follows waits for this batch.
+            segment.claim = None;
+        }
         let watch = segment.request.watch();
         let is_broken = watch.is_some_and(|watch| !watch.holds_before_entry(self.has_abandoned()));
         if is_broken {

@@ -90,6 +90,8 @@ impl Segment {
                 proto::Outcome::NotExecuted
             }
             Outcome::Moved => proto::Outcome::Moved,
+            Outcome::Locked => proto::Outcome::Locked,
+            Outcome::SpansShards => proto::Outcome::SpansShards,
             Outcome::Unknown(_) | Outcome::Pending => proto::Outcome::Unknown,
         };
         ExecuteResponse {
@@ -121,6 +123,8 @@ impl Segment {
             proto::Outcome::Done => Outcome::Done,
             proto::Outcome::Unknown => Outcome::Unknown(UnknownCause::Leadership),
             proto::Outcome::Moved => Outcome::Moved,
+            proto::Outcome::Locked => Outcome::Locked,
+            proto::Outcome::SpansShards => Outcome::SpansShards,
             proto::Outcome::NotExecuted | proto::Outcome::NotLeader | proto::Outcome::Parked => {
                 Outcome::NotLeader
             }

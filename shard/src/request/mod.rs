@@ -18,6 +18,7 @@ mod user;
 use base::long_work;
 use bytes::BytesMut;
 use keyspace::Args;
+use keyspace::across::Reach;
 use keyspace::entry::{EntryWriter, Record, RequestId};
 use resp::{ArgVec, Protocol, Reply};
 
@@ -303,6 +304,22 @@ impl Request {
         match (self.blocking()?, self.writes.reader().next_record()) {
             (_, Ok(Some(Record::Command { db, args }))) => Some((db, args)),
             _ => None,
+        }
+    }
+
+    /// The data that it accesses, as far as its arguments tell.
+    pub fn reach(&self) -> Reach {
+        let mut reach = Reach::default();
+        reach.add_records(self.writes.reader());
+        reach.add_records(self.reads.reader());
+        reach.sorted()
+    }
+
+    /// The term in which its keys were watched; 0 without a watch.
+    pub(crate) fn watch_term(&self) -> u64 {
+        match self.watch().map(|_| self.writes.reader().next_record()) {
+            Some(Ok(Some(Record::Transaction { term, .. }))) => term,
+            _ => 0,
         }
     }
 

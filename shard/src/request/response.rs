@@ -46,6 +46,10 @@ pub enum Outcome {
     Unavailable,
     /// Certainly not executed: it is an EXEC whose watch has to be renewed first.
     WatchOutdated,
+    /// Certainly not executed: a transaction across shards has locked one of its keys.
+    Locked,
+    /// Certainly not executed: it reaches data of another shard, so it needs a transaction across shards.
+    SpansShards,
 }
 
 /// Why it is unknown whether writes were executed.

@@ -1,10 +1,12 @@
 //! A segment: the envelope in which a request travels to the leader, and its response back.
 
+use keyspace::across::Reach;
 use metrics::errors::ErrorCounts;
 use resp::Reply;
 use tokio::time::Instant;
 
 use super::{Deliveries, Ending, OpKind, Outcome, Request, Response, SegmentReceiver};
+use crate::across::Claim;
 
 /// A connection has one, and uses its buffers again and again. So it has at most one request in flight.
 #[derive(Default)]
@@ -17,6 +19,10 @@ pub struct Segment {
     pub return_to: Option<SegmentReceiver>,
     /// When it was first held back because its slots are moving. A batch that checks it again does not extend that.
     pub(crate) held_since: Option<Instant>,
+    /// Keeps transactions across shards away from its keys, after it has waited for one.
+    pub(crate) claim: Option<Box<Claim>>,
+    /// What its scripts have found locked, beyond the keys that they declare.
+    pub(crate) met: Option<Box<Reach>>,
 }
 
 impl Segment {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use keyspace::{Block, Run};
 use parking_lot::Mutex;
 use resp::Reply;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 /// Reply to a client that CLIENT UNBLOCK ERROR unblocked.
@@ -119,6 +119,8 @@ pub struct Ticket {
     must_not_block: AtomicBool,
     /// Sent once, when the segment blocks here.
     note: Mutex<Option<oneshot::Sender<BlockedNote>>>,
+    /// For a wait over several shards, which no registry ends.
+    ended: Notify,
 }
 
 impl Ticket {
@@ -133,6 +135,7 @@ impl Ticket {
             ending: AtomicU8::new(0),
             must_not_block: AtomicBool::new(false),
             note: Mutex::new(note),
+            ended: Notify::new(),
         })
     }
 
@@ -181,6 +184,12 @@ impl Ticket {
         if free.is_err() && ending == Ending::Gone {
             self.ending.store(ending as u8, Ordering::Release);
         }
+        self.ended.notify_one();
+    }
+
+    /// Resolves when the wait has to end.
+    pub async fn until_ended(&self) {
+        self.ended.notified().await;
     }
 
     /// Called when the segment blocks: ends the wait if [`Ticket::forbid_blocking`] was called

@@ -4,14 +4,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyspace::across::{Reach, ShardsState};
 use keyspace::script::{Published, ScriptHost};
 use keyspace::slot::slot_of;
 use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
 use resp::Reply;
 
+use crate::across::{Locks, Mode};
 use crate::eviction::{is_full, room_bytes};
-use crate::request::ScriptUser;
+use crate::request::{Outcome, ScriptUser};
 use crate::slots::{SlotState, Slots};
 use metrics::report;
 use settings::Settings;
@@ -42,7 +44,7 @@ pub trait ClusterRules: Send + Sync {
     /// Whether a call reaches keys that it does not name. Fails with the error if the cluster refuses it.
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str>;
 
-    /// [`ScriptHost::admits_any_slot`]
+    /// [`ScriptHost::admits_any_slot`]. Then a script that leaves this shard runs again, across shards.
     fn admits_any_slot(&self) -> bool;
 
     /// [`ScriptHost::databases`]
@@ -61,23 +63,69 @@ pub(crate) struct ShardScriptHost {
     batch: AtomicU64,
     /// The user that the script runs as; `None`: without restrictions.
     user: Mutex<Option<ScriptUser>>,
+    locks: Arc<Locks>,
+    /// Why the last script could not go on, and what its command reached.
+    interruption: Mutex<Option<(Outcome, Reach)>>,
+    /// For scripts across shards, which do not use this node's data.
+    shards: Option<Arc<Mutex<ShardsState>>>,
 }
 
 impl ShardScriptHost {
     pub(crate) fn new(
-        (keyspace, slots): (Arc<Keyspace>, Arc<Slots>),
+        (keyspace, slots, locks): (Arc<Keyspace>, Arc<Slots>, Arc<Locks>),
         settings: Arc<Settings>,
         server: Arc<dyn ScriptServer>,
         cluster: Option<Arc<dyn ClusterRules>>,
     ) -> ShardScriptHost {
         let (batch, user) = (AtomicU64::new(0), Mutex::default());
-        ShardScriptHost { server, keyspace, settings, slots, cluster, batch, user }
+        let (interruption, shards) = (Mutex::default(), None);
+        ShardScriptHost {
+            server,
+            keyspace,
+            settings,
+            slots,
+            cluster,
+            batch,
+            user,
+            locks,
+            interruption,
+            shards,
+        }
+    }
+
+    /// A host for scripts that run on shards with this state.
+    pub(super) fn across(&self, shards: Arc<Mutex<ShardsState>>) -> ShardScriptHost {
+        let data = (self.keyspace.clone(), self.slots.clone(), self.locks.clone());
+        let host = ShardScriptHost::new(
+            data,
+            self.settings.clone(),
+            self.server.clone(),
+            self.cluster.clone(),
+        );
+        ShardScriptHost { shards: Some(shards), ..host }
+    }
+
+    /// Why the last script was interrupted, if it was.
+    pub(super) fn take_interruption(&self) -> Option<(Outcome, Reach)> {
+        self.interruption.lock().take()
+    }
+
+    /// Whether this shard serves all that a call reaches. Fails with the error if the cluster refuses the call.
+    fn serves(&self, cluster: &dyn ClusterRules, call: &Call<'_>) -> Result<bool, &'static str> {
+        let (gate, batch) = (self.slots.gate(), self.batch.load(Ordering::Relaxed));
+        let mut serves =
+            !cluster.needs_all_slots(call)? || gate.state_of_all(Some(batch)) == SlotState::Served;
+        // Malformed key arguments name no key, and the answer will be an error.
+        let _ = call.command.spec.key_indexes(call.args, &mut |index| {
+            serves &= gate.takes_writes(slot_of(call.args[index]), batch);
+        });
+        Ok(serves)
     }
 
     /// The host of a standalone node that has only data.
     #[cfg(test)]
     pub(super) fn without_server(keyspace: Arc<Keyspace>) -> ShardScriptHost {
-        let data = (keyspace, Arc::new(Slots::standalone()));
+        let data = (keyspace, Arc::new(Slots::standalone()), Arc::default());
         ShardScriptHost::new(data, Arc::default(), Arc::new(NoServer), None)
     }
 
@@ -97,22 +145,49 @@ impl ScriptHost for ShardScriptHost {
         if !report::divert(|report| report.note_script_call(call.db, call.args)) {
             self.server.monitor(call.db, call.args);
         }
-        let batch = self.batch.load(Ordering::Relaxed);
-        let mut served = match self.cluster.as_ref()?.needs_all_slots(call) {
-            Ok(false) => true,
-            Ok(true) => self.slots.gate().state_of_all(Some(batch)) == SlotState::Served,
+        match self.serves(&**self.cluster.as_ref()?, call) {
             Err(refusal) => return Some(refusal.into()),
-        };
-        // Malformed key arguments name no key, and the answer will be an error.
-        let _ = call.command.spec.key_indexes(call.args, &mut |index| {
-            let slot = slot_of(call.args[index]);
-            served &= self.slots.gate().takes_writes(slot, batch);
-        });
-        if !served {
-            return Some("ERR Script attempted to access a non local key in a cluster node".into());
+            Ok(_) if self.shards.is_some() => return None,
+            Ok(true) => {}
+            Ok(false) => {
+                return Some(
+                    "ERR Script attempted to access a non local key in a cluster node".into(),
+                );
+            }
         }
         let joins = self.slots.spans_outgoing_slots(call);
         joins.then(|| "TRYAGAIN Multiple keys request during rehashing of slot".into())
+    }
+
+    fn interrupts(&self, call: &Call<'_>) -> bool {
+        let Some(cluster) = self.cluster.as_ref().filter(|_| self.shards.is_none()) else {
+            return false;
+        };
+        let reach = || {
+            let mut reach = Reach::default();
+            reach.add_command(call.args);
+            reach
+        };
+        let leaves =
+            self.serves(&**cluster, call) == Ok(false) || self.slots.spans_outgoing_slots(call);
+        let outcome = if leaves && cluster.admits_any_slot() {
+            Outcome::SpansShards
+        } else if self.locks.blocks(Mode::Write, || reach().into()) {
+            Outcome::Locked
+        } else {
+            return false;
+        };
+        self.interruption.lock().get_or_insert((outcome, reach()));
+        true
+    }
+
+    fn interrupts_for_script(&self) -> bool {
+        let has_others = self.slots.gate().state_of_all(None) != SlotState::Served;
+        let interrupts = self.shards.is_none() && has_others && self.admits_any_slot();
+        if interrupts {
+            self.interruption.lock().get_or_insert((Outcome::SpansShards, Reach::default()));
+        }
+        interrupts
     }
 
     fn denies(&self, args: Args<'_>, is_trial: bool) -> Option<String> {
@@ -151,11 +226,14 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn is_out_of_memory(&self) -> bool {
-        is_full(&self.settings, &self.keyspace, 0)
+        self.shards.as_ref().map_or_else(
+            || is_full(&self.settings, &self.keyspace, 0),
+            |shards| shards.lock().is_full,
+        )
     }
 
     fn room_bytes(&self) -> Option<i64> {
-        room_bytes(&self.settings, &self.keyspace)
+        room_bytes(&self.settings, &self.keyspace).filter(|_| self.shards.is_none())
     }
 
     fn kept_replies_bytes_max(&self) -> usize {

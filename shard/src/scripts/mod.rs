@@ -8,6 +8,7 @@
 
 mod host;
 mod run;
+mod runner;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -20,6 +21,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use self::host::ShardScriptHost;
 pub use self::host::{ClusterRules, ScriptServer};
+pub use self::runner::{Ran, Runner, RunnerEvent};
 use crate::request::Segment;
 
 /// Segments to run, with their context.
@@ -42,6 +44,8 @@ pub(crate) struct Drafted {
     pub segments: Vec<Box<Segment>>,
     /// Segments whose script was killed. They changed nothing, and have their replies.
     pub killed: Vec<Box<Segment>>,
+    /// Segments whose script met a locked key or another shard's. They changed nothing, and have their outcome.
+    pub interrupted: Vec<Box<Segment>>,
     /// Segments that did not run, since the earlier ones changed too much, or they have to wait for the
     /// entries in flight. They are deferred to a later entry.
     pub deferred: Vec<Box<Segment>>,
@@ -65,6 +69,7 @@ pub(crate) struct Scripts {
     jobs: mpsc::Sender<(Job, oneshot::Sender<Drafted>)>,
     keyspace: Arc<Keyspace>,
     server: Arc<dyn ScriptServer>,
+    host: Arc<ShardScriptHost>,
     progress: Arc<Progress>,
     /// Whether [`Scripts::run`] waits for the job.
     #[cfg(feature = "sim")]
@@ -77,7 +82,7 @@ impl Scripts {
         let (jobs, waiting) = mpsc::channel::<(Job, oneshot::Sender<Drafted>)>();
         let (keyspace, server) = (host.keyspace.clone(), host.server.clone());
         let (host, progress) = (Arc::new(host), Arc::<Progress>::default());
-        let published = progress.clone();
+        let (published, own_host) = (progress.clone(), host.clone());
         let work = move || {
             let mut engine = Engine::new(host.keyspace.clone(), host.clone());
             while let Ok((job, done)) = waiting.recv() {
@@ -95,6 +100,7 @@ impl Scripts {
             jobs,
             keyspace,
             server,
+            host: own_host,
             progress,
             #[cfg(feature = "sim")]
             in_lockstep: false.into(),
@@ -117,6 +123,13 @@ impl Scripts {
     #[cfg(feature = "sim")]
     pub(crate) fn run_in_lockstep(&self) {
         self.in_lockstep.store(true, Ordering::Relaxed);
+    }
+
+    fn is_in_lockstep(&self) -> bool {
+        #[cfg(feature = "sim")]
+        return self.in_lockstep.load(Ordering::Relaxed);
+        #[cfg(not(feature = "sim"))]
+        false
     }
 
     /// Number of segments that have started. While it does not change, the same segment is running.

@@ -17,7 +17,7 @@ use crate::interpreter::{self, OnReply, ReadStore, Store};
 use crate::request::{Outcome, RunAs, Segment};
 
 /// Reply to a killed script, and to everything in the same segment. It begins as in Redis.
-const KILLED: Reply<'static> = Reply::error(
+pub(super) const KILLED: Reply<'static> = Reply::error(
     "ERR Script killed by user with SCRIPT KILL... Nothing that was sent with it was executed",
 );
 
@@ -40,24 +40,27 @@ pub(super) fn run(
     let Job { segments, clock, term, before, .. } = job;
     let mut meter = Meter::new(metrics.clone());
     let (mut segments, mut killed, mut ran) = (segments, Vec::new(), 0);
+    let mut interrupted = Vec::new();
     engine.begin_after(clock, &before);
     while ran < segments.len() {
         if ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
             engine.prefetch(segments[ran..].iter().map(|segment| &segment.request.writes));
         }
-        let Segment { request, response, .. } = &mut *segments[ran];
-        if engine.effects_bytes() > EFFECTS_BYTES_MAX || engine.would_wait(&request.writes) {
+        if engine.effects_bytes() > EFFECTS_BYTES_MAX
+            || engine.would_wait(&segments[ran].request.writes)
+        {
             break;
         }
         started.fetch_add(1, Ordering::Relaxed);
-        response.clear_replies();
-        let RunAs(user) = request.scripts().expect("only requests with scripts get a draft");
-        host.set_user(user.clone());
-        let mut draft = Draft { engine, writes: request.writes.reader(), term };
-        let result = interpreter::run(&mut draft, None, (request, response), &mut meter);
-        meter.pause();
-        if result.is_ok() {
+        if run_request(engine, &mut segments[ran], term, host, &mut meter) {
             ran += 1;
+        } else if let Some((outcome, met)) = host.take_interruption() {
+            let mut segment = segments.remove(std::mem::take(&mut ran));
+            segment.response.clear_replies();
+            segment.response.outcome = outcome;
+            segment.met.get_or_insert_default().add(&met);
+            interrupted.push(segment);
+            engine.begin_after(clock, &before);
         } else if engine.must_wait() {
             // A script met a key that it had not declared. The draft has a part of its writes.
             engine.begin(clock);
@@ -75,7 +78,23 @@ pub(super) fn run(
     let mut deferred = segments.split_off(ran);
     deferred.iter_mut().for_each(|segment| segment.response.clear_replies());
     let (effects, published) = engine.finish();
-    Drafted { segments, killed, deferred, effects, published }
+    Drafted { segments, killed, interrupted, deferred, effects, published }
+}
+
+/// Runs a segment's request on the engine's draft. `false`: the draft cannot be used.
+pub(super) fn run_request(
+    engine: &mut Engine,
+    Segment { request, response, .. }: &mut Segment,
+    term: u64,
+    host: &ShardScriptHost,
+    meter: &mut Meter,
+) -> bool {
+    response.clear_replies();
+    host.set_user(request.scripts().and_then(|RunAs(user)| user.clone()));
+    let mut draft = Draft { engine, writes: request.writes.reader(), term };
+    let result = interpreter::run(&mut draft, None, (request, response), meter);
+    meter.pause();
+    result.is_ok()
 }
 
 /// The draft, while one request runs on it.

@@ -110,6 +110,16 @@ impl SlotGate {
         }
     }
 
+    /// How many slots are served; `None` while some are being handed over.
+    pub fn served_count(&self) -> Option<usize> {
+        (!self.has_frozen()).then(|| usize::from(SLOTS) - self.unserved.load(Ordering::SeqCst))
+    }
+
+    /// Whether any slot is served.
+    pub fn serves_any(&self) -> bool {
+        self.unserved.load(Ordering::SeqCst) < usize::from(SLOTS)
+    }
+
     /// Whether writes to a slot may be in a batch.
     pub(crate) fn takes_writes(&self, slot: u16, batch: u64) -> bool {
         self.serves(slot) && !self.is_held(slot, batch)

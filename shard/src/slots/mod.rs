@@ -30,7 +30,11 @@ pub(crate) use self::gate::NEXT_BATCH;
 pub use self::gate::{SlotGate, SlotState};
 use self::staging::Staging;
 pub(crate) use self::units::{PinnedSlots, Restoring, SLOTS_UNIT};
+use crate::request::Request;
 use metrics::stats::count;
+
+/// The feature level from which scripts and functions move with the slots.
+const SHARED_CATALOG: raft::Level = 3;
 
 /// Reply to a write that was logged after its slot was frozen. Should be unreachable: the proposer holds such
 /// writes back.
@@ -223,6 +227,9 @@ impl Slots {
                 self.end_export(*id);
                 self.gate.set(slots, SlotState::Foreign);
                 keyspace.drop_slots(&slots.iter().collect::<Vec<u16>>());
+                if keyspace.level() >= SHARED_CATALOG && inner.group.owned().is_empty() {
+                    keyspace.clear_catalog();
+                }
             }
             Effect::Cancelled(id, slots) => {
                 self.end_export(*id);
@@ -233,6 +240,9 @@ impl Slots {
                 let staging =
                     inner.staging.remove(id).expect("an open attempt has a staging keyspace");
                 keyspace.import_slots(&slots.iter().collect::<Vec<u16>>(), staging.keyspace());
+                if keyspace.level() >= SHARED_CATALOG {
+                    keyspace.adopt_catalog(staging.keyspace(), inner.group.owned() == slots);
+                }
                 self.gate.set(slots, SlotState::Served);
             }
             Effect::Aborted(id) => drop(inner.staging.remove(id)),
@@ -293,6 +303,16 @@ impl Slots {
             group.outgoing().values().any(|move_| joins(std::slice::from_ref(call), &move_.slots))
         };
         self.is_moving() && self.look(is_joined)
+    }
+
+    /// The same for any command of a request.
+    pub(crate) fn is_spanned_by(&self, request: &Request) -> bool {
+        let mut spans = false;
+        request.each_command(&mut |args| {
+            let Some(command) = keyspace::lookup(args) else { return };
+            spans |= self.spans_outgoing_slots(&Call { command, args, db: 0 });
+        });
+        spans
     }
 
     /// The running exports. Those that began in another term are marked as lost, since they may have missed

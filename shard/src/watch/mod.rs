@@ -10,23 +10,31 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raft::NodeId;
+use tokio::sync::Notify;
 
 pub(crate) use self::verdict::holds_in_entry;
 pub use self::verdict::{ExecWatch, WatchVerdict};
 
 /// Set when a watched key changed, or may have changed.
 #[derive(Debug, Default)]
-pub struct WatchFlag(AtomicBool);
+pub struct WatchFlag(AtomicBool, Notify);
 
 impl WatchFlag {
     /// The flag of a watch that was lost.
     pub fn broken() -> Arc<WatchFlag> {
-        Arc::new(WatchFlag(AtomicBool::new(true)))
+        Arc::new(WatchFlag(AtomicBool::new(true), Notify::new()))
     }
 
     /// Notes a change of a watched key.
     pub fn set(&self) {
-        self.0.store(true, Ordering::Release);
+        if !self.0.swap(true, Ordering::AcqRel) {
+            self.1.notify_one();
+        }
+    }
+
+    /// Resolves when it is set, for one waiter.
+    pub(crate) async fn until_set(&self) {
+        self.1.notified().await;
     }
 
     /// Whether a watched key changed.
@@ -104,6 +112,11 @@ pub(crate) struct Watches {
 }
 
 impl Watches {
+    /// Whether any key is watched.
+    pub(crate) fn any(&self) -> bool {
+        self.count.load(Ordering::Acquire) > 0
+    }
+
     /// Starts watching a key for `flag`.
     pub(crate) fn add(&self, db: u8, key: &[u8], flag: &Arc<WatchFlag>) {
         let mut by_key = self.by_key.lock();

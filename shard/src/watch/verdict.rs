@@ -36,7 +36,8 @@ pub enum WatchVerdict {
 }
 
 impl Watch {
-    pub(crate) fn for_exec(&self) -> ExecWatch {
+    /// What an EXEC carries of it.
+    pub fn for_exec(&self) -> ExecWatch {
         let epoch = self.shadow.as_ref().map(|shadow| shadow.epoch);
         let Watch { home, session, term, .. } = *self;
         ExecWatch { flag: self.flag.clone(), home, session, term, epoch }

@@ -35,11 +35,7 @@ pub enum Change {
         weights: Vec<u32>,
         /// Unix time in milliseconds, by the caller's clock.
         now_ms: u64,
-        /// Has no effect.
-        force: bool,
     },
-    /// Has no effect.
-    NoteCrossSlot(String),
     /// Records the outcome of a move.
     Resolve {
         /// The migration's number.
@@ -199,10 +195,9 @@ impl Topology {
                 false
             }
             Change::AddShard(shard) => next.add_shard(shard)?,
-            Change::Scale { epoch, shards, weights, now_ms, force: _ } => {
+            Change::Scale { epoch, shards, weights, now_ms } => {
                 next.scale(*epoch, *shards, weights, *now_ms)?
             }
-            Change::NoteCrossSlot(_) => false,
             Change::Resolve { migration, number, moved } => {
                 next.resolve(*migration, *number, *moved)?
             }

@@ -43,8 +43,7 @@ fn moved(mut now: Topology) -> Topology {
 
 #[test]
 fn a_shard_is_the_sole_owner_until_slots_begin_to_move() {
-    let scale =
-        |shards| Change::Scale { epoch: 0, shards, weights: vec![], now_ms: 5, force: false };
+    let scale = |shards| Change::Scale { epoch: 0, shards, weights: vec![], now_ms: 5 };
     let two = after(&formed(1), Change::AddShard(shard(1, 4)));
     assert_eq!(two.sole_owner(), Some(0), "the new shard has no slots yet");
 
@@ -66,10 +65,7 @@ fn a_new_shard_is_empty_until_slots_move_to_it() {
         "a repeated request adds one shard"
     );
 
-    let moving = after(
-        &four,
-        Change::Scale { epoch: 2, shards: 4, weights: vec![], now_ms: 5, force: false },
-    );
+    let moving = after(&four, Change::Scale { epoch: 2, shards: 4, weights: vec![], now_ms: 5 });
     let migration = moving.migration().unwrap();
     let wanted: u32 =
         SlotMap::even(3).moves(&SlotMap::even(4)).iter().map(crate::ring::SlotMove::slots).sum();
@@ -87,21 +83,15 @@ fn a_new_shard_is_empty_until_slots_move_to_it() {
     assert_eq!(done.slots(), &SlotMap::even(4));
     assert_eq!(done.epoch(), moving.epoch() + migration.moves.len() as u64);
     assert_eq!(
-        after(
-            &done,
-            Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5, force: false }
-        )
-        .epoch(),
+        after(&done, Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5 }).epoch(),
         done.epoch()
     );
 }
 
 #[test]
 fn empty_shards_are_removed_after_scaling_down() {
-    let moving = after(
-        &formed(4),
-        Change::Scale { epoch: 0, shards: 2, weights: vec![], now_ms: 5, force: false },
-    );
+    let moving =
+        after(&formed(4), Change::Scale { epoch: 0, shards: 2, weights: vec![], now_ms: 5 });
     assert_eq!(moving.shards().len(), 4, "they serve until everything has moved");
     let two = moved(moving);
     assert_eq!((two.shards().len(), two.slots()), (2, &SlotMap::even(2)));
@@ -113,10 +103,7 @@ fn empty_shards_are_removed_after_scaling_down() {
 #[test]
 fn the_next_migration_moves_slots_that_a_cancelled_one_left() {
     let four = after(&formed(3), Change::AddShard(shard(3, 10)));
-    let mut now = after(
-        &four,
-        Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5, force: false },
-    );
+    let mut now = after(&four, Change::Scale { epoch: 0, shards: 4, weights: vec![], now_ms: 5 });
     now = after(&now, resolve(1, 0, true));
     assert!(refused(&now, resolve(1, 1, false)).contains("cannot end so"), "not cancelled");
     now = after(&now, Change::Cancel(1));
@@ -133,18 +120,15 @@ fn the_next_migration_moves_slots_that_a_cancelled_one_left() {
         now.epoch(),
         "a late repetition has no effect"
     );
-    let back = moved(after(
-        &now,
-        Change::Scale { epoch: 0, shards: 3, weights: vec![], now_ms: 5, force: false },
-    ));
+    let back =
+        moved(after(&now, Change::Scale { epoch: 0, shards: 3, weights: vec![], now_ms: 5 }));
     assert_eq!((back.shards().len(), back.slots()), (3, &SlotMap::even(3)));
 }
 
 #[test]
 fn invalid_changes_are_refused_with_a_reason() {
     let three = formed(3);
-    let scale =
-        |epoch, shards| Change::Scale { epoch, shards, weights: vec![], now_ms: 5, force: false };
+    let scale = |epoch, shards| Change::Scale { epoch, shards, weights: vec![], now_ms: 5 };
     assert_eq!(refused(&three, scale(0, 0)), "a cluster has at least one shard");
     assert_eq!(
         refused(&three, scale(0, 4)),
@@ -204,7 +188,6 @@ fn new_weights_move_slots_and_a_repeated_request_moves_none() {
         shards: 3,
         weights: weights.to_vec(),
         now_ms: 5,
-        force: false,
     };
     let moving = after(&three, scale(&[1, 2, 1]));
     assert_eq!(after(&moving, scale(&[1, 2, 1])).epoch(), moving.epoch());
@@ -224,7 +207,7 @@ fn new_weights_move_slots_and_a_repeated_request_moves_none() {
 fn any_change() -> impl Strategy<Value = Change> {
     prop_oneof![
         3 => (0u64..4, 0u32..7, prop::collection::vec(1u32..4, 0..4)).prop_map(
-            |(epoch, shards, weights)| Change::Scale { epoch, shards, weights, now_ms: 5, force: false }
+            |(epoch, shards, weights)| Change::Scale { epoch, shards, weights, now_ms: 5 }
         ),
         2 => (0u32..6, 1u64..40).prop_map(|(id, first)| Change::AddShard(shard(id, first))),
         1 => (0u64..6).prop_map(Change::Cancel),
@@ -277,7 +260,7 @@ proptest! {
                 let id = now.shards().len() as u32;
                 now = after(&now, Change::AddShard(shard(id, now.next_node_id())));
             }
-            now = moved(after(&now, Change::Scale { epoch: 0, shards: count, weights: vec![], now_ms: 5, force: false }));
+            now = moved(after(&now, Change::Scale { epoch: 0, shards: count, weights: vec![], now_ms: 5 }));
             prop_assert_eq!(now.slots(), &SlotMap::even(count));
         }
     }

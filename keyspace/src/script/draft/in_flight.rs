@@ -34,7 +34,7 @@ impl Draft {
             Some(unapplied) => unapplied.iter().for_each(|entry| self.repeat_entry(entry)),
             None => self.must_wait = true,
         }
-        self.changed.0.clear();
+        self.changed.keys.clear();
         after
     }
 

@@ -12,6 +12,7 @@
 //! draft is based, the effects leave the same data in the keyspace as in the draft, random choices
 //! included.
 
+mod across;
 mod in_flight;
 mod without_keys;
 
@@ -23,6 +24,7 @@ use resp::Reply;
 use smallvec::SmallVec;
 
 use crate::access::{KeyRef, View};
+use crate::across::Remote;
 use crate::command::{Flags, lookup};
 use crate::entry::{Effects, EntriesInFlight};
 use crate::generic::{has_key_patterns, pattern_keys};
@@ -60,6 +62,10 @@ pub(crate) struct Draft {
     is_ahead: bool,
     /// A command needed data that are known only when those entries are applied. The draft is useless then.
     must_wait: bool,
+    /// At the coordinator of transactions across shards: where the data are.
+    remote: Option<Remote>,
+    /// SCRIPT FLUSH has run on it, so the scripts that other shards still have do not count.
+    has_flushed_scripts: bool,
 }
 
 /// Where a key of the overlay comes from.
@@ -75,12 +81,16 @@ enum Origin {
 
 /// The keys that the draft's commands changed.
 #[derive(Default)]
-struct ChangedKeys(Vec<(u8, SharedBytes)>);
+struct ChangedKeys {
+    keys: Vec<(u8, SharedBytes)>,
+    count: u64,
+}
 
 impl Observer for ChangedKeys {
     fn touched(&mut self, db: u8, _: u16, key: &[u8]) {
-        if self.0.last().is_none_or(|(last_db, last)| (*last_db, &**last) != (db, key)) {
-            self.0.push((db, key.into()));
+        self.count += 1;
+        if self.keys.last().is_none_or(|(last_db, last)| (*last_db, &**last) != (db, key)) {
+            self.keys.push((db, key.into()));
         }
     }
 }
@@ -102,6 +112,8 @@ impl Draft {
             changed: ChangedKeys::default(),
             is_ahead: false,
             must_wait: false,
+            remote: None,
+            has_flushed_scripts: false,
         }
     }
 
@@ -125,6 +137,10 @@ impl Draft {
         self.overlay.begin_draft(clock, room_bytes);
         self.now_ms = clock.now_ms.max(self.overlay.last_now_ms());
         self.effects = Effects::after(after);
+        self.has_flushed_scripts = false;
+        if let Some(remote) = &mut self.remote {
+            (remote.random, remote.has_libraries) = (clock.seed, false);
+        }
     }
 
     /// Whether the draft began with entries in flight.
@@ -135,6 +151,11 @@ impl Draft {
     /// Whether the draft is useless, since a command has to wait for the entries in flight.
     pub(crate) fn must_wait(&self) -> bool {
         self.must_wait
+    }
+
+    /// Makes the draft useless, since a command cannot run on it.
+    pub(crate) fn interrupt(&mut self) {
+        self.must_wait = true;
     }
 
     /// Whether a command with this key would have to wait for the entries in flight.
@@ -176,14 +197,14 @@ impl Draft {
                 self.overlay.remove_packed(db, &key);
             }
         }
-        self.changed.0 = Vec::new();
+        self.changed.keys = Vec::new();
         self.kept_replies.clear();
         self.new_replies_bytes = 0;
     }
 
     /// Size of the effects so far.
     pub(crate) fn effects_bytes(&self) -> usize {
-        self.effects.bytes()
+        self.shards_state().map_or(self.effects.bytes(), |shards| shards.effects_bytes)
     }
 
     /// The draft's time, which is the same for all its commands.
@@ -200,12 +221,16 @@ impl Draft {
     pub(crate) fn changed_any(&self, watched: &[(u8, &[u8])]) -> bool {
         let mut sorted = watched.to_vec();
         sorted.sort_unstable();
-        self.changed.0.iter().any(|(db, key)| sorted.binary_search(&(*db, key)).is_ok())
+        self.changed.keys.iter().any(|(db, key)| sorted.binary_search(&(*db, key)).is_ok())
             || watched.iter().any(|(db, key)| self.base.is_over(*db, key, self.now_ms))
     }
 
     /// A reply that ONCE kept, in the base or on this draft.
     pub(crate) fn kept_reply(&mut self, name: &[u8]) -> Option<Vec<u8>> {
+        if self.remote.is_some() {
+            let Reply::Bulk(kept) = self.send(KEPT_REPLIES, &[b"get", name])? else { return None };
+            return Some(kept.into_owned());
+        }
         if let Some(reply) = self.kept_replies.get(name).cloned() {
             // It may be from an entry in flight.
             self.need_entry();
@@ -229,6 +254,9 @@ impl Draft {
 
     /// Keeps a reply for ONCE until this time.
     pub(crate) fn keep_reply(&mut self, name: Vec<u8>, reply: Vec<u8>, expires_at_ms: u64) {
+        if self.remote.is_some() {
+            return self.keep_remote(&name, &reply, expires_at_ms);
+        }
         let time = expires_at_ms.to_string();
         self.effects.push(KEPT_REPLIES, &[b"set", &name, &reply, b"pxat", time.as_bytes()]);
         self.new_replies_bytes += name.len() + reply.len();
@@ -238,11 +266,20 @@ impl Draft {
     /// Runs an internal command, which names no key.
     pub(crate) fn record(&mut self, args: &[&[u8]]) {
         let command = lookup(args).expect("internal commands are in the table");
-        self.call(&Call { command, args, db: 0 }, &mut |_| {});
+        self.has_flushed_scripts |= command.spec.name == "ringfort.forget-scripts";
+        self.call_here(&Call { command, args, db: 0 }, &mut |_| {});
+        self.send(0, args);
     }
 
     /// Runs one command. The caller has checked its arity, and that its keys may be accessed.
     pub(crate) fn call(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
+        match self.remote {
+            None => self.call_here(call, reply),
+            Some(_) => reply(self.call_remote(call)),
+        }
+    }
+
+    fn call_here(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
         let spec = &call.command.spec;
         let by_patterns = has_key_patterns(call);
         self.must_wait |= self.is_ahead && (by_patterns || spec.flags.has(Flags::KEYLESS_DATA));
@@ -286,7 +323,7 @@ impl Draft {
     }
 
     fn read_base(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
-        let is_settled = self.base.read(std::slice::from_ref(call), self.now_ms, reply);
+        let is_settled = self.base.read_at(std::slice::from_ref(call), self.now_ms, reply);
         if !is_settled {
             // Puts the time into the log, so that all replicas agree on which keys have expired.
             self.need_entry();
@@ -328,7 +365,7 @@ impl Draft {
 
 impl Keyspace {
     /// A copy of a stored key, expired or not.
-    fn copy(&self, db: u8, key: &[u8]) -> Option<Packed> {
+    pub(crate) fn copy(&self, db: u8, key: &[u8]) -> Option<Packed> {
         let data = self.lock_slot(db, slot_of(key))?;
         data.get(self.hashed(key)).cloned()
     }
@@ -340,18 +377,18 @@ impl Keyspace {
     }
 
     /// Calls `look` with a view of what a call may access.
-    fn look<R>(&self, call: &Call<'_>, look: impl FnOnce(&View<'_>) -> R) -> R {
+    pub(crate) fn look<R>(&self, call: &Call<'_>, look: impl FnOnce(&View<'_>) -> R) -> R {
         let locks = Locks::take(self, std::slice::from_ref(call));
         let mut view = View::new(self, locks, self.last_now_ms(), None);
         view.enter(call.db);
         look(&view)
     }
 
-    fn insert_packed(&self, db: u8, key: &[u8], packed: Packed) {
+    pub(crate) fn insert_packed(&self, db: u8, key: &[u8], packed: Packed) {
         self.change_at(KeyRef { db, key }, |data, hashed| data.insert(hashed.hash, packed));
     }
 
-    fn remove_packed(&self, db: u8, key: &[u8]) -> Option<Packed> {
+    pub(crate) fn remove_packed(&self, db: u8, key: &[u8]) -> Option<Packed> {
         self.change_at(KeyRef { db, key }, SlotData::remove)
     }
 

@@ -187,7 +187,9 @@ fn run(
     }
     script.wrote |= writes;
     let call = Call { command, args, db: script.db };
-    if let Some(refusal) = host.refuses(&call) {
+    if host.interrupts(&call) {
+        draft.interrupt();
+    } else if let Some(refusal) = host.refuses(&call) {
         return Err(refusal);
     }
     if host.is_cluster() {

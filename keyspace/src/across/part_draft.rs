@@ -1,0 +1,120 @@
+//! One shard's side of a batch: runs parts on a draft, whose effects are applied if the batch commits.
+//!
+//! Invariant: the caller keeps other writes away from the parts' keys, from before they run until the effects are
+//! applied. Other keys may change meanwhile.
+
+use std::sync::Arc;
+
+use resp::Reply;
+
+use crate::command::{Args, Group, Run, lookup};
+use crate::entry::EntryWriter;
+use crate::keyspace::{Call, Clock, Keyspace};
+use crate::long_work::LongWork;
+use crate::once::{KEPT_REPLIES, reply_codec};
+use crate::script::Draft;
+use crate::wire::{Fault, WireReader};
+
+/// See the module's documentation. It is large, so it is meant to be used again.
+pub struct PartDraft {
+    base: Arc<Keyspace>,
+    draft: Draft,
+}
+
+impl PartDraft {
+    /// A draft of this keyspace; [`PartDraft::begin`] comes first.
+    pub fn new(base: Arc<Keyspace>) -> PartDraft {
+        PartDraft { draft: Draft::new(base.clone()), base }
+    }
+
+    /// Starts again without any changes. The data may grow by `room_bytes`.
+    pub fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
+        self.draft.begin(clock, room_bytes, &crate::entry::EntriesInFlight::default());
+    }
+
+    /// The time of its commands, at which its effects have to be applied.
+    pub fn now_ms(&self) -> u64 {
+        self.draft.now_ms()
+    }
+
+    /// The size of its effects.
+    pub fn effects_bytes(&self) -> usize {
+        self.draft.effects_bytes()
+    }
+
+    /// Runs a part, and appends its reply for [`decode_replies`]. Fails if it is no valid part.
+    pub fn run(&mut self, db: u8, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), &'static str> {
+        self.call(db, args, &mut |reply| reply_codec::put(&reply, out))
+    }
+
+    /// Whether a blocking command would find something, or fail in a way that ends its wait.
+    pub fn finds(&mut self, db: u8, args: Args<'_>) -> Result<bool, &'static str> {
+        let Some(Run::Block(block)) = lookup(args).map(|command| command.run) else {
+            return Err("a command that does not block");
+        };
+        let mut finds = false;
+        self.call(db, args, &mut |reply| {
+            let is_other_type =
+                matches!(&reply, Reply::Error(text) if text.starts_with("WRONGTYPE"));
+            finds = !(reply.is_null() || is_other_type && block.waits_on_wrong_type);
+        })?;
+        Ok(finds)
+    }
+
+    fn call(
+        &mut self,
+        db: u8,
+        args: Args<'_>,
+        reply: &mut dyn FnMut(Reply<'_>),
+    ) -> Result<(), Fault> {
+        if db == KEPT_REPLIES {
+            return self.draft.call_kept_replies(args).map(reply);
+        }
+        let command = lookup(args).ok_or("an unknown command")?;
+        let is_data = matches!(command.run.attempt(), Run::Read(_) | Run::Write(_));
+        if !is_data || !command.spec.accepts(args.len()) || db >= self.base.databases() {
+            return Err("a command that is no part");
+        }
+        if command.spec.name == "ringfort.script" && self.draft.overlay().catalog().has_cached(args)
+        {
+            reply(Reply::OK);
+            return Ok(());
+        }
+        let (call, before) = (Call { command, args, db }, self.draft.mark());
+        // Reads do that themselves.
+        let bytes = match command.run.writes() {
+            true => self.base.bytes_of_long(&[call]).max(args.iter().map(|arg| arg.len()).sum()),
+            false => 0,
+        };
+        let mut is_null = false;
+        self.base.long_work.run(LongWork::Write, bytes, || {
+            self.draft.call(&call, &mut |answer| {
+                is_null = answer.is_null();
+                reply(answer);
+            });
+        });
+        // Workers poll empty queues all day, which should cost no entries.
+        if is_null && matches!(command.spec.group, Group::List | Group::SortedSet) {
+            self.draft.forget_if_unchanged(&call, before);
+        }
+        Ok(())
+    }
+
+    /// Ends the draft. Returns its effects as one record; nothing if there are none.
+    pub fn finish(&mut self) -> EntryWriter {
+        let (effects, mut record) = (self.draft.finish(), EntryWriter::default());
+        if !effects.is_empty() {
+            record.effects(&effects);
+        }
+        record
+    }
+}
+
+/// The replies that [`PartDraft::run`] has written; `None`: they are malformed.
+pub fn decode_replies(bytes: &[u8]) -> Option<Vec<Reply<'static>>> {
+    let (mut reader, mut replies) = (WireReader::new(bytes), Vec::new());
+    while !reader.is_done() {
+        replies.push(reply_codec::read(&mut reader).ok()?);
+    }
+    Some(replies)
+}

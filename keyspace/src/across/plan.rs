@@ -1,0 +1,189 @@
+//! Splits the commands whose parts do not depend on each other, and joins their replies.
+
+use resp::{ArgVec, Reply};
+
+use super::Spread;
+use crate::command::{Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Merge, Run};
+use crate::entry::EntryWriter;
+use crate::generic::has_key_patterns;
+use crate::keyspace::Call;
+use crate::number::parse_cursor;
+use crate::slot::slot_of;
+
+/// The bits of SCAN's cursor below its slot, and those that a shard understands.
+const CURSOR_HASH_BITS: u32 = 32;
+const CURSOR_MASK: u64 = (1 << 46) - 1;
+
+/// How to join the replies to a command's parts.
+#[derive(Clone, Debug)]
+pub struct Plan(Join);
+
+#[derive(Clone, Debug)]
+enum Join {
+    /// It has no part.
+    Known(Reply<'static>),
+    /// It is its own only part.
+    Whole,
+    /// It has a part for each of so many keys.
+    Keys(Merge, usize),
+    /// Its part runs on every shard, so that the part's reply is an array of theirs.
+    Shards(DatabaseCommand),
+}
+
+impl Plan {
+    /// Appends a command's parts. `None`, and nothing is appended: it needs an engine.
+    pub fn of(call: &Call<'_>, parts: &mut EntryWriter) -> Option<Plan> {
+        let Call { command, args, db } = *call;
+        if matches!(command.run, Run::Draft(_)) || has_key_patterns(call) {
+            return None;
+        }
+        if let Coverage::Database(which) = command.spec.coverage {
+            let cursor = (which == DatabaseCommand::Scan).then(|| parse_cursor(args[1])).flatten();
+            let cursor = cursor.map(|cursor| (cursor & CURSOR_MASK).to_string());
+            let mut args = ArgVec::from_slice(args);
+            cursor.iter().for_each(|cursor| args[1] = cursor.as_bytes());
+            parts.command(db, &args);
+            return Some(Plan(Join::Shards(which)));
+        }
+        let keys = key_indexes(command, args);
+        if keys.iter().all(|index| slot_of(args[*index]) == slot_of(args[keys[0]])) {
+            parts.command(db, args);
+            return Some(Plan(Join::Whole));
+        }
+        let merge = match command.spec.coverage {
+            // One path that does not exist fails the whole command.
+            _ if command.spec.group == Group::Json && command.run.writes() => return None,
+            Coverage::Split(merge) => merge,
+            Coverage::SplitIf(is_allowed, merge) if is_allowed(args) => merge,
+            _ => return None,
+        };
+        if matches!(command.spec.keys, Keys::Range { step, last: -1, .. } if !(args.len() - 1).is_multiple_of(step))
+        {
+            let text = format!("ERR wrong number of arguments for '{}' command", command.spec.name);
+            return Some(Plan(Join::Known(Reply::Error(text.into()))));
+        }
+        for ordinal in 0..keys.len() {
+            parts.command(db, &with_one_key(command, args, &keys, ordinal));
+        }
+        Some(Plan(Join::Keys(merge, keys.len())))
+    }
+
+    /// The command's reply. Takes those of its parts. `random` chooses the shard of RANDOMKEY.
+    pub fn join(
+        self,
+        replies: &mut dyn Iterator<Item = Reply<'static>>,
+        random: u64,
+    ) -> Reply<'static> {
+        let mut next = || replies.next().expect("each part has a reply");
+        let all = match &self.0 {
+            Join::Known(reply) => return reply.clone(),
+            Join::Whole => return next(),
+            Join::Keys(_, count) => (0..*count).map(|_| next()).collect(),
+            Join::Shards(_) => items(next()),
+        };
+        if let Some(error) = all.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+            return error.clone();
+        }
+        match self.0 {
+            Join::Keys(Merge::Sum, _) | Join::Shards(DatabaseCommand::Size) => {
+                let count =
+                    |reply: &Reply<'_>| if let Reply::Integer(count) = reply { *count } else { 0 };
+                Reply::Integer(all.iter().map(count).sum())
+            }
+            Join::Keys(Merge::Values, _) | Join::Shards(DatabaseCommand::Keys) => {
+                Reply::Array(all.into_iter().flat_map(items).collect())
+            }
+            Join::Shards(DatabaseCommand::Scan) => join_scans(all),
+            Join::Shards(DatabaseCommand::RandomKey) => {
+                let mut found: Vec<_> = all.into_iter().filter(|key| !key.is_null()).collect();
+                let chosen = (random as usize).checked_rem(found.len());
+                chosen.map_or(Reply::Null, |index| found.swap_remove(index))
+            }
+            _ => all.into_iter().next().unwrap_or(Reply::Null),
+        }
+    }
+}
+
+/// Every shard has made a step over its own slots. The whole step ends in the slot where the first one stopped.
+fn join_scans(steps: Vec<Reply<'static>>) -> Reply<'static> {
+    let (mut end, mut keys) = (u64::MAX, Vec::new());
+    for step in steps {
+        let mut step = items(step).into_iter();
+        let cursor = step.next().as_ref().and_then(text).and_then(|text| parse_cursor(&text));
+        end = end.min(cursor.filter(|cursor| *cursor > 0).unwrap_or(u64::MAX));
+        keys.extend(step.flat_map(items));
+    }
+    let is_passed = |key: Vec<u8>| u64::from(slot_of(&key)) <= end >> CURSOR_HASH_BITS;
+    keys.retain(|key| text(key).is_some_and(is_passed));
+    let cursor = if end == u64::MAX { 0 } else { end };
+    Reply::Array(vec![Reply::Bulk(cursor.to_string().into_bytes().into()), Reply::Array(keys)])
+}
+
+/// For each key that a blocking command waits for, a command on that key alone which finds something when the whole
+/// command may.
+pub fn probes<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<ArgVec<'a>> {
+    debug_assert!(command.spec.flags.has(Flags::BLOCKING));
+    if command.spec.spread == Spread::ListMove {
+        let mut rotation = ArgVec::from_slice(args);
+        rotation[2] = args[1];
+        return vec![rotation];
+    }
+    let keys = key_indexes(command, args);
+    (0..keys.len()).map(|ordinal| with_one_key(command, args, &keys, ordinal)).collect()
+}
+
+/// Gives a blocking read of streams the id that one of its [`probes`] has to use from now on, as when `$` is resolved.
+pub fn with_later_ids(args: &mut [Vec<u8>], streams: usize, ordinal: usize, later: Args<'_>) {
+    if let Some(id) = later.last() {
+        args[args.len() - streams + ordinal] = id.to_vec();
+    }
+}
+
+/// The indexes of a command's keys; none if its key arguments are malformed.
+pub(super) fn key_indexes(command: &Command, args: Args<'_>) -> smallvec::SmallVec<[usize; 4]> {
+    let mut keys = smallvec::SmallVec::new();
+    if command.spec.key_indexes(args, &mut |index| keys.push(index)).is_err() {
+        keys.clear();
+    }
+    keys
+}
+
+/// A command with only one of its keys, and with the arguments that belong to it or to all.
+pub(super) fn with_one_key<'a>(
+    command: &Command,
+    args: &[&'a [u8]],
+    keys: &[usize],
+    ordinal: usize,
+) -> ArgVec<'a> {
+    let (first, key) = (keys[0], keys[ordinal]);
+    let mut part = ArgVec::from_slice(&args[..first]);
+    let width = match command.spec.keys {
+        Keys::After { .. } => {
+            part.extend([args[key], args[key + keys.len()]]);
+            return part;
+        }
+        Keys::Range { step, .. } => step,
+        Keys::CountedPairs { .. } => 2,
+        _ => 1,
+    };
+    if let Keys::Counted { at } | Keys::CountedPairs { at } = command.spec.keys {
+        part[at] = b"1";
+    }
+    part.extend_from_slice(&args[key..key + width]);
+    part.extend_from_slice(&args[first + keys.len() * width..]);
+    part
+}
+
+/// The items of an array.
+pub(super) fn items(reply: Reply<'static>) -> Vec<Reply<'static>> {
+    if let Reply::Array(items) = reply { items } else { Vec::new() }
+}
+
+/// The bytes of a string.
+pub(super) fn text(reply: &Reply<'_>) -> Option<Vec<u8>> {
+    match reply {
+        Reply::Bulk(bytes) => Some(bytes.to_vec()),
+        Reply::BulkInteger(number) => Some(number.to_string().into_bytes()),
+        _ => None,
+    }
+}

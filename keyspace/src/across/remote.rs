@@ -1,0 +1,147 @@
+//! Runs commands by sending their parts to the shards, in place of a draft of local data.
+
+use resp::Reply;
+
+use super::plan::{Plan, key_indexes, with_one_key};
+use super::{Spread, copies, moves};
+use crate::command::{Args, Group};
+use crate::entry::EntryWriter;
+use crate::hashing::next_random;
+use crate::keyspace::{Call, Keyspace};
+use crate::stream::is_group_read_id;
+
+/// The shards of a batch of transactions. The methods block until the shards have answered. `None`: the batch cannot go
+/// on, and the caller knows why.
+pub trait Shards: Send {
+    /// Runs parts in order, each at the shard of its keys, and locks these first if necessary. A part that
+    /// [reaches all](super::Reach::is_all) runs at every shard, and its reply is an array of theirs. One that reaches
+    /// nothing runs at any shard, but always the same.
+    fn run(&mut self, parts: EntryWriter) -> Option<Vec<Reply<'static>>>;
+
+    /// Asks all shards for a script's text, without locks.
+    fn find_script(&mut self, sha: &[u8]) -> Option<Option<Vec<u8>>>;
+
+    /// What the shards have answered so far.
+    fn state(&self) -> ShardsState;
+}
+
+/// The state of a batch's shards together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShardsState {
+    /// The size of their effects.
+    pub effects_bytes: usize,
+    /// One of them is at `maxmemory`.
+    pub is_full: bool,
+    /// One of them is at `once-maxmemory`.
+    pub keeps_no_replies: bool,
+    /// Tokens of ONCE up to this time may have lost their replies.
+    pub tokens_lost_ms: u64,
+}
+
+/// Nothing more can be sent: the batch has to be aborted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Interrupted;
+
+/// The reply, unless the batch was interrupted.
+pub(super) type Sent<T = Reply<'static>> = Result<T, Interrupted>;
+
+/// See the module's documentation.
+pub(crate) struct Remote {
+    pub(crate) shards: Box<dyn Shards>,
+    /// What the current transaction may still send and copy; `None`: it has exceeded its limit.
+    pub(crate) bytes_left: Option<usize>,
+    pub(crate) random: u64,
+    /// Whether the draft has the shards' libraries.
+    pub(crate) has_libraries: bool,
+}
+
+impl Remote {
+    /// Runs a command that is no script. `scratch` is an empty keyspace, and stays so.
+    pub(crate) fn call(&mut self, call: &Call<'_>, scratch: &Keyspace, now_ms: u64) -> Sent {
+        let mut parts = EntryWriter::default();
+        if let Some(plan) = Plan::of(call, &mut parts) {
+            let random = next_random(&mut self.random);
+            return Ok(plan.join(&mut self.send(parts)?.into_iter(), random));
+        }
+        match call.command.spec.spread {
+            Spread::Copies => copies::run(self, call, scratch, now_ms),
+            Spread::FirstFound => self.first_found(call),
+            Spread::Streams => self.streams(call),
+            Spread::ListMove => moves::list(self, call, copies::dry_run(call, scratch, now_ms)),
+            Spread::SetMove => moves::set(self, call),
+        }
+    }
+
+    /// Runs parts.
+    pub(super) fn send(&mut self, parts: EntryWriter) -> Sent<Vec<Reply<'static>>> {
+        self.spend(parts.bytes())?;
+        if parts.records() == 0 {
+            Ok(Vec::new())
+        } else {
+            self.shards.run(parts).ok_or(Interrupted)
+        }
+    }
+
+    /// Runs a known number of parts.
+    pub(crate) fn send_each<const N: usize>(
+        &mut self,
+        db: u8,
+        commands: [Args<'_>; N],
+    ) -> Sent<[Reply<'static>; N]> {
+        let mut parts = EntryWriter::default();
+        commands.iter().for_each(|args| parts.command(db, args));
+        Ok(self.send(parts)?.try_into().expect("each part has a reply"))
+    }
+
+    /// Counts bytes against the transaction's limit.
+    pub(super) fn spend(&mut self, bytes: usize) -> Sent<()> {
+        self.bytes_left = self.bytes_left.and_then(|left| left.checked_sub(bytes));
+        self.bytes_left.map(drop).ok_or(Interrupted)
+    }
+
+    fn first_found(&mut self, &Call { command, args, db }: &Call<'_>) -> Sent {
+        let (keys, mut reply) = (key_indexes(command, args), Reply::NullArray);
+        for ordinal in 0..keys.len() {
+            [reply] = self.send_each(db, [&with_one_key(command, args, &keys, ordinal)])?;
+            if !reply.is_null() {
+                break;
+            }
+        }
+        Ok(reply)
+    }
+
+    fn streams(&mut self, call: &Call<'_>) -> Sent {
+        let Call { command, args, db } = *call;
+        let keys = key_indexes(command, args);
+        // XREADGROUP changes nothing if it fails for any stream.
+        let failing = if command.run.writes() { self.failing_stream(call, &keys)? } else { None };
+        let mut parts = EntryWriter::default();
+        for ordinal in failing.map_or(0..keys.len(), |only| only..only + 1) {
+            parts.command(db, &with_one_key(command, args, &keys, ordinal));
+        }
+        let mut found = Vec::new();
+        for reply in self.send(parts)? {
+            match reply {
+                Reply::PairedMap(entries) => found.extend(entries),
+                Reply::Error(_) => return Ok(reply),
+                _ => {}
+            }
+        }
+        Ok(if found.is_empty() { Reply::NullArray } else { Reply::PairedMap(found) })
+    }
+
+    /// The first stream of XREADGROUP that lacks the group or has an invalid id.
+    fn failing_stream(&mut self, call: &Call<'_>, keys: &[usize]) -> Sent<Option<usize>> {
+        debug_assert_eq!(call.command.spec.group, Group::Stream);
+        // Without one, the arguments are malformed, and every part fails alike.
+        let Some(group) = call.reading_group() else { return Ok(None) };
+        let mut parts = EntryWriter::default();
+        for key in keys {
+            parts.command(call.db, &[b"xpending", call.args[*key], group, b"-", b"+", b"0"]);
+        }
+        let fails = |(reply, key): (&Reply<'_>, &usize)| {
+            matches!(reply, Reply::Error(_)) || !is_group_read_id(call.args[key + keys.len()])
+        };
+        Ok(self.send(parts)?.iter().zip(keys).position(fails))
+    }
+}

@@ -1,0 +1,138 @@
+//! A transaction on its way through batches.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use keyspace::across::{KeyId, Reach};
+use keyspace::command::Flags;
+use keyspace::{Run, inner_command};
+use proto::transaction::{Key, Status, Watched};
+use resp::Reply;
+use shard::{Home, Planned, Seen, Segment, Watch, WatchFlag};
+
+use crate::router::Router;
+
+/// After so many conflicts over keys that it had not declared, a script locks whole shards.
+const CONFLICTS_MAX: u32 = 3;
+
+/// See the module's documentation.
+pub(super) struct Member {
+    /// `None` while a runner has it.
+    pub(super) segment: Option<Box<Segment>>,
+    /// `None`: it needs a runner.
+    pub(super) planned: Option<Planned>,
+    /// What is locked before it runs.
+    pub(super) reach: Reach,
+    pub(super) watches: Vec<MemberWatch>,
+    pub(super) writes: bool,
+    /// It is refused at `maxmemory`.
+    pub(super) needs_memory: bool,
+    /// It has met another session, so its next batch locks in order, and waits.
+    pub(super) waits: bool,
+    /// Its batch has no other members, since they were too large together.
+    pub(super) is_alone: bool,
+    conflicts: u32,
+}
+
+/// A client's watch at one shard.
+pub(super) struct MemberWatch {
+    pub(super) shard: u32,
+    pub(super) home: Home,
+    pub(super) flag: Arc<WatchFlag>,
+    pub(super) message: Watched,
+}
+
+/// What became of a transaction in a batch.
+#[derive(Clone)]
+pub(super) enum Verdict {
+    /// Its segment has the replies.
+    Executed,
+    /// Not executed, for a reason of its own.
+    Refused(Reply<'static>),
+    /// Not executed; the next batch may succeed.
+    Again,
+    /// Not executed, because of this shard.
+    Troubled(u32, Status),
+    Unknown,
+}
+
+impl Member {
+    pub(super) fn new(segment: Box<Segment>, watches: &[Watch]) -> Member {
+        let (mut reach, mut writes, mut needs_memory) = (segment.request.reach(), false, false);
+        segment.request.each_command(&mut |args| {
+            let Some(command) = keyspace::lookup(args) else { return };
+            let flags = command.spec.flags;
+            writes |= command.run.writes()
+                || (matches!(command.run, Run::Draft(_)) && !flags.has(Flags::READONLY));
+            // ONCE returns a kept reply however full the memory is.
+            needs_memory |=
+                flags.has(Flags::DENYOOM) && inner_command(&command.spec, args).is_none();
+        });
+        reach
+            .keys
+            .extend(watches.iter().flat_map(|watch| &watch.keys).map(|(_, key)| KeyId::of(key)));
+        let watch = |watch: &Watch| {
+            let keys = watch
+                .keys
+                .iter()
+                .map(|(db, key)| Key { db: (*db).into(), name: key.clone().into() })
+                .collect();
+            let message = Watched { client: watch.session, term: watch.term, keys };
+            MemberWatch { shard: watch.shard, home: watch.home, flag: watch.flag.clone(), message }
+        };
+        Member {
+            planned: Planned::of(&segment.request),
+            segment: Some(segment),
+            reach: reach.sorted(),
+            watches: watches.iter().map(watch).collect(),
+            writes,
+            needs_memory,
+            waits: false,
+            is_alone: false,
+            conflicts: 0,
+        }
+    }
+
+    pub(super) fn into_segment(self) -> Box<Segment> {
+        let mut segment = self.segment.expect("a runner returns it before anything else happens");
+        // No entry of this node's shard tells when the keys change, or whether replicas have the writes.
+        (segment.response.seen, segment.response.index) = (Seen::Elsewhere, 0);
+        segment
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
+    }
+
+    /// The shards that it is known to need: at least one.
+    pub(super) fn shards(&self, router: &Router) -> BTreeSet<u32> {
+        let mut shards: BTreeSet<u32> =
+            self.reach.keys.iter().map(|key| router.owner(key.slot())).collect();
+        if self.reach.is_all {
+            shards.extend(router.shards_with_slots());
+        }
+        if shards.is_empty() {
+            shards.insert(router.any_shard());
+        }
+        shards
+    }
+
+    /// Declares what it has met and found taken.
+    pub(super) fn learn(&mut self, met: &Reach) {
+        self.conflicts += 1;
+        self.reach.add(met);
+        self.reach.is_all |= self.conflicts >= CONFLICTS_MAX;
+        self.reach = std::mem::take(&mut self.reach).sorted();
+    }
+
+    /// Whether it may change a key that a later member watches.
+    pub(super) fn may_break(&self, later: &Member) -> bool {
+        let mut watched = later
+            .watches
+            .iter()
+            .flat_map(|watch| &watch.message.keys)
+            .map(|key| KeyId::of(&key.name));
+        let reaches_any = self.reach.is_all || self.planned.is_none();
+        self.writes && watched.any(|key| reaches_any || self.reach.keys.binary_search(&key).is_ok())
+    }
+}

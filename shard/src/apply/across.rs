@@ -1,0 +1,61 @@
+//! Applies the records of transactions across shards, which precede an entry's commands.
+
+use bytes::Bytes;
+use keyspace::Allowance;
+use keyspace::entry::{Record, RecordReader};
+use prost::Message;
+use proto::transaction::record::Kind;
+use proto::transaction::{Effects, Records};
+use raft::Unreadable;
+
+use super::applying::Applying;
+use crate::across::{Claim, batch_id};
+use crate::interpreter::calls;
+use crate::unreadable::of_entry;
+
+impl Applying<'_> {
+    /// Returns the locks that end with the entry.
+    pub(super) fn apply_across(&mut self, encoded: Bytes) -> Result<Vec<Claim>, Unreadable> {
+        let records =
+            Records::decode(encoded).map_err(|bad| format!("records of transactions: {bad}"))?;
+        let (across, mut ended) = (&self.machine.across, Vec::new());
+        self.machine.keyspace.advance(self.clock.now_ms);
+        for record in records.records {
+            let session = matches!(record.kind, Some(Kind::Prepared(_) | Kind::Committed(_)))
+                .then(|| batch_id(record.id));
+            let (effects, claim) = across.ledger.lock().apply(record, &across.locks)?;
+            if let Some(effects) = effects {
+                self.write_prepared(&effects)?;
+            }
+            ended.extend(claim);
+            ended.extend(
+                session
+                    .and_then(|id| across.sessions.remove(id))
+                    .into_iter()
+                    .flat_map(|session| session.claims),
+            );
+        }
+        Ok(ended)
+    }
+
+    fn write_prepared(&mut self, effects: &Effects) -> Result<(), Unreadable> {
+        let commands = match RecordReader::new(&effects.commands).next_record().map_err(of_entry)? {
+            Some(Record::Effects { commands, .. }) => commands,
+            Some(_) => return Err("a transaction has other records than effects".into()),
+            None => return Ok(()),
+        };
+        let (calls, keyspace) = (calls(&commands, false)?, &self.machine.keyspace);
+        self.commands += calls.len() as u64;
+        let allowance = keyspace.replace_allowance(Allowance::UNLIMITED);
+        keyspace.fix_write_time(Some(effects.now_ms));
+        if !self.run(&calls, &mut |_| {}) {
+            // Should be unreachable: slots are not frozen while they have locks.
+            tracing::error!(
+                "the writes of a transaction across shards were lost, since their slots have moved"
+            );
+        }
+        keyspace.fix_write_time(None);
+        keyspace.replace_allowance(allowance);
+        Ok(())
+    }
+}

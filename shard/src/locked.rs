@@ -1,0 +1,49 @@
+//! Lets reads, writes and moves within this shard wait for the locks of transactions across shards.
+
+use cluster::migration::SlotSet;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::across::{Claim, Mode, Patience, Refusal, Scope};
+use crate::moving::WriteHold;
+use crate::shard::Shard;
+
+/// How often a command queues again behind working batches before the router checks its deadline.
+const CLAIMS_MAX: usize = 5;
+
+/// Delay before a move queues again behind a batch in doubt.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+impl Shard {
+    /// Waits until no batch holds what a command needs, and keeps them out; `None`: that takes too long.
+    pub(crate) async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
+        let since = Instant::now();
+        for _ in 0..CLAIMS_MAX {
+            match self.across.locks.claim((mode, scope.clone()), None, Patience::Waits).await {
+                (Err(Refusal::Conflict), _) if self.group.leads() => {}
+                (claim, has_waited) => {
+                    if has_waited {
+                        self.metrics.transactions.lock_waits.record(since.elapsed());
+                    }
+                    return claim.ok();
+                }
+            }
+        }
+        None
+    }
+
+    /// Holds writes to some slots back until the result is dropped. Resolves when no such write is in flight.
+    pub async fn hold_writes(&self, slots: &SlotSet) -> WriteHold {
+        let claim = self.wait_for_slots(slots).await;
+        Box::new((self.batcher.hold_writes(slots).await, claim))
+    }
+
+    /// Keeps batches away from slots that are about to move, however long that takes.
+    async fn wait_for_slots(&self, slots: &SlotSet) -> Claim {
+        loop {
+            match self.wait_for_locks(Mode::Write, Scope::Slots(slots.clone())).await {
+                Some(claim) => return claim,
+                None => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! A thread that runs requests across shards whose commands depend on each other's replies: scripts, ONCE, LMOVE.
+//!
+//! It blocks while the coordinator carries its parts to the shards, so each batch in flight has a runner of its own.
+
+use std::sync::{Arc, mpsc};
+
+use keyspace::across::{Shards, ShardsState};
+use keyspace::entry::EntryWriter;
+use keyspace::script::{Engine, Published, STACK_BYTES};
+use keyspace::{Clock, DATABASES_MAX, Keyspace};
+use metrics::{Meter, Metrics};
+use parking_lot::Mutex;
+use resp::Reply;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use super::Scripts;
+use super::host::ShardScriptHost;
+use super::run::{KILLED, run_request};
+use crate::request::Segment;
+
+/// What a runner needs next. It then waits, so at most one is queued.
+pub enum RunnerEvent {
+    /// [`Shards::run`]
+    Run(EntryWriter),
+    /// [`Shards::find_script`], to be answered with a string or null.
+    FindScript(Vec<u8>),
+    /// The request has ended.
+    Ended(Box<Segment>, Ran),
+}
+
+/// How a request ended. After all but the first, the shards' drafts may have a part of its writes.
+pub enum Ran {
+    /// The segment has its replies. These messages are to be published if the batch commits.
+    Whole(Vec<Published>),
+    /// It was interrupted, or killed. The reply is for the latter.
+    Stopped(Reply<'static>),
+    /// It exceeded its limit of bytes.
+    TooLarge,
+}
+
+struct Job {
+    segment: Box<Segment>,
+    /// For the first request of a batch.
+    clock: Option<Clock>,
+    bytes_max: usize,
+}
+
+/// See the module's documentation. Its thread ends when this is dropped.
+pub struct Runner {
+    jobs: mpsc::Sender<Job>,
+    answers: mpsc::Sender<Option<Vec<Reply<'static>>>>,
+    events: UnboundedReceiver<RunnerEvent>,
+    state: Arc<Mutex<ShardsState>>,
+    keyspace: Arc<Keyspace>,
+    is_in_lockstep: bool,
+}
+
+impl Scripts {
+    pub(crate) fn start_runner(&self, metrics: Arc<Metrics>) -> std::io::Result<Runner> {
+        let ((jobs, waiting), (answers, answered)) = (mpsc::channel::<Job>(), mpsc::channel());
+        let (sender, events) = unbounded_channel();
+        let (state, keyspace) =
+            (Arc::<Mutex<ShardsState>>::default(), Arc::new(Keyspace::new(DATABASES_MAX)));
+        let shards = Coordinator { events: sender.clone(), answered, state: state.clone() };
+        let (host, empty) = (Arc::new(self.host.across(state.clone())), keyspace.clone());
+        let work = move || {
+            let mut engine = Engine::across(empty, host.clone(), Box::new(shards));
+            while let Ok(mut job) = waiting.recv() {
+                let ran = run(&mut engine, &mut job, &host, &metrics);
+                // An error means that the node is stopping.
+                let _ = sender.send(RunnerEvent::Ended(job.segment, ran));
+            }
+        };
+        std::thread::Builder::new()
+            .name("transactions".into())
+            .stack_size(STACK_BYTES)
+            .spawn(work)?;
+        Ok(Runner { jobs, answers, events, state, keyspace, is_in_lockstep: self.is_in_lockstep() })
+    }
+}
+
+fn run(engine: &mut Engine, job: &mut Job, host: &ShardScriptHost, metrics: &Arc<Metrics>) -> Ran {
+    if let Some(clock) = job.clock {
+        engine.begin_across(clock, &host.keyspace);
+    }
+    engine.limit_bytes(job.bytes_max);
+    let (mut meter, term) = (Meter::new(metrics.clone()), job.segment.request.watch_term());
+    let is_whole = run_request(engine, &mut job.segment, term, host, &mut meter);
+    let (_, published) = engine.finish();
+    match is_whole {
+        true => Ran::Whole(published),
+        false if engine.is_too_large() => Ran::TooLarge,
+        false => Ran::Stopped(KILLED),
+    }
+}
+
+impl Runner {
+    /// Begins a request. `clock` is for the first one of a batch.
+    pub fn begin(
+        &self,
+        segment: Box<Segment>,
+        clock: Option<Clock>,
+        bytes_max: usize,
+        state: ShardsState,
+    ) {
+        *self.state.lock() = state;
+        self.jobs
+            .send(Job { segment, clock, bytes_max })
+            .expect("the thread lives as long as this");
+    }
+
+    /// Waits for what it needs next. Cancel-safe.
+    pub async fn next(&mut self) -> RunnerEvent {
+        while self.is_in_lockstep && self.events.is_empty() {
+            std::thread::yield_now();
+        }
+        self.events
+            .recv()
+            .await
+            .expect("the thread lives as long as this, and a panic stops the node")
+    }
+
+    /// Answers the last event; `None` interrupts the request.
+    pub fn answer(&self, replies: Option<Vec<Reply<'static>>>, state: ShardsState) {
+        *self.state.lock() = state;
+        self.answers.send(replies).expect("the thread lives as long as this");
+    }
+
+    /// Whether a function is running rather than a script; `None`: neither is.
+    pub fn runs_function(&self) -> Option<bool> {
+        self.keyspace.runs_function()
+    }
+
+    /// Kills the running script.
+    pub fn kill(&self) {
+        self.keyspace.kill_script();
+    }
+}
+
+impl Drop for Runner {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// The runner's view of the shards.
+struct Coordinator {
+    events: UnboundedSender<RunnerEvent>,
+    answered: mpsc::Receiver<Option<Vec<Reply<'static>>>>,
+    state: Arc<Mutex<ShardsState>>,
+}
+
+impl Coordinator {
+    fn ask(&self, event: RunnerEvent) -> Option<Vec<Reply<'static>>> {
+        self.events.send(event).ok()?;
+        self.answered.recv().ok()?
+    }
+}
+
+impl Shards for Coordinator {
+    fn run(&mut self, parts: EntryWriter) -> Option<Vec<Reply<'static>>> {
+        self.ask(RunnerEvent::Run(parts))
+    }
+
+    fn find_script(&mut self, sha: &[u8]) -> Option<Option<Vec<u8>>> {
+        match self.ask(RunnerEvent::FindScript(sha.to_vec()))?.pop() {
+            Some(Reply::Bulk(text)) => Some(Some(text.into_owned())),
+            _ => Some(None),
+        }
+    }
+
+    fn state(&self) -> ShardsState {
+        *self.state.lock()
+    }
+}
