@@ -21,12 +21,29 @@ const SET: &str = "ringfort.limits";
 /// file.
 const CONFIGURE: &str = "ringfort.configure";
 
-/// Proposes the limits to this shard's leader, on whichever node it is, and returns the reply.
+/// Proposes the limits to this shard's leader, on whichever node it is, and returns the reply. A single Redis sets them
+/// in every shard.
 pub async fn set_limits(router: &Router, limits: &[(Limit, i64)]) -> Reply<'static> {
-    write(router, SET, limits).await
+    let shards = if router.settings.is_single_redis() {
+        router.topology().shards().iter().map(|shard| shard.id).collect()
+    } else {
+        Vec::new()
+    };
+    for shard in shards.into_iter().filter(|shard| *shard != router.shard.id()) {
+        let reply = write(router, shard, SET, limits).await;
+        if reply != Reply::OK {
+            return reply;
+        }
+    }
+    write(router, router.shard.id(), SET, limits).await
 }
 
-async fn write(router: &Router, command: &str, limits: &[(Limit, i64)]) -> Reply<'static> {
+async fn write(
+    router: &Router,
+    shard: u32,
+    command: &str,
+    limits: &[(Limit, i64)],
+) -> Reply<'static> {
     let mut words: Vec<Vec<u8>> = vec![command.into()];
     for (limit, value) in limits {
         words.push(LIMITS[*limit as usize].name.as_bytes().to_vec());
@@ -35,7 +52,7 @@ async fn write(router: &Router, command: &str, limits: &[(Limit, i64)]) -> Reply
     let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let mut segment = Box::<Segment>::default();
     segment.request.write(0, &args, false);
-    let segment = router.execute(&TaskReplySink, router.shard.id(), segment).await;
+    let segment = router.execute(&TaskReplySink, shard, segment).await;
     match segment.response.first_reply() {
         Some(Value::Error(text)) => Reply::Error(text.into()),
         Some(_) => Reply::OK,
@@ -56,7 +73,7 @@ pub(crate) async fn propose_configured(router: Arc<Router>) {
         }
         if router.shard.group().leader().is_some() {
             let command = if router.clustered { CONFIGURE } else { SET };
-            let reply = write(&router, command, &wanted).await;
+            let reply = write(&router, router.shard.id(), command, &wanted).await;
             if reply == Reply::OK {
                 return;
             }

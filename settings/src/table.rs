@@ -367,7 +367,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::AtStart,
-        about: "Whether the nodes of a cluster of one shard answer as a single Redis does, for programs that \
+        about: "Whether the nodes of a cluster answer as a single Redis does, for programs that \
                 know no cluster. Set it on every node. It changes three defaults: `redirect` to forward, \
                 `cluster-databases` to `databases`, and `forward-timeout-ms` to 30000.",
     },

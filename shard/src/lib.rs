@@ -112,7 +112,7 @@ pub use self::watch::{
 };
 
 // Transactions across shards.
-pub use self::across::{BatchInDoubt, Unresolved};
+pub use self::across::{BatchId, BatchInDoubt, Unresolved};
 pub use self::interpreter::Planned;
 pub use self::propose::Linger;
 pub use self::scripts::{Ran, Runner, RunnerEvent};

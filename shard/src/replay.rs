@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cluster::migration::{SlotSet, Step};
-use keyspace::entry::EntryReader;
+use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::slot::SLOTS;
-use keyspace::{Keyspace, RdbTarget, RdbWriter};
+use keyspace::{Allowance, Clock, Keyspace, Observer, RdbTarget, RdbWriter};
 use raft::{ArchivedEntry, Level, Position, StorageError, UnitId, Unreadable};
 
+use crate::across::{Across, BatchId};
 use crate::apply::ShardMachine;
+use crate::interpreter::calls;
 use crate::slots::{SlotState, Slots};
+use crate::unreadable::of_entry;
 
 /// When an entry was proposed, in Unix milliseconds; `None`: it does not say.
 pub fn time_of(payload: &Bytes) -> Option<u64> {
@@ -27,6 +30,7 @@ pub struct Replay {
     entries: raft::Replay,
     keyspace: Arc<Keyspace>,
     slots: Arc<Slots>,
+    across: Arc<Across>,
 }
 
 impl Replay {
@@ -41,9 +45,10 @@ impl Replay {
         // No entry is this process' own, so nobody waits for its replies.
         let machine = ShardMachine::new(0, (databases, slots), Arc::default(), Arc::default());
         let (keyspace, slots) = (machine.keyspace.clone(), machine.slots.clone());
+        let across = machine.across.clone();
         let mut units = units.map(|unit| unit.map(|(unit, bytes)| (unit, bytes.into())));
         let entries = raft::Replay::begin(Arc::new(machine), at, level, &mut units)?;
-        Ok(Replay { entries, keyspace, slots })
+        Ok(Replay { entries, keyspace, slots, across })
     }
 
     /// Applies the next entry.
@@ -69,10 +74,38 @@ impl Replay {
         slots
     }
 
+    /// The batches of transactions across shards that were committed here, and may be only prepared elsewhere.
+    pub fn committed(&self) -> Vec<BatchId> {
+        self.across.ledger.lock().committed()
+    }
+
+    /// The batches that were prepared here, each with the shard that decides.
+    pub fn prepared(&self) -> Vec<(BatchId, u32)> {
+        self.across.ledger.lock().prepared()
+    }
+
+    /// Applies the effects of one of them, which its home had committed. No entry may follow.
+    pub fn finish(&mut self, id: BatchId) -> Result<(), Unreadable> {
+        let effects = self.across.ledger.lock().effects(id).cloned().unwrap_or_default();
+        let record = RecordReader::new(&effects.commands).next_record().map_err(of_entry)?;
+        let Some(Record::Effects { commands, .. }) = record else { return Ok(()) };
+        self.keyspace.replace_allowance(Allowance::UNLIMITED);
+        self.keyspace.fix_write_time(Some(effects.now_ms));
+        let clock = Clock { now_ms: effects.now_ms, seed: self.keyspace.last_seed() };
+        self.keyspace.write(&calls(&commands, false)?, clock, &mut NoObserver, &mut |_| {});
+        Ok(())
+    }
+
     /// Writes the keys as an RDB file, those of frozen slots too.
     pub fn into_rdb(self) -> RdbWriter {
         let owned = self.slots().iter().map(|state| *state != SlotState::Foreign).collect();
         let pin = self.keyspace.pin(None);
         RdbWriter::new(pin, self.keyspace.databases(), owned, RdbTarget::default())
     }
+}
+
+struct NoObserver;
+
+impl Observer for NoObserver {
+    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }

@@ -35,6 +35,10 @@ struct Replayed {
     slots: Vec<SlotState>,
     /// The slots that were being given to other shards.
     outgoing: SlotSet,
+    /// The transactions across shards that it had committed as their home.
+    committed: Vec<shard::BatchId>,
+    /// Its data, if they depend on another shard's outcomes. Then its file is not written yet.
+    undecided: Option<shard::Replay>,
 }
 
 /// Runs the command.
@@ -175,7 +179,8 @@ impl Restore<'_> {
             .find(|span| span.contains(at_ms));
         let later_ms = last_ms.map_or(at_ms, |span| span.until_ms.min(at_ms + CLOCKS_DIFFER_MS));
         for at_ms in [at_ms, later_ms] {
-            let replayed = self.replay_all(at_ms, parts.len()).await?;
+            let mut replayed = self.replay_all(at_ms, parts.len()).await?;
+            write_undecided(&mut replayed).await?;
             let owners = owners(replayed.iter().map(|(shard, one)| (*shard, one)));
             for (shard, one) in replayed {
                 let takes = |(owner, is_missing): (&Option<u32>, &mut bool)| {
@@ -249,17 +254,44 @@ impl Restore<'_> {
         let path = self
             .spool
             .join(format!("shard-{shard}{}.rdb", if earlier > 0 { "-arriving" } else { "" }));
-        let (slots, outgoing, index, to) =
-            (replay.slots(), replay.outgoing(), replay.at().index, path.clone());
-        let written = tokio::task::spawn_blocking(move || write(replay, &to)).await;
-        written
-            .expect("writing a file does not panic")
-            .map_err(|error| ArchiveError::Refused(error.to_string()))?;
+        let (slots, outgoing, index) = (replay.slots(), replay.outgoing(), replay.at().index);
+        let (committed, mut undecided) = (replay.committed(), None);
+        if replay.prepared().is_empty() {
+            write_file(replay, &path)
+                .await
+                .map_err(|error| ArchiveError::Refused(error.to_string()))?;
+        } else {
+            undecided = Some(replay);
+        }
         if !self.is_json {
             bar.suspend(|| println!("shard {shard}: replayed up to entry {index}"));
         }
-        Ok(Replayed { path, slots, outgoing })
+        Ok(Replayed { path, slots, outgoing, committed, undecided })
     }
+}
+
+/// Writes the shards that had prepared transactions at the moment, with those that their home shards had committed.
+async fn write_undecided(replayed: &mut BTreeMap<u32, Replayed>) -> Result<()> {
+    let undecided: Vec<_> = replayed
+        .values_mut()
+        .filter_map(|one| Some((one.undecided.take()?, one.path.clone())))
+        .collect();
+    for (mut replay, path) in undecided {
+        for (id, home) in replay.prepared() {
+            if replayed.get(&home).is_some_and(|home| home.committed.contains(&id)) {
+                replay.finish(id).map_err(|why| Error::Damaged(why.to_string()))?;
+            }
+        }
+        write_file(replay, &path).await?;
+    }
+    Ok(())
+}
+
+async fn write_file(replay: shard::Replay, path: &Path) -> Result<()> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || write(replay, &path))
+        .await
+        .expect("writing a file does not panic")
 }
 
 /// The temporary folder for the RDB files. Dropping it deletes the folder.
@@ -312,7 +344,13 @@ mod tests {
             let mut slots = vec![SlotState::Foreign; usize::from(SLOTS)];
             slots[..4].copy_from_slice(&states);
             let outgoing = outgoing.iter().copied().collect();
-            Replayed { path: PathBuf::new(), slots, outgoing }
+            Replayed {
+                path: PathBuf::new(),
+                slots,
+                outgoing,
+                committed: Vec::new(),
+                undecided: None,
+            }
         };
         use SlotState::{Foreign, Frozen, Served};
         // Slot 0 was frozen at its source, and 1 was served by its target already. The source of slot 2 had a clock

@@ -20,10 +20,11 @@ const CONTAINERS: [&str; 16] = [
 
 /// Beginnings of errors that contain nothing that a client sent. Other errors may repeat arguments, and
 /// scripts can return any text.
-const ERRORS: [&str; 40] = [
+const ERRORS: [&str; 41] = [
     "BUSY Redis is busy running a script",
     "BUSYGROUP Consumer Group name already exists",
     "BUSYKEY Target key name already exists",
+    "CLUSTERDOWN A key is locked by a transaction across shards",
     "CLUSTERDOWN Hash slot not served",
     "CLUSTERDOWN The client closed its connection while the command waited",
     "CLUSTERDOWN The shard has no leader: the command was not executed",

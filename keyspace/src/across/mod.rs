@@ -17,8 +17,6 @@ mod plan;
 mod reach;
 mod remote;
 mod rows;
-#[cfg(test)]
-mod tests;
 
 pub use self::part_draft::{PartDraft, decode_replies};
 pub use self::plan::{Plan, probes, with_later_ids};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use resp::Reply;
 
+use crate::argument::SYNTAX;
 use crate::command::{Args, Group, Run, lookup};
 use crate::entry::EntryWriter;
 use crate::keyspace::{Call, Clock, Keyspace};
@@ -72,8 +73,13 @@ impl PartDraft {
         }
         let command = lookup(args).ok_or("an unknown command")?;
         let is_data = matches!(command.run.attempt(), Run::Read(_) | Run::Write(_));
-        if !is_data || !command.spec.accepts(args.len()) || db >= self.base.databases() {
+        if !is_data || db >= self.base.databases() {
             return Err("a command that is no part");
+        }
+        if !command.spec.accepts(args.len()) {
+            // The whole command had enough arguments only because it had more keys.
+            reply(SYNTAX);
+            return Ok(());
         }
         if command.spec.name == "ringfort.script" && self.draft.overlay().catalog().has_cached(args)
         {

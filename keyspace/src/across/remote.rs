@@ -63,11 +63,12 @@ impl Remote {
             let random = next_random(&mut self.random);
             return Ok(plan.join(&mut self.send(parts)?.into_iter(), random));
         }
+        let without_keys = || copies::dry_run(call, scratch, now_ms);
         match call.command.spec.spread {
             Spread::Copies => copies::run(self, call, scratch, now_ms),
-            Spread::FirstFound => self.first_found(call),
+            Spread::FirstFound => self.first_found(call, without_keys()),
             Spread::Streams => self.streams(call),
-            Spread::ListMove => moves::list(self, call, copies::dry_run(call, scratch, now_ms)),
+            Spread::ListMove => moves::list(self, call, without_keys()),
             Spread::SetMove => moves::set(self, call),
         }
     }
@@ -99,13 +100,18 @@ impl Remote {
         self.bytes_left.map(drop).ok_or(Interrupted)
     }
 
-    fn first_found(&mut self, &Call { command, args, db }: &Call<'_>) -> Sent {
-        let (keys, mut reply) = (key_indexes(command, args), Reply::NullArray);
+    /// `without_keys` is the command's reply if no key exists: null, or the error in its arguments.
+    fn first_found(
+        &mut self,
+        &Call { command, args, db }: &Call<'_>,
+        without_keys: Reply<'static>,
+    ) -> Sent {
+        let (keys, mut reply) = (key_indexes(command, args), without_keys);
         for ordinal in 0..keys.len() {
-            [reply] = self.send_each(db, [&with_one_key(command, args, &keys, ordinal)])?;
             if !reply.is_null() {
                 break;
             }
+            [reply] = self.send_each(db, [&with_one_key(command, args, &keys, ordinal)])?;
         }
         Ok(reply)
     }

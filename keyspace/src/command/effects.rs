@@ -115,7 +115,7 @@ pub enum Misses {
 /// The data that a command covers. A cluster that forwards runs it on every shard that has a part of them.
 #[derive(Clone, Copy, Debug)]
 pub enum Coverage {
-    /// Its keys, which must be in one slot.
+    /// Its keys. [`Spread`](crate::across::Spread) says how it runs if they are in several shards.
     Keys,
     /// Its keys, in any slots: each shard executes its part, and the replies are merged.
     Split(Merge),

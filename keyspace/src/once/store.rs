@@ -93,7 +93,7 @@ mod tests {
             assert_eq!(slot_of(&tag), slot);
         }
         for key in [&b"k"[..], b"{a}b", b"a}b", b"{", b"{}x"] {
-            assert_eq!(slot_of(&name(key, b"1-}{x")), slot_of(key));
+            assert_eq!(slot_of(&kept_reply_name(key, b"1-}{x")), slot_of(key));
         }
     }
 

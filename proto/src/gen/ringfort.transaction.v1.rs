@@ -233,8 +233,6 @@ pub enum Mode {
     Shared = 1,
     /// Keeps reads and writes out.
     Exclusive = 2,
-    /// Keeps only exclusive sessions out, for a backup. Runs no commands.
-    Pause = 3,
 }
 impl Mode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -246,7 +244,6 @@ impl Mode {
             Self::Unspecified => "MODE_UNSPECIFIED",
             Self::Shared => "MODE_SHARED",
             Self::Exclusive => "MODE_EXCLUSIVE",
-            Self::Pause => "MODE_PAUSE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -255,7 +252,6 @@ impl Mode {
             "MODE_UNSPECIFIED" => Some(Self::Unspecified),
             "MODE_SHARED" => Some(Self::Shared),
             "MODE_EXCLUSIVE" => Some(Self::Exclusive),
-            "MODE_PAUSE" => Some(Self::Pause),
             _ => None,
         }
     }

@@ -10,7 +10,7 @@ const INTRODUCTION: &str = "\
 
 The commands that Ringfort supports, generated from the tables in `keyspace/src` and \
 `server/src/commands`. Names, arguments and replies are those of Redis. All keys of a command \
-must be in one slot, unless the node is standalone.
+must be in one slot, unless the node is standalone or forwards.
 ";
 
 /// The groups with their titles, in the page's order.

@@ -22,7 +22,7 @@ pub(crate) use self::records::{Queued, Records, Stored, each_key};
 pub(crate) use self::sessions::Sessions;
 
 /// One attempt at a batch: the coordinator's process, and a number.
-pub(crate) type BatchId = (u64, u64);
+pub type BatchId = (u64, u64);
 
 pub(crate) fn batch_id(id: Option<proto::transaction::Id>) -> BatchId {
     id.map_or((0, 0), |id| (id.boot, id.number))

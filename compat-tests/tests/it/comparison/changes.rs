@@ -1,5 +1,5 @@
 //! The lists of replies that other servers give otherwise than Redis 8.8: `changes.txt` for older versions of
-//! Redis, `valkey.txt`, and `follower.txt` for a follower with `single-redis`.
+//! Redis, `valkey.txt`, and `follower.txt` and `shards.txt` for clusters with `single-redis`.
 //!
 //! A paragraph has the reason after `#`, followed by lines that select replies: after `>` the first words of
 //! their commands, or after `other:` a part of the other server's reply. `in 8.0` names the versions of Redis that
@@ -47,6 +47,11 @@ impl Changes {
     /// Where a follower differs from Redis 8.8, and a standalone node does not.
     pub(super) fn of_a_follower() -> Changes {
         Changes::read("follower.txt", include_str!("follower.txt"))
+    }
+
+    /// The same for a node of three shards.
+    pub(super) fn of_three_shards() -> Changes {
+        Changes::read("shards.txt", include_str!("shards.txt"))
     }
 
     fn read(file: &'static str, text: &str) -> Changes {

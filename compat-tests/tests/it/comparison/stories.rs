@@ -123,20 +123,32 @@ fn scripted_commands_are_answered_as_by_redis() {
 /// A follower may differ from Redis only where a standalone node does, or `follower.txt` says so.
 #[test]
 fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
-    let (follower, redis) = (Follower::start(), redis_with_modules());
-    let (differences, of_a_follower) = (Differences::read(), Changes::of_a_follower());
+    let follower = Follower::start();
+    compare_with_redis(follower.port, &Changes::of_a_follower());
+    follower.finish();
+}
+
+/// The same for a node of three shards, and `shards.txt`. Most commands with several keys run across shards there.
+#[test]
+fn scripted_commands_are_answered_as_by_redis_at_one_of_three_shards() {
+    let cluster = compat_tests::cluster::Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
+    compare_with_redis(cluster.nodes[1].port, &Changes::of_three_shards());
+}
+
+fn compare_with_redis(port: u16, of_a_cluster: &Changes) {
+    let (redis, differences) = (redis_with_modules(), Differences::read());
     let mut wrong = Vec::new();
     let mut compared = 0;
     for (file, text) in files(COMMON) {
         for protocol in [2, 3] {
-            let mut run = Run::new([follower.port, redis.port], protocol);
+            let mut run = Run::new([port, redis.port], protocol);
             for line in text.lines() {
                 let Some(step) = run.step(line) else { continue };
                 compared += 1;
                 let [ours, redis] = run.play(&step);
                 if !agree(step.mode, &ours, &redis)
                     && !differences.allow(step.line, &ours, &redis)
-                    && !of_a_follower.explain(step.line, &ours)
+                    && !of_a_cluster.explain(step.line, &ours)
                 {
                     let [ours, redis] = [ours, redis].map(|reply| shown(&reply));
                     wrong.push(format!(
@@ -150,8 +162,7 @@ fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
     assert!(compared > 1_000, "the stories were not found");
     assert!(wrong.is_empty(), "{} replies differ:\n\n{}", wrong.len(), wrong.join("\n"));
     differences.expect_all_occurred();
-    of_a_follower.expect_all_occurred();
-    follower.finish();
+    of_a_cluster.expect_all_occurred();
 }
 
 /// What only Valkey has.

@@ -258,6 +258,7 @@ impl World {
                 Outcome::Unavailable | Outcome::WatchOutdated => {
                     unreachable!("only the router says so")
                 }
+                Outcome::Locked | Outcome::SpansShards => unreachable!("no command has two keys"),
                 Outcome::Moved | Outcome::NotLeader | Outcome::Pending => {
                     tokio::time::sleep(POLL).await
                 }
