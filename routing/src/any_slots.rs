@@ -1,8 +1,8 @@
-//! Keys of any slots in one command, transaction or script. That works while nodes forward: directly if one shard owns all
-//! slots (decision 0031), and otherwise as a transaction across shards (decision 0040).
+//! Keys of any slots in one command, transaction or script. That works while nodes forward: directly if one shard owns
+//! all slots (decision 0031), and otherwise as a transaction across shards (decision 0040).
 //!
-//! The topology only chooses the way. Whether the shard still has all slots when a request runs is checked by the shard's
-//! own gate ([`shard::Request::needs_all_slots`]).
+//! The topology only chooses the way. Whether the shard still has all slots when a request runs is checked by the
+//! shard's own gate ([`shard::Request::needs_all_slots`]).
 
 use std::sync::Arc;
 

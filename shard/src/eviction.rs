@@ -48,7 +48,8 @@ impl Evictor<'_> {
     pub(crate) fn make_room(
         &self,
         coming: usize,
-        (may_evict, is_locked): (&dyn Fn(u16) -> bool, &dyn Fn(&[u8]) -> bool),
+        may_evict: &dyn Fn(u16) -> bool,
+        is_locked: &dyn Fn(&[u8]) -> bool,
         writer: &mut EntryWriter,
     ) -> usize {
         let limit = self.settings.maxmemory_bytes();
@@ -143,10 +144,7 @@ mod tests {
         settings.set("maxmemory-policy", policy).unwrap();
         let evictor = Evictor { keyspace, settings: &settings, now_ms: NOW_MS, seed: 1 };
         let mut writer = EntryWriter::default();
-        assert_eq!(
-            evictor.make_room(coming, (&|_| true, &|_| false), &mut writer),
-            writer.records()
-        );
+        assert_eq!(evictor.make_room(coming, &|_| true, &|_| false, &mut writer), writer.records());
         let (mut records, mut commands) = (writer.reader(), Vec::new());
         while let Some(Record::Command { args, .. }) = records.next_record().unwrap() {
             commands.push((String::from_utf8_lossy(args[0]).into(), args.len() - 1));

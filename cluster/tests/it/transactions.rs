@@ -1,6 +1,7 @@
 //! An exhaustive model check of the protocol for transactions across shards (decision 0040), with two batches on up to
 //! three shards: messages that are lost, late and repeated, leaders that are replaced, sessions that expire,
-//! coordinators that die, and a slot that moves. The rules are written here a second time, apart from the server's code.
+//! coordinators that die, and a slot that moves. The rules are written here a second time, apart from the server's
+//! code.
 //!
 //! A message that was sent can be delivered at any later time, any number of times, or never; so can an answer. A
 //! coordinator that is dead takes no more steps. A new leader has no sessions, and the entries that were in flight have

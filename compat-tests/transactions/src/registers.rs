@@ -1,8 +1,9 @@
 //! Checks a group of keys that MSET always sets to one value: every read finds the keys equal, and the group is
 //! linearizable as one register.
 //!
-//! Each value is written once, so no search is needed (Gibbons and Korach, 1997). A value must be current from the first
-//! end to the last start of the operations that write or read it. No other value can have its turn within that time.
+//! Each value is written once, so no search is needed (Gibbons and Korach, 1997). A value must be current from the
+//! first end to the last start of the operations that write or read it. No other value can have its turn within that
+//! time.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Chooses the clients' operations, and records their outcomes.
 //!
-//! The order of the calls of [`Workload::begin`] and [`Workload::advance`] is the history's real time. So a client calls
-//! the first before it sends, and the second after it has received.
+//! The order of the calls of [`Workload::begin`] and [`Workload::advance`] is the history's real time. So a client
+//! calls the first before it sends, and the second after it has received.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -45,7 +45,6 @@ fn run(run: &Run) -> String {
         false => (!run.keys.is_empty()).then(|| count_of(run.keys.len() as u64, "key")),
     };
     let lock = match run.mode() {
-        Mode::Pause => Some("pause transactions".to_owned()),
         Mode::Shared => locked.map(|locked| format!("read-lock {locked}")),
         Mode::Exclusive | Mode::Unspecified => locked.map(|locked| format!("lock {locked}")),
     };

@@ -1,7 +1,7 @@
 //! Commands on keys of several shards (decision 0040).
 //!
-//! The coordinator turns a command into *parts*, each of which has keys of one slot, and joins their replies. A [`Plan`]
-//! does that where no part depends on another one's reply. The other commands, and scripts, run in an
+//! The coordinator turns a command into *parts*, each of which has keys of one slot, and joins their replies. A
+//! [`Plan`] does that where no part depends on another one's reply. The other commands, and scripts, run in an
 //! [`Engine`](crate::script::Engine) that sends parts to [`Shards`] as it goes (`remote`). Each shard runs its parts on
 //! a [`PartDraft`].
 //!

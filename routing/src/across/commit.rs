@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::attempt::{Attempt, Failure};
 use crate::router::LEADER_POLL;
 
-/// For so long after its Commit a coordinator believes that a missing outcome means "aborted": half of the time for which
-/// home keeps it.
+/// For so long after its Commit a coordinator believes that a missing outcome means "aborted": half of the time for
+/// which home keeps it.
 const OUTCOME_TRUSTED: Duration = Duration::from_secs(30);
 
 /// The shard that decides, and those that have stored their effects.

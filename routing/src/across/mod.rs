@@ -1,7 +1,8 @@
 //! The coordinator of transactions across shards (decision 0040). A *transaction* here is a whole request.
 //!
-//! This file takes one through its attempts. `queue` forms batches of those that wait, `batch` runs one, `attempt` keeps its
-//! sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, and `blocking` waits.
+//! This file takes one through its attempts. `queue` forms batches of those that wait, `batch` runs one, `attempt`
+//! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, and `blocking`
+//! waits.
 //!
 //! Invariant: a transaction is sent again only if its batch is certain never to commit.
 
@@ -31,11 +32,11 @@ use self::member::{Member, Verdict};
 use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER};
 use crate::router::{LEADER_POLL, Router};
 
-const TOO_MANY_KEYS: &str = "ERR the keys are in several shards, and more than 'transaction-max-keys': nothing was executed. \
-    Send fewer at a time, or raise the setting";
+const TOO_MANY_KEYS: &str = "ERR the keys are in several shards, and more than 'transaction-max-keys': nothing was \
+    executed. Send fewer at a time, or raise the setting";
 
-const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 'transaction-max-bytes' would travel between \
-    them: nothing was executed. Give the keys one hash tag, or raise the setting";
+const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 'transaction-max-bytes' would travel \
+    between them: nothing was executed. Give the keys one hash tag, or raise the setting";
 
 /// How long a transaction keeps trying behind working batches. A long script may hold its keys.
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
@@ -72,8 +73,8 @@ pub(crate) fn start(router: &Arc<Router>, tasks: &Supervisor) {
 }
 
 impl Router {
-    /// Executes a request as one transaction, wherever its keys are. If one of the watches has not held, it is an EXEC and
-    /// is aborted.
+    /// Executes a request as one transaction, wherever its keys are. If one of the watches has not held, it is an EXEC
+    /// and is aborted.
     pub(crate) async fn execute_across(
         &self,
         sink: &impl ReplySink,

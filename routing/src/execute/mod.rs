@@ -83,7 +83,8 @@ impl Router {
         segment
     }
 
-    /// The same for an EXEC with a watch at each of some shards, which is renewed if its leader has lost it and that is possible.
+    /// The same for an EXEC with a watch at each of some shards, which is renewed if its leader has lost it and that is
+    /// possible.
     pub async fn execute_watched(
         &self,
         sink: &impl ReplySink,

@@ -160,36 +160,25 @@ async fn serve(
     loop {
         let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
-        tokio::select! {
+        let response: Option<ExecuteResponse> = tokio::select! {
             biased;
             // Sent before the response that may follow at once.
-            Some(note) = notes.next() => {
-                if let Some(note) = note && responses.send(Ok(note)).await.is_err() {
-                    return;
-                }
-            }
+            Some(note) = notes.next() => note,
             Some(response) = waiting.next() => {
                 let response: ExecuteResponse = response;
                 sessions.tickets.remove(&response.id);
-                if responses.send(Ok(response)).await.is_err() {
-                    return;
-                }
+                Some(response)
             }
-            Some(response) = steps.next() => {
-                if responses.send(Ok(response)).await.is_err() {
-                    return;
-                }
-            }
+            Some(response) = steps.next() => Some(response),
             Some(response) = in_flight.next() => {
                 let response: ExecuteResponse = response;
                 shared.hangups.remove(response.id);
-                if responses.send(Ok(response)).await.is_err() {
-                    return;
-                }
+                Some(response)
             }
             () = silence.begun(&router), if !waiting.is_empty() && router.settings.is_single_redis() => {
                 // Their node sends them again if it is alive.
                 router.shard.return_blocked(&sessions.tickets.values().map(|ticket| ticket.id).collect());
+                None
             }
             request = requests.message(), if in_flight.len() < REQUESTS_MAX => {
                 // A broken stream ends like a finished one: the sender decides what its requests'
@@ -206,10 +195,7 @@ async fn serve(
                     continue;
                 }
                 if !request.step.is_empty() {
-                    // A step that cannot be decoded has no action, and is refused.
-                    let step = Step::decode(request.step).unwrap_or_default();
-                    let flags = sessions.flags(&step);
-                    steps.push(answer_step(router.clone(), (request.id, request.shard), step, flags));
+                    steps.push(sessions.step(request));
                     continue;
                 }
                 if request.block_ms.is_some() {
@@ -224,7 +210,13 @@ async fn serve(
                 let watch = sessions.prepare(&request);
                 let sink = shared.sink(request.id);
                 in_flight.push(answer(router.clone(), sink, request, watch, None));
+                None
             }
+        };
+        if let Some(response) = response
+            && responses.send(Ok(response)).await.is_err()
+        {
+            return;
         }
     }
 }
@@ -316,13 +308,31 @@ impl Sessions {
         Watched::Exec(watch.map_or_else(WatchFlag::broken, |watch| watch.flag.clone()))
     }
 
-    /// The flags of the watches that a step names. One that this node does not have has missed changes.
-    fn flags(&self, step: &Step) -> Vec<Arc<WatchFlag>> {
-        let Some(Action::Run(run)) = &step.action else { return Vec::new() };
+    /// Carries out a step of a transaction across shards.
+    fn step(&self, request: ExecuteRequest) -> impl Future<Output = ExecuteResponse> + use<> {
+        let (router, id) = (self.router.clone(), request.id);
+        // The default has no action, and is refused.
+        let step = Step::decode(request.step).ok().filter(|_| request.shard == router.shard.id());
+        let step = step.unwrap_or_default();
+        // A watch that this node does not have has missed changes.
         let flag = |client| {
             self.watches.get(&client).map_or_else(WatchFlag::broken, |watch| watch.flag.clone())
         };
-        run.watches.iter().map(|watched| flag(watched.client)).collect()
+        let flags = match &step.action {
+            Some(Action::Run(run)) => {
+                run.watches.iter().map(|watched| flag(watched.client)).collect()
+            }
+            _ => Vec::new(),
+        };
+        async move {
+            let answer = router.shard.step(step, flags).await.encode_to_vec().into();
+            ExecuteResponse {
+                id,
+                outcome: proto::Outcome::Done.into(),
+                answer,
+                ..ExecuteResponse::default()
+            }
+        }
     }
 
     fn watch(&mut self, request: &ExecuteRequest) -> Watched {
@@ -393,22 +403,6 @@ impl Drop for Sessions {
         for (_, ticket) in self.tickets.drain() {
             self.router.shard.end_wait(&ticket, Ending::Gone);
         }
-    }
-}
-
-async fn answer_step(
-    router: Arc<Router>,
-    (id, shard): (u64, u32),
-    step: Step,
-    flags: Vec<Arc<WatchFlag>>,
-) -> ExecuteResponse {
-    let step = if shard == router.shard.id() { step } else { Step::default() };
-    let answer = router.shard.step(step, flags).await.encode_to_vec().into();
-    ExecuteResponse {
-        id,
-        outcome: proto::Outcome::Done.into(),
-        answer,
-        ..ExecuteResponse::default()
     }
 }
 

@@ -1,10 +1,11 @@
-//! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect = forward`).
+//! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect =
+//! forward`).
 //!
 //! SCAN and RANDOMKEY ask every shard (`scan`, `fan_out`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
 //!
 //! Until an upgrade from 0.2.0 is finished there are no transactions across shards. Then MGET, MSET and their like are
-//! split by key here (`keys`), and DBSIZE, KEYS, FLUSHALL and FUNCTION go to every shard. Each shard's part is atomic, but
-//! the command as a whole is not. If only some shards executed their part, the reply says so.
+//! split by key here (`keys`), and DBSIZE, KEYS, FLUSHALL and FUNCTION go to every shard. Each shard's part is atomic,
+//! but the command as a whole is not. If only some shards executed their part, the reply says so.
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision

@@ -42,7 +42,8 @@ pub(super) async fn kill(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'stati
     }
 }
 
-/// All shards reply alike, except to SCRIPT EXISTS: a script exists if all shards have it or, if they `are_shared`, any.
+/// All shards reply alike, except to SCRIPT EXISTS: a script exists if all shards have it or, if they `are_shared`,
+/// any.
 fn merged(answers: Vec<Value>, are_shared: bool) -> Reply<'static> {
     let merged = answers.into_iter().reduce(|all, one| match (all, one) {
         (Value::Array(all), Value::Array(one)) => {

@@ -171,8 +171,8 @@ impl Dispatch {
         }
     }
 
-    /// Notes that the request, and the transaction that it is queued for, may reach any slots. Returns the shard that owns
-    /// all. If there is none, the router finds the shards, and the result is this node's.
+    /// Notes that the request, and the transaction that it is queued for, may reach any slots. Returns the shard that
+    /// owns all. If there is none, the router finds the shards, and the result is this node's.
     fn any_slots(&mut self) -> u32 {
         self.needs_all_slots = true;
         self.owned = self.node.shard.gate().state_of_all(None) == SlotState::Served;

@@ -1,11 +1,11 @@
 //! The locks of transactions across shards, and the commands that wait for them.
 //!
-//! An ordinary command takes no lock: it only checks that no transaction holds its keys. If one does, the command queues
-//! with a claim of its own, so that the next transaction cannot overtake it.
+//! An ordinary command takes no lock: it only checks that no transaction holds its keys. If one does, the command
+//! queues with a claim of its own, so that the next transaction cannot overtake it.
 //!
-//! Invariants: claims that conflict are never held together, except while a session hands its keys to its prepared batch.
-//! Conflicting claims are granted in the order of their arrival. Nobody waits for long behind a batch in doubt, so it holds
-//! up no other keys than its own.
+//! Invariants: claims that conflict are never held together, except while a session hands its keys to its prepared
+//! batch. Conflicting claims are granted in the order of their arrival. Nobody waits for long behind a batch in doubt,
+//! so it holds up no other keys than its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,8 +99,8 @@ impl Scope {
     }
 }
 
-/// Whom a claim waits for. Claims other than those of open sessions end without taking another lock, so waiting for them
-/// cannot deadlock.
+/// Whom a claim waits for. Claims other than those of open sessions end without taking another lock, so waiting for
+/// them cannot deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Patience {
     /// For anybody: its owner holds locks only in shards with lower numbers.

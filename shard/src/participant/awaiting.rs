@@ -1,5 +1,5 @@
-//! The step Await: tells a coordinator when a blocking command on one key would find something. It is only a hint, so it
-//! needs neither locks nor a lease.
+//! The step Await: tells a coordinator when a blocking command on one key would find something. It is only a hint, so
+//! it needs neither locks nor a lease.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! A leader's side of transactions across shards: the steps of `proto/transaction.proto` (decision 0040).
 //!
-//! `running` opens sessions and runs commands, `deciding` turns them into records, and `awaiting` wakes blocked clients.
+//! `running` opens sessions and runs commands, `deciding` turns them into records, and `awaiting` wakes blocked
+//! clients.
 
 mod awaiting;
 mod deciding;

@@ -1,4 +1,5 @@
-//! The batcher's side of transactions across shards: their records in an entry, and writes that must not meet their locks.
+//! The batcher's side of transactions across shards: their records in an entry, and writes that must not meet their
+//! locks.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -36,8 +37,8 @@ pub(super) struct TakenRecords {
 }
 
 impl Batcher {
-    /// Takes the records for an entry of `term` that has `other_bytes` of commands. Blocked clients get their turn directly
-    /// after the effects, or the next batch would lock their keys again.
+    /// Takes the records for an entry of `term` that has `other_bytes` of commands. Blocked clients get their turn
+    /// directly after the effects, or the next batch would lock their keys again.
     pub(super) fn take_records(&self, term: u64, other_bytes: usize) -> TakenRecords {
         let room = PAYLOAD_BYTES_MAX.saturating_sub(other_bytes + PREAMBLE_BYTES_MAX);
         let mut taken = TakenRecords::default();

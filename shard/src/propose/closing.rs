@@ -82,10 +82,8 @@ impl Batcher {
     ) -> Option<Bytes> {
         let Batch { number, fence } = batch;
         let bytes: usize = contents.writes().map(EntryWriter::bytes).sum();
-        let records = match (fence, preamble) {
-            (Some(term), Preamble::WithRoomFor(_)) => self.take_records(term, bytes),
-            _ => TakenRecords::default(),
-        };
+        let term = fence.filter(|_| preamble != Preamble::None);
+        let records = term.map(|term| self.take_records(term, bytes)).unwrap_or_default();
         let now_ms = self.entry_time(now_ms, &records);
         let is_locked = |key: &[u8]| self.across.locks.blocks_write(key, &records.ending);
         let is_open = |slot| self.slots.gate().takes_writes(slot, number);
@@ -94,37 +92,28 @@ impl Batcher {
         let mut before = EntryWriter::default();
         let evictions = match preamble {
             Preamble::None => 0,
-            Preamble::WithRoomFor(more) => evictor.make_room(
-                bytes + more + records.effects_bytes,
-                (&is_open, &is_locked),
-                &mut before,
-            ),
+            Preamble::WithRoomFor(more) => {
+                let coming = bytes + more + records.effects_bytes;
+                evictor.make_room(coming, &is_open, &is_locked, &mut before)
+            }
         };
         let sets_time_back =
             preamble != Preamble::None && self.slots.sets_time_back(&self.keyspace, now_ms);
-        let is_needed = contents.writes().next().is_some()
-            || evictions > 0
-            || sets_time_back
-            || !records.queued.is_empty();
+        let has_writes = contents.writes().next().is_some() || !records.queued.is_empty();
+        let is_needed = has_writes || evictions > 0 || sets_time_back;
         if !is_needed && !self.blocked.has_ready_keys() {
             return None;
         }
         let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
-        let listed = self.blocked.list_waiters(
-            number,
-            contents.writes(),
-            (&is_closed, &is_locked),
-            &mut before,
-        );
+        let filters = (&is_closed as _, &is_locked as _);
+        let listed = self.blocked.list_waiters(number, contents.writes(), filters, &mut before);
         if !is_needed && listed.is_empty() {
             return None;
         }
         let receipts = Table::of(&listed, before.records(), &contents);
         let mut writer = EntryWriter::default();
-        let moves = before.records() == 0
-            && records.queued.is_empty()
-            && receipts.term.is_none()
-            && bytes >= MOVED_BYTES_MIN;
+        let has_prefix = before.records() + records.queued.len() > 0 || receipts.term.is_some();
+        let moves = !has_prefix && bytes >= MOVED_BYTES_MIN;
         let moves_segment = match (&contents.drafted[..], &mut contents.plain[..]) {
             // A segment that may block is needed again after its entry.
             ([], [only]) if moves && only.request.blocking().is_none() => {
@@ -136,11 +125,7 @@ impl Batcher {
                 false
             }
             _ => {
-                writer =
-                    receipts.begin_entry(fence, before.bytes() + bytes + records.encoded.len());
-                if !records.encoded.is_empty() {
-                    writer.across(&records.encoded);
-                }
+                writer = receipts.begin_entry(fence, &records, before.bytes() + bytes);
                 writer.append(&before);
                 contents.writes().for_each(|records| writer.append(records));
                 false
@@ -217,12 +202,16 @@ impl Table {
         self.term = Some(self.term.map_or(term, |lowest| lowest.min(term)));
     }
 
-    /// A writer with the fence, if there is one, and with room for `bytes` of records.
-    fn begin_entry(&self, fence: Option<u64>, bytes: usize) -> EntryWriter {
-        let fence_bytes = Table::FENCE_BYTES_MAX + self.receipts.raw().len();
+    /// A writer with the fence and the records of transactions, if there are any, and with room for `bytes` more.
+    fn begin_entry(&self, fence: Option<u64>, records: &TakenRecords, bytes: usize) -> EntryWriter {
+        let fence_bytes =
+            Table::FENCE_BYTES_MAX + self.receipts.raw().len() + records.encoded.len();
         let mut writer = EntryWriter::with_capacity(fence_bytes + bytes);
         if let Some(term) = fence.into_iter().chain(self.term).min() {
             writer.fence(term, &self.receipts);
+        }
+        if !records.encoded.is_empty() {
+            writer.across(&records.encoded);
         }
         writer
     }

@@ -1,5 +1,6 @@
 //! How a cluster behaves towards its clients.
 
+mod across_shards;
 mod addresses;
 mod clients;
 mod cost;

@@ -1,0 +1,117 @@
+//! Transactions across shards where the comparison with Redis does not reach: limits, waits, failures and new shards.
+
+use std::time::Duration;
+
+use compat_tests::client::Client;
+use compat_tests::cluster::{Cluster, info_field};
+use compat_tests::{resp, wait};
+
+const FORWARD: &[&str] = &["redirect=forward", "fsync=no"];
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Enough for some in every shard.
+fn keys() -> Vec<String> {
+    (0..20).map(|number| format!("key{number}")).collect()
+}
+
+fn with_keys(before: &[&str], after: &[&str]) -> Vec<String> {
+    let words = |words: &[&str]| words.iter().map(ToString::to_string).collect::<Vec<_>>();
+    [words(before), keys(), words(after)].concat()
+}
+
+fn say(client: &mut Client, args: &[impl AsRef<[u8]>]) -> String {
+    client.call(args).to_string()
+}
+
+/// Does not wait for the reply.
+fn send(client: &mut Client, args: &[String]) {
+    let mut request = Vec::new();
+    resp::request(args, &mut request);
+    client.send(&request).unwrap();
+}
+
+#[test]
+fn a_client_that_blocks_on_several_shards_is_woken_by_each() {
+    let cluster = Cluster::start(3, 1, FORWARD);
+    let (mut worker, mut producer) = (cluster.client(0), cluster.client(1));
+    for key in keys() {
+        send(&mut worker, &with_keys(&["BLPOP"], &["0"]));
+        wait::until_true("the worker blocks", PATIENCE, || {
+            info_field(cluster.nodes[0].port, "clients", "blocked_clients").as_deref() == Some("1")
+        });
+        producer.call(&["RPUSH", &key, "job"]);
+        assert_eq!(worker.reply().unwrap().items()[0].text(), key);
+    }
+    assert_eq!(worker.call(&with_keys(&["EXISTS"], &[])).integer(), 0);
+    let timed_out = say(&mut worker, &["BLPOP", "alone", "0.01"]);
+    assert_eq!(say(&mut worker, &with_keys(&["BLPOP"], &["0.01"])), timed_out);
+}
+
+#[test]
+fn a_transaction_beyond_its_limits_is_refused_and_changes_nothing() {
+    let cluster = Cluster::start(3, 1, &[FORWARD, &["transaction-max-bytes=4096"]].concat());
+    let mut client = cluster.client(0);
+    for key in keys() {
+        client.call(&["SADD", &key, &"m".repeat(1000)]);
+    }
+    client.call(&["MULTI"]);
+    client.call(&["SET", "first", "1"]);
+    client.call(&with_keys(&["SUNIONSTORE", "union"], &[]));
+    assert!(say(&mut client, &["EXEC"]).contains("'transaction-max-bytes'"));
+    assert_eq!(client.call(&["EXISTS", "first", "union"]).integer(), 0);
+
+    client.call(&["CONFIG", "SET", "transaction-max-keys", "10"]);
+    assert!(say(&mut client, &with_keys(&["DEL"], &[])).contains("'transaction-max-keys'"));
+    let undeclared = "for n = 0, 19 do redis.call('del', 'key' .. n) end";
+    assert!(say(&mut client, &["EVAL", undeclared, "0"]).contains("'transaction-max-keys'"));
+    assert_eq!(client.call(&["DBSIZE"]).integer(), 20);
+}
+
+#[test]
+fn an_endless_script_across_shards_is_killed_from_another_node_and_leaves_nothing() {
+    let cluster = Cluster::start(3, 1, FORWARD);
+    let (mut runner, mut killer) = (cluster.client(0), cluster.client(2));
+    let script = "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while true do end";
+    send(&mut runner, &with_keys(&["EVAL", script, "20"], &[]));
+    wait::until_true("the script is killed", PATIENCE, || {
+        say(&mut killer, &["SCRIPT", "KILL"]) == "+OK"
+    });
+    assert!(runner.reply().unwrap().to_string().starts_with("-ERR Script killed"));
+    assert_eq!(killer.call(&with_keys(&["EXISTS"], &[])).integer(), 0);
+}
+
+#[test]
+fn the_keys_of_a_dead_coordinator_become_free_and_have_none_of_its_writes() {
+    let mut cluster = Cluster::start(3, 1, FORWARD);
+    let mut runner = cluster.client(2);
+    let script = "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while true do end";
+    send(&mut runner, &with_keys(&["EVAL", script, "20"], &[]));
+    // The other kind of kill only tells that a script runs.
+    let mut other = cluster.client(0);
+    wait::until_true("the script runs", PATIENCE, || {
+        say(&mut other, &["FUNCTION", "KILL"]).starts_with("-BUSY")
+    });
+    cluster.kill_node(2);
+    cluster.start_node(2);
+    cluster.wait_until_ready();
+    wait::until_true("the keys are free", PATIENCE, || {
+        say(&mut other, &with_keys(&["DEL"], &[])) == ":0"
+    });
+}
+
+#[test]
+fn a_new_shard_has_the_scripts_and_functions() {
+    let mut cluster = Cluster::start(1, 1, FORWARD);
+    let mut client = cluster.client(0);
+    let library = "#!lua name=l\nredis.register_function('up', function(keys) return redis.call('incr', keys[1]) end)";
+    client.call(&["FUNCTION", "LOAD", library]);
+    let sha = client.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).text();
+    cluster.add_shard();
+    let (is_done, output) = cluster.admin(&["scale", "--shards", "2", "--wait"]);
+    assert!(is_done, "{output}");
+    let mut client = cluster.client(1);
+    for key in keys() {
+        assert_eq!(say(&mut client, &["FCALL", "up", "1", &key]), ":1");
+        assert_eq!(say(&mut client, &["EVALSHA", &sha, "1", &key]), ":2");
+    }
+}
