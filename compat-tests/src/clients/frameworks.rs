@@ -16,8 +16,6 @@ pub struct Framework {
     pub needs: &'static str,
     /// What it needs in front of a cluster with `single-redis`, for the documentation.
     pub needs_single_redis: &'static str,
-    /// What it needs in front of a cluster that forwards, for the documentation.
-    pub needs_forwarding: &'static str,
     /// Whether a common hash tag takes all its commands to one shard.
     pub can_share_a_slot: bool,
     /// Whether jobs that its workers have taken are lost, or delayed by an hour, if the connection breaks. That is
@@ -58,7 +56,6 @@ const TYPICAL: Framework = Framework {
     pin: ("", ""),
     needs: DEFAULTS,
     needs_single_redis: DEFAULTS,
-    needs_forwarding: DEFAULTS,
     can_share_a_slot: true,
     abandons_jobs: false,
     needs_supervisor: false,
@@ -73,7 +70,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
     Framework {
         name: "Celery",
         pin: ("python/requirements.txt", "celery=="),
-        needs_forwarding: "[a key prefix with a hash tag, and two errors as lost connections](#celery)",
         abandons_jobs: true,
         programs: |_| {
             let mut worker = python_tool(PYTHON, "celery");
@@ -86,7 +82,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
         name: "RQ",
         pin: ("python/requirements.txt", "rq=="),
         needs: SUPERVISOR,
-        needs_forwarding: "a prefix with a hash tag, `RQ_KEY_PREFIX='{rq}'`, and a supervisor",
         abandons_jobs: true,
         needs_supervisor: true,
         backlog: 8,
@@ -101,7 +96,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
         name: "arq",
         pin: ("python-redis5/requirements.txt", "arq=="),
         needs: SUPERVISOR,
-        needs_forwarding: "cannot run: its transactions concern several slots, and its keys have no prefix",
         can_share_a_slot: false,
         abandons_jobs: true,
         needs_supervisor: true,
@@ -117,7 +111,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
     Framework {
         name: "Sidekiq",
         pin: ("ruby/packages.txt", "ruby-sidekiq="),
-        needs_forwarding: "one hash tag in the names of all queues: `{jobs}default`. Its heartbeat fails, so its Web UI lists no workers",
         abandons_jobs: true,
         has_heartbeat: true,
         programs: |_| {
@@ -133,14 +126,12 @@ pub const FRAMEWORKS: [Framework; 12] = [
     Framework {
         name: "BullMQ",
         pin: ("node/package.json", "\"bullmq\": \""),
-        needs_forwarding: "a prefix with a hash tag: `prefix: \"{bull}\"`",
         programs: |_| vec![node("bullmq.js")],
         ..TYPICAL
     },
     Framework {
         name: "Bull",
         pin: ("node/package.json", "\"bull\": \""),
-        needs_forwarding: "a prefix with a hash tag: `prefix: \"{bull}\"`",
         programs: |_| vec![node("bull.js")],
         ..TYPICAL
     },
@@ -149,7 +140,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
         pin: ("python-redis5/requirements.txt", "channels=="),
         needs: "its defaults, [with redis-py 5](#django-channels); a restart ends its consumers",
         needs_single_redis: "its defaults, [with redis-py 5](#django-channels)",
-        needs_forwarding: "fails at the nodes of other shards than its own: one of its scripts does not declare its keys",
         can_share_a_slot: false,
         needs_supervisor: true,
         loses_messages: Loss::WithConnection,
@@ -174,7 +164,6 @@ pub const FRAMEWORKS: [Framework; 12] = [
     Framework {
         name: "django-redis",
         pin: ("python/requirements.txt", "django-redis=="),
-        needs_forwarding: "its defaults; `set_many` a prefix with a hash tag: `\"KEY_PREFIX\": \"{cache}\"`",
         backlog: 0,
         programs: |_| vec![python("django_cache.py")],
         ..TYPICAL

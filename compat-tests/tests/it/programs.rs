@@ -167,6 +167,19 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
 }
 
 #[test]
+fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_to_three_shards() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let mut cluster = Cluster::start(1, 1, &["single-redis=yes"]);
+    let port = cluster.nodes[0].port;
+    run_through(start(port, None, Connections::Stay, dir.path()), || {
+        cluster.add_shard();
+        cluster.add_shard();
+        let (is_done, output) = cluster.admin(&["scale", "--shards", "3", "--wait"]);
+        assert!(is_done, "{output}");
+    });
+}
+
+#[test]
 fn frameworks_without_workers_run_on_a_single_redis() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let cluster = Cluster::start(1, 3, &["single-redis=yes"]);
@@ -184,14 +197,12 @@ fn frameworks_without_workers_run_on_a_single_redis() {
 fn the_page_lists_every_framework() {
     const BEGIN: &str = "<!-- made by the test of frameworks: RINGFORT_BLESS=1 cargo xtask test every_framework -->";
     let mut text =
-        "| framework | on one node | with `single-redis` | several shards, `redirect forward` |\n"
-            .to_owned();
-    text.push_str("|---|---|---|---|\n");
+        "| framework | on one node | with `single-redis`, on any number of shards |\n".to_owned();
+    text.push_str("|---|---|---|\n");
     for framework in &FRAMEWORKS {
-        let Framework { name, needs, needs_single_redis, needs_forwarding, .. } = framework;
+        let Framework { name, needs, needs_single_redis, .. } = framework;
         let version = framework.version();
-        let row =
-            format!("| {name} {version} | {needs} | {needs_single_redis} | {needs_forwarding} |\n");
+        let row = format!("| {name} {version} | {needs} | {needs_single_redis} |\n");
         text.push_str(&row);
     }
     Section::after("develop/frameworks.md", BEGIN).expect(&text);

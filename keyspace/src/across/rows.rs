@@ -114,6 +114,7 @@ const SCRIPT_TEXT: Command = Command {
     spec: Spec {
         name: "ringfort.script-text",
         group: Group::Scripting,
+        flags: Flags::INTERNAL,
         summary: "Returns the text of a cached script.",
         args: &[Arg::new("sha1", ArgKind::String)],
         ..READ
@@ -129,6 +130,7 @@ const LIBRARIES: Command = Command {
     spec: Spec {
         name: "ringfort.libraries",
         group: Group::Scripting,
+        flags: Flags::INTERNAL,
         complexity: "O(N) for N bytes of text",
         summary: "Returns all libraries of functions, unless they have the given digest.",
         args: &[Arg::new("digest", ArgKind::String)],

@@ -72,7 +72,7 @@ pub trait Observer {
 /// own metadata (the last entry's time, the database map and so on).
 pub type UnitId = u32;
 
-/// The unit of a slot of a database. Only SWAPDB gives databases other units, which a cluster refuses.
+/// The unit of a slot of a database. After SWAPDB, `db` is its index in storage.
 pub fn slot_unit(db: u8, slot: u16) -> UnitId {
     Unit::new(db, slot).0 + 1
 }
@@ -411,6 +411,13 @@ impl Keyspace {
     /// The number of databases up to the last one with keys; at least 1.
     pub fn databases_in_use(&self) -> u8 {
         (1..self.databases()).rfind(|db| !self.is_empty(*db)).map_or(1, |last| last + 1)
+    }
+
+    /// The same by their indexes in storage, which units have. They differ after SWAPDB.
+    pub fn stored_in_use(&self) -> u8 {
+        (1..self.databases())
+            .rfind(|stored| self.stored(*stored).len() > 0)
+            .map_or(1, |last| last + 1)
     }
 
     /// Bytes of all keys, values and tables, without allocator overhead.

@@ -155,8 +155,7 @@ async fn serve(
     let mut waiting = FuturesUnordered::new();
     // As those: bounded by the other node's batches, and by the keys of its blocked clients.
     let mut steps = FuturesUnordered::new();
-    let mut notes = FuturesUnordered::new();
-    let mut silence = Silence::of(caller);
+    let (mut notes, mut silence) = (FuturesUnordered::new(), Silence::of(caller));
     loop {
         let unanswered = in_flight.len() + waiting.len() + steps.len();
         shared.unanswered.store(unanswered, Ordering::Relaxed);
@@ -207,8 +206,7 @@ async fn serve(
                     waiting.push(answer(router.clone(), sink, request, Watched::No, Some(ticket)));
                     continue;
                 }
-                let watch = sessions.prepare(&request);
-                let sink = shared.sink(request.id);
+                let (watch, sink) = (sessions.prepare(&request), shared.sink(request.id));
                 in_flight.push(answer(router.clone(), sink, request, watch, None));
                 None
             }

@@ -24,7 +24,11 @@ pub(crate) const LEDGER_UNIT: UnitId = (1 << 24) + 1;
 const UNRESOLVED_AFTER: Duration = Duration::from_millis(300);
 
 /// How long an outcome stays for a coordinator that may have missed it.
-pub(crate) const OUTCOME_KEPT: Duration = Duration::from_secs(60);
+const OUTCOME_KEPT: Duration = Duration::from_secs(60);
+
+/// How long it stays after its coordinator has released it. A restore to a moment needs it until every Finish is before
+/// that moment, also by a clock that is ahead.
+const RELEASED_KEPT: Duration = Duration::from_millis(keyspace::BEHIND_MS_MAX);
 
 /// Keys that a [`BatchInDoubt`] names.
 const NAMED_KEYS_MAX: usize = 10;
@@ -49,6 +53,7 @@ struct Outcome {
     /// The rest is this replica's own.
     since: Instant,
     is_delivered: bool,
+    kept_until: Instant,
 }
 
 /// A prepared batch whose home has not told its outcome for a while. Its keys stay locked.
@@ -92,8 +97,8 @@ impl Ledger {
             }
             Kind::Committed(Committed { step, effects }) => {
                 let step = step.unwrap_or_default();
-                self.outcomes
-                    .insert(id, Outcome { is_delivered: step.prepared.is_empty(), step, since });
+                let (is_delivered, kept_until) = (step.prepared.is_empty(), since + OUTCOME_KEPT);
+                self.outcomes.insert(id, Outcome { step, since, is_delivered, kept_until });
                 (effects, None)
             }
             Kind::Finished(finish) => match self.prepared.remove(&id) {
@@ -124,7 +129,17 @@ impl Ledger {
 
     /// Notes that every prepared shard has finished a batch.
     pub(crate) fn note_delivered(&mut self, id: BatchId) {
-        self.outcomes.entry(id).and_modify(|outcome| outcome.is_delivered = true);
+        self.outcomes.entry(id).and_modify(|outcome| {
+            outcome.is_delivered = true;
+            outcome.kept_until = outcome.kept_until.max(Instant::now() + RELEASED_KEPT);
+        });
+    }
+
+    /// The same, and that its coordinator knows the outcome.
+    pub(crate) fn release(&mut self, id: BatchId) {
+        if let Some(outcome) = self.outcomes.get_mut(&id) {
+            (outcome.is_delivered, outcome.kept_until) = (true, Instant::now() + RELEASED_KEPT);
+        }
     }
 
     /// Whether another shard may still ask for an outcome.
@@ -135,7 +150,7 @@ impl Ledger {
     /// The outcomes that nobody asks for any more.
     pub(crate) fn outdated(&self) -> Vec<BatchId> {
         let is_outdated =
-            |outcome: &Outcome| outcome.is_delivered && outcome.since.elapsed() >= OUTCOME_KEPT;
+            |outcome: &Outcome| outcome.is_delivered && outcome.kept_until <= Instant::now();
         self.outcomes
             .iter()
             .filter(|(_, outcome)| is_outdated(outcome))

@@ -51,8 +51,6 @@ impl Queued {
 #[derive(Default)]
 pub(crate) struct Records {
     queued: Mutex<Vec<Queued>>,
-    /// Outcomes to forget. They are worth no entry of their own for a while.
-    forgettable: Mutex<Vec<BatchId>>,
 }
 
 impl Records {
@@ -65,27 +63,17 @@ impl Records {
         self.queued.lock().extract_if(.., |queued| queued.id() == id).collect()
     }
 
-    pub(crate) fn forget_later(&self, ids: impl Iterator<Item = BatchId>) {
-        self.forgettable.lock().extend(ids);
-    }
-
-    /// Queues the records that forget outcomes. Returns whether there are any.
-    pub(crate) fn forget_now(&self, term: u64) -> bool {
-        let ids = std::mem::take(&mut *self.forgettable.lock());
+    /// Queues the records that forget outcomes.
+    pub(crate) fn forget(&self, ids: &[BatchId], term: u64) {
         let forget = |id: &BatchId| {
             let record = Record { id: id_message(*id), kind: Some(Kind::Forgotten(Forget {})) };
             Queued { record, term, not_before_ms: 0, stored: None }
         };
         self.queued.lock().extend(ids.iter().map(forget));
-        !ids.is_empty()
     }
 
-    /// Takes the records for an entry of `term` that has room for `room_bytes`.
-    pub(crate) fn take(&self, term: u64, room_bytes: usize) -> Vec<Queued> {
-        if self.queued.lock().is_empty() {
-            return Vec::new();
-        }
-        self.forget_now(term);
+    /// Takes the records for an entry that has room for `room_bytes`.
+    pub(crate) fn take(&self, room_bytes: usize) -> Vec<Queued> {
         let (mut queued, mut bytes) = (self.queued.lock(), 0);
         let fits = |next: &&Queued| {
             let is_first = bytes == 0;
@@ -98,7 +86,6 @@ impl Records {
 
     /// Drops all of them, since this node does not lead.
     pub(crate) fn clear(&self) -> Vec<Queued> {
-        self.forgettable.lock().clear();
         std::mem::take(&mut *self.queued.lock())
     }
 }

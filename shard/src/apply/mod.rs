@@ -271,7 +271,7 @@ impl ShardMachine {
             Effect::Exporting(..) => {
                 let mut deliveries = Deliveries::default();
                 self.blocked.reroute_segments(
-                    |segment| self.slots.is_spanned_by(&segment.request),
+                    |segment| self.slots.is_spanned_by(&segment.request, &self.keyspace),
                     &mut deliveries,
                 );
                 deliveries.flush();

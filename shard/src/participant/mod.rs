@@ -30,7 +30,7 @@ impl Shard {
         {
             return Answer { status: Status::Unavailable.into(), ..Answer::default() };
         }
-        self.across.records.forget_later(forget.into_iter().map(|id| batch_id(Some(id))));
+        forget.into_iter().for_each(|id| self.across.ledger.lock().release(batch_id(Some(id))));
         let mut answer = Answer::default();
         let result = match action {
             Some(Action::Run(run)) => self.run_step(key, run, &watches, &mut answer).await,
@@ -78,8 +78,8 @@ impl Shard {
             (ledger.outdated(), ledger.unresolved())
         };
         if self.group.lease_valid() {
-            across.records.forget_later(outdated.into_iter());
-            if across.records.forget_now(term) || self.blocked.has_ready_keys() {
+            across.records.forget(&outdated, term);
+            if !outdated.is_empty() || self.blocked.has_ready_keys() {
                 self.batcher.wake();
             }
         }

@@ -42,7 +42,7 @@ impl Batcher {
     pub(super) fn take_records(&self, term: u64, other_bytes: usize) -> TakenRecords {
         let room = PAYLOAD_BYTES_MAX.saturating_sub(other_bytes + PREAMBLE_BYTES_MAX);
         let mut taken = TakenRecords::default();
-        for queued in self.across.records.take(term, room) {
+        for queued in self.across.records.take(room) {
             if queued.term != term {
                 self.across.drop_record(queued);
                 continue;
@@ -81,7 +81,7 @@ impl Batcher {
     /// Why a request cannot be in a batch now, though its slots are served.
     #[inline]
     pub(super) fn obstacle(&self, request: &Request) -> Option<Outcome> {
-        if self.slots.is_moving() && self.slots.is_spanned_by(request) {
+        if self.slots.is_moving() && self.slots.is_spanned_by(request, &self.keyspace) {
             return Some(Outcome::SpansShards);
         }
         self.across.locks.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)

@@ -305,7 +305,7 @@ mod tests {
         // Field 1 is the request's id, field 2 the outcome. Version 0.1.0 omits a 0.
         assert_eq!(said(b"\x08\x07"), proto::Outcome::NotLeader);
         assert_eq!(said(b"\x08\x07\x10\x05"), proto::Outcome::NotExecuted);
-        assert_eq!(said(b"\x08\x07\x10\x06"), proto::Outcome::Unknown);
+        assert_eq!(said(b"\x08\x07\x10\x60"), proto::Outcome::Unknown);
         let not_executed = proto::ExecuteResponse {
             id: 7,
             outcome: proto::Outcome::NotExecuted.into(),

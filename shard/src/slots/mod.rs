@@ -33,8 +33,8 @@ pub(crate) use self::units::{PinnedSlots, Restoring, SLOTS_UNIT};
 use crate::request::Request;
 use metrics::stats::count;
 
-/// The feature level from which scripts and functions move with the slots.
-const SHARED_CATALOG: raft::Level = 3;
+/// The feature level from which there are transactions across shards, and scripts and functions move with the slots.
+const ACROSS_SHARDS: raft::Level = 3;
 
 /// Reply to a write that was logged after its slot was frozen. Should be unreachable: the proposer holds such
 /// writes back.
@@ -227,7 +227,7 @@ impl Slots {
                 self.end_export(*id);
                 self.gate.set(slots, SlotState::Foreign);
                 keyspace.drop_slots(&slots.iter().collect::<Vec<u16>>());
-                if keyspace.level() >= SHARED_CATALOG && inner.group.owned().is_empty() {
+                if keyspace.level() >= ACROSS_SHARDS && inner.group.owned().is_empty() {
                     keyspace.clear_catalog();
                 }
             }
@@ -240,7 +240,7 @@ impl Slots {
                 let staging =
                     inner.staging.remove(id).expect("an open attempt has a staging keyspace");
                 keyspace.import_slots(&slots.iter().collect::<Vec<u16>>(), staging.keyspace());
-                if keyspace.level() >= SHARED_CATALOG {
+                if keyspace.level() >= ACROSS_SHARDS {
                     keyspace.adopt_catalog(staging.keyspace(), inner.group.owned() == slots);
                 }
                 self.gate.set(slots, SlotState::Served);
@@ -305,8 +305,11 @@ impl Slots {
         self.is_moving() && self.look(is_joined)
     }
 
-    /// The same for any command of a request.
-    pub(crate) fn is_spanned_by(&self, request: &Request) -> bool {
+    /// The same for any command of a request, if a transaction across shards can split it.
+    pub(crate) fn is_spanned_by(&self, request: &Request, keyspace: &Keyspace) -> bool {
+        if keyspace.level() < ACROSS_SHARDS {
+            return false;
+        }
         let mut spans = false;
         request.each_command(&mut |args| {
             let Some(command) = keyspace::lookup(args) else { return };

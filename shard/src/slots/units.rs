@@ -101,7 +101,7 @@ impl Slots {
         for (index, used) in used_indexes {
             let now = staging.values().find(|staging| staging.index() == *index);
             used.databases =
-                now.map_or(1, |now| now.keyspace().databases_in_use()).max(used.databases);
+                now.map_or(1, |now| now.keyspace().stored_in_use()).max(used.databases);
             let units = std::iter::once(0).chain(used.units());
             let has = |unit: UnitId| {
                 now.is_some_and(|staging| unit == 0 || staging.keyspace().has_keys_in(unit))
@@ -214,7 +214,7 @@ fn decode(
             .ok_or("the slots' unit has an unknown move")?
             .slots
             .clone();
-        let databases = keyspace.databases_in_use();
+        let databases = keyspace.stored_in_use();
         inner.used_indexes.insert(index, UsedUnits { slots, databases });
         inner.staging.insert(id, Staging::restored(index, keyspace, partial));
     }

@@ -27,7 +27,7 @@ fn say(client: &mut Client, args: &[impl AsRef<[u8]>]) -> String {
 fn send(client: &mut Client, args: &[String]) {
     let mut request = Vec::new();
     resp::request(args, &mut request);
-    client.send(&request).unwrap();
+    client.send(&request).expect("the node is running");
 }
 
 #[test]

@@ -32,7 +32,7 @@ const FIRST_ELEMENT: usize = 1_000;
 /// pages a member is in depends on hashes that differ from run to run.
 const SLACK_BYTES: usize = 6 << 10;
 
-/// Writing commands that change no key, or whole databases.
+/// Writing commands that change no key, whole databases, or replace a key by their argument.
 const WITHOUT_CASE: &[&str] = &[
     "flushall",
     "flushdb",
@@ -40,6 +40,7 @@ const WITHOUT_CASE: &[&str] = &[
     "ringfort.flush",
     "ringfort.time",
     "ringfort.draw",
+    "ringfort.put",
     "ringfort.limits",
     "ringfort.configure",
     "ringfort.import-notes",
