@@ -33,8 +33,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run one node.
     ///
-    /// Without a [cluster] section in the configuration file the node is standalone: 16 databases,
-    /// and commands may combine any keys. With one, it is a replica of one shard of a cluster.
+    /// Without a [cluster] section in the configuration file the node is standalone, with 16
+    /// databases. With one, it is a replica of one shard of a cluster.
     Serve(ServeArgs),
     /// Run a local cluster, with one process for each node.
     ///
