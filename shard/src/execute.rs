@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use keyspace::across::Reach;
-use keyspace::{Call, Keyspace};
+use keyspace::{Args, Call, Keyspace};
 use metrics::{Meter, Timed};
 use raft::ReadError;
 use resp::{Protocol, Reply};
@@ -189,12 +189,7 @@ impl Shard {
         meter: &mut Meter,
     ) -> bool {
         let (locks, glance) = (&self.across.locks, self.across.locks.glance());
-        let scope = || {
-            let mut reach = Reach::default();
-            reach.add_command(read.call.args);
-            reach.into()
-        };
-        if glance.any() && locks.blocks(Mode::Read, scope) {
+        if glance.any() && self.is_locked(read.call.args) {
             return false;
         }
         let (before, calls) = (out.len(), std::slice::from_ref(&read.call));
@@ -216,6 +211,14 @@ impl Shard {
             out.truncate(before);
         }
         has_kept_slots && is_settled
+    }
+
+    /// Whether a transaction across shards keeps this read away from a key.
+    #[cold]
+    fn is_locked(&self, args: Args<'_>) -> bool {
+        let mut reach = Reach::default();
+        reach.add_command(args);
+        self.across.locks.blocks(Mode::Read, || reach.into())
     }
 }
 

@@ -14,7 +14,7 @@ impl Dispatch {
         args: Args<'_>,
     ) -> Action {
         let is_first = self.segment.request.is_empty();
-        if self.needs_other_segment(shard) {
+        if !is_first && self.needs_other_segment(shard) {
             return Action::Flush;
         }
         let (db, silent) = (self.session.db, self.silent());
