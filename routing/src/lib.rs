@@ -13,6 +13,7 @@
 mod across;
 mod any_slots;
 mod configure;
+mod coordinator;
 mod databases;
 mod execute;
 mod forward_service;

@@ -11,8 +11,8 @@ use resp::Reply;
 use settings::Settings;
 use shard::{Ending, Shard, Ticket, uptime_ms};
 
-use crate::across::Coordinator;
 use crate::any_slots::AnySlots;
+use crate::coordinator::Coordinator;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 
 use crate::any_slots::AnySlots;
+use crate::coordinator::Coordinator;
 use crate::forward_service::ForwardService;
 use crate::leaders::Leaders;
 use crate::links::Links;
@@ -67,7 +68,7 @@ impl Router {
             any_slots: Arc::new(any_slots),
             leaders,
             clients,
-            coordinator: across::Coordinator::new(),
+            coordinator: Coordinator::new(),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),
         })

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use resp::Reply;
 
 use crate::argument::SYNTAX;
-use crate::command::{Args, Group, Run, lookup};
+use crate::command::{Args, Flags, Group, Run, lookup};
 use crate::entry::EntryWriter;
 use crate::keyspace::{Call, Clock, Keyspace};
 use crate::long_work::LongWork;
@@ -81,7 +81,8 @@ impl PartDraft {
             reply(SYNTAX);
             return Ok(());
         }
-        if command.spec.name == "ringfort.script" && self.draft.overlay().catalog().has_cached(args)
+        if command.spec.flags.has(Flags::CACHES_SCRIPT)
+            && self.draft.overlay().catalog().has_cached(args)
         {
             reply(Reply::OK);
             return Ok(());

@@ -76,14 +76,14 @@ impl Reach {
         // A shard may cache a script at any time, since the others ask for one that they lack.
         let changes_catalog = match (spec.coverage, command.run) {
             (Coverage::Scripts, Run::Draft(_)) => {
-                spec.flags.has(Flags::WRITE) || spec.name == "flush"
+                spec.flags.has(Flags::WRITE) || spec.flags.has(Flags::FORGETS_SCRIPTS)
             }
             _ => false,
         };
         let changes_shard = command.run.writes()
             && matches!(spec.keys, Keys::None)
             && !spec.flags.has(Flags::CHANGES_NO_DATA)
-            && spec.name != "ringfort.script";
+            && !spec.flags.has(Flags::CACHES_SCRIPT);
         self.is_all |= spec.flags.has(Flags::KEYLESS_DATA) || changes_catalog || changes_shard;
     }
 

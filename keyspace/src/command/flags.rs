@@ -86,6 +86,12 @@ impl Flags {
     pub const EXPANDS: Flags = Flags(1 << 35);
     /// A write that sets only the time or the random numbers of its entry.
     pub const CHANGES_NO_DATA: Flags = Flags(1 << 36);
+    /// Not in Redis: only adds a script to the cache, which a shard may do at any time.
+    pub const CACHES_SCRIPT: Flags = Flags(1 << 37);
+    /// Not in Redis: empties the cache of scripts (SCRIPT FLUSH).
+    pub const FORGETS_SCRIPTS: Flags = Flags(1 << 38);
+    /// Not in Redis: ends a script or function that runs (SCRIPT KILL, FUNCTION KILL).
+    pub const KILLS_SCRIPT: Flags = Flags(1 << 39);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

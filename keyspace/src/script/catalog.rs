@@ -313,6 +313,7 @@ const SCRIPT: Command = Command {
         summary: "Caches a script for EVALSHA, until SCRIPT FLUSH or until newer ones evict it.",
         arity: -2,
         args: &[Arg::new("script", ArgKind::String), Arg::keyword("keep", "KEEP").optional()],
+        flags: RECORD.flags.and(Flags::CACHES_SCRIPT),
         ..RECORD
     },
     run: Run::Write(|txn, args| {
@@ -326,6 +327,7 @@ const FORGET_SCRIPTS: Command = Command {
     spec: Spec {
         name: "ringfort.forget-scripts",
         summary: "Removes all cached scripts.",
+        flags: RECORD.flags.and(Flags::FORGETS_SCRIPTS),
         ..RECORD
     },
     run: Run::Write(|txn, _| {

@@ -211,6 +211,7 @@ pub(super) const SCRIPT: Command = Command {
                 complexity: "O(N) for N cached scripts",
                 summary: "Removes all scripts from the cache.",
                 arity: -2,
+                flags: SUB.flags.and(Flags::FORGETS_SCRIPTS),
                 args: FLUSH_ARGS,
                 coverage: Coverage::Scripts,
                 tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
@@ -232,7 +233,7 @@ pub(super) const SCRIPT: Command = Command {
             spec: Spec {
                 name: "kill",
                 summary: "Kills the running script; none of its writes take effect.",
-                flags: SUB.flags.and(Flags::ALLOW_BUSY),
+                flags: SUB.flags.and(Flags::ALLOW_BUSY).and(Flags::KILLS_SCRIPT),
                 tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
                 ..SUB
             },

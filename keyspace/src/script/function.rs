@@ -165,7 +165,7 @@ pub(super) const FUNCTION: Command = Command {
             spec: Spec {
                 name: "kill",
                 summary: "Kills the running function; none of its writes take effect.",
-                flags: SUBCOMMAND.flags.and(Flags::ALLOW_BUSY),
+                flags: SUBCOMMAND.flags.and(Flags::ALLOW_BUSY).and(Flags::KILLS_SCRIPT),
                 tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
                 ..SUBCOMMAND
             },

@@ -17,9 +17,9 @@ use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempt, Failure, Order};
 use super::commit::{self, Decision};
-use super::member::{Member, Verdict};
-use super::queue::{Running, Seat};
+use super::queue::Running;
 use super::{TOO_MANY_BYTES, TOO_MANY_KEYS};
+use crate::coordinator::{Member, Seat, Verdict};
 use crate::router::Router;
 
 /// With more effects than this, the remaining members wait for the next batch.

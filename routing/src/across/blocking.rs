@@ -1,6 +1,5 @@
 //! Blocking commands on keys of several shards: an ordinary transaction attempts the command, and any shard wakes it.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -8,7 +7,6 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use keyspace::across::{Reach, probes, with_later_ids};
 use keyspace::entry::{EntryWriter, Record, RecordReader};
-use parking_lot::Mutex;
 use proto::transaction::step::Action;
 use proto::transaction::{Await, Id, Status};
 use resp::Value;
@@ -17,12 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::steps::step;
+use crate::coordinator::Waits;
 use crate::router::{LEADER_POLL, Router};
-
-/// The probes that wait at the shards, so that all clients of this node with the same one share it. Bounded by the keys
-/// of the blocked clients.
-#[derive(Default)]
-pub(super) struct Waits(Mutex<BTreeMap<Bytes, watch::Receiver<bool>>>);
 
 /// A probe that this client sends for all, until it is dropped.
 struct Sending<'a> {

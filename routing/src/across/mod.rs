@@ -1,6 +1,6 @@
 //! The coordinator of transactions across shards (decision 0040). A *transaction* here is a whole request.
 //!
-//! This file takes one through its attempts. `queue` forms batches of those that wait, `batch` runs one, `attempt`
+//! This file takes one through its attempts. `queue` starts batches of those that wait, `batch` runs one, `attempt`
 //! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, and `blocking`
 //! waits.
 //!
@@ -10,25 +10,21 @@ mod attempt;
 mod batch;
 mod blocking;
 mod commit;
-mod member;
 mod queue;
 mod resolver;
 mod steps;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use base::Supervisor;
 use metrics::stats::count;
-use parking_lot::Mutex;
-use proto::transaction::{Id, Status};
+use proto::transaction::Status;
 use resp::Reply;
-use shard::{Outcome, ReplySink, Runner, Segment, UnknownCause, Watch, lost_segment};
+use shard::{Outcome, ReplySink, Segment, UnknownCause, Watch, lost_segment};
 use tokio::time::{Instant, sleep};
 
-use self::member::{Member, Verdict};
+use crate::coordinator::{Member, Verdict};
 use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER};
 use crate::router::{LEADER_POLL, Router};
 
@@ -40,31 +36,6 @@ const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 
 
 /// How long a transaction keeps trying behind working batches. A long script may hold its keys.
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
-
-/// A node's state as a coordinator.
-pub(crate) struct Coordinator {
-    boot: u64,
-    last_number: AtomicU64,
-    queue: queue::Queue,
-    /// Threads that no batch uses now.
-    runners: Mutex<Vec<Runner>>,
-    /// By home: the outcomes that it need not keep, for the next step to it. Sent or dropped several times a second.
-    forgettable: Mutex<BTreeMap<u32, Vec<Id>>>,
-    waits: blocking::Waits,
-}
-
-impl Coordinator {
-    pub(crate) fn new() -> Coordinator {
-        Coordinator {
-            boot: base::random::random_u64(),
-            last_number: AtomicU64::new(0),
-            queue: queue::Queue::default(),
-            runners: Mutex::default(),
-            forgettable: Mutex::default(),
-            waits: blocking::Waits::default(),
-        }
-    }
-}
 
 /// Starts the tasks that form batches and resolve old ones.
 pub(crate) fn start(router: &Arc<Router>, tasks: &Supervisor) {
@@ -121,7 +92,8 @@ impl Router {
             if sink.has_hung_up().await {
                 return refuse(member, Outcome::Unavailable, Reply::error(HUNG_UP));
             }
-            let Some((returned, verdict)) = self.coordinator.queue.submit(self, member).await
+            let shards = queue::shards_of(&member, self);
+            let Some((returned, verdict)) = self.coordinator.queue.submit(member, shards).await
             else {
                 return lost_segment();
             };

@@ -1,70 +1,17 @@
-//! Forms batches of the transactions that wait.
-//!
-//! All members of a batch need its home, so that a home without a quorum holds up no others. While a batch runs, the
-//! transactions that need its home gather for the next one.
+//! Starts a batch whenever enough transactions wait and there is room for it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use parking_lot::Mutex;
 use shard::{Hangups, Linger};
-use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use super::batch;
-use super::member::{Member, Verdict};
+use crate::coordinator::{Member, SLOW_AFTER, State, Verdict};
 use crate::router::Router;
 
 /// Batches that run at once. Each may have a thread.
 const RUNNING_MAX: usize = 16;
-
-/// Others do not wait for a batch that takes longer: it has a long script, or a shard that does not answer.
-const SLOW_AFTER: Duration = Duration::from_millis(50);
-
-/// Members that need a runner in one batch. They run one after the other, while all their keys are locked.
-const UNPLANNED_MAX: usize = 64;
-
-/// A member with the way back to its client.
-pub(super) struct Seat {
-    pub(super) member: Member,
-    pub(super) shards: BTreeSet<u32>,
-    since: Instant,
-    client: oneshot::Sender<(Member, Verdict)>,
-}
-
-impl Seat {
-    pub(super) fn answer(self, verdict: Verdict) {
-        // An error means that the client's task has ended.
-        let _ = self.client.send((self.member, verdict));
-    }
-}
-
-/// Bounded, since a connection has at most one request in flight.
-#[derive(Default)]
-pub(super) struct Queue {
-    state: Mutex<State>,
-    changed: Notify,
-}
-
-#[derive(Default)]
-struct State {
-    waiting: VecDeque<Seat>,
-    /// By number.
-    running: BTreeMap<u64, Lane>,
-    last_number: u64,
-    last_home: u32,
-    linger: Option<Linger>,
-    /// The members that the next batch lingers for.
-    wanted: usize,
-}
-
-#[derive(Clone, Copy)]
-struct Lane {
-    home: u32,
-    writes: bool,
-    since: Instant,
-}
 
 /// A batch's place among those that run, until this is dropped.
 pub(super) struct Running {
@@ -87,27 +34,6 @@ impl Drop for Running {
             );
         }
         queue.changed.notify_one();
-    }
-}
-
-impl Queue {
-    /// Runs a transaction in the next batch; `None`: the node is stopping.
-    pub(super) async fn submit(
-        &self,
-        router: &Router,
-        member: Member,
-    ) -> Option<(Member, Verdict)> {
-        let (client, verdict) = oneshot::channel();
-        let seat = Seat { shards: member.shards(router), member, since: Instant::now(), client };
-        let is_enough = {
-            let mut state = self.state.lock();
-            state.waiting.push_back(seat);
-            state.waiting.len() >= state.wanted
-        };
-        if is_enough {
-            self.changed.notify_one();
-        }
-        verdict.await.ok()
     }
 }
 
@@ -137,7 +63,8 @@ fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
         return Some(linger.until);
     }
     while state.running.len() < RUNNING_MAX
-        && let Some((lane, seats)) = state.take_batch(router, now)
+        && let Some((lane, seats)) =
+            state.take_batch(&|shard| router.leads(shard), router.settings.batch_bytes_max(), now)
     {
         state.last_number += 1;
         state.running.insert(state.last_number, lane);
@@ -149,52 +76,15 @@ fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
     (!state.waiting.is_empty()).then_some(now + SLOW_AFTER)
 }
 
-impl State {
-    fn take_batch(&mut self, router: &Router, now: Instant) -> Option<(Lane, Vec<Seat>)> {
-        let lanes: Vec<Lane> =
-            self.running.values().filter(|lane| now - lane.since < SLOW_AFTER).copied().collect();
-        let is_free = |seat: &Seat| {
-            !lanes
-                .iter()
-                .any(|lane| lane.writes == seat.member.writes && seat.shards.contains(&lane.home))
-        };
-        let first = self.waiting.iter().find(|seat| is_free(seat))?;
-        let writes = first.member.writes;
-        let fits = |seat: &Seat, home: u32| {
-            seat.member.writes == writes && seat.shards.contains(&home) && is_free(seat)
-        };
-        // Home has no lock after its Commit, so the shard of a key that all of them need is the best.
-        let rank = |home: &u32| {
-            (
-                self.waiting.iter().filter(|seat| fits(seat, *home)).count(),
-                *home == self.last_home,
-                router.leads(*home),
-            )
-        };
-        let home = first.shards.iter().copied().max_by_key(rank)?;
-        self.last_home = home;
-        let (mut seats, mut bytes, mut unplanned) = (Vec::<Seat>::new(), 0, 0);
-        for seat in std::mem::take(&mut self.waiting) {
-            let member = &seat.member;
-            // A member that locks whole shards needs all of them, and would make the others need them too.
-            let is_apart = |other: &Member| {
-                other.is_alone || member.is_alone || other.reach.is_all != member.reach.is_all
-            };
-            let joins = seats.first().is_none_or(|first| {
-                !is_apart(&first.member)
-                    && bytes + member.bytes() <= router.settings.batch_bytes_max()
-                    && unplanned < UNPLANNED_MAX
-                    && (member.watches.is_empty()
-                        || !seats.iter().any(|earlier| earlier.member.may_break(member)))
-            });
-            if joins && fits(&seat, home) {
-                bytes += member.bytes();
-                unplanned += usize::from(member.planned.is_none());
-                seats.push(seat);
-            } else {
-                self.waiting.push_back(seat);
-            }
-        }
-        Some((Lane { home, writes, since: now }, seats))
+/// The shards that a member is known to need: at least one.
+pub(super) fn shards_of(member: &Member, router: &Router) -> BTreeSet<u32> {
+    let mut shards: BTreeSet<u32> =
+        member.reach.keys.iter().map(|key| router.owner(key.slot())).collect();
+    if member.reach.is_all {
+        shards.extend(router.shards_with_slots());
     }
+    if shards.is_empty() {
+        shards.insert(router.any_shard());
+    }
+    shards
 }

@@ -48,8 +48,10 @@ pub fn needs_no_transaction(command: &Command) -> bool {
         Coverage::Database(which) => {
             matches!(which, DatabaseCommand::Scan | DatabaseCommand::RandomKey)
         }
-        Coverage::Scripts => !command.spec.flags.has(Flags::WRITE) && command.spec.name != "flush",
-        _ => command.spec.name == "kill",
+        Coverage::Scripts => {
+            !command.spec.flags.has(Flags::WRITE) && !command.spec.flags.has(Flags::FORGETS_SCRIPTS)
+        }
+        _ => command.spec.flags.has(Flags::KILLS_SCRIPT),
     }
 }
 
@@ -80,7 +82,7 @@ pub fn run(
             Coverage::Database(DatabaseCommand::Scan) => {
                 scan::run(&client, 0..SLOTS, &args[1..]).await
             }
-            _ if command.spec.name == "kill" => scripts::kill(&client, &args).await,
+            _ if command.spec.flags.has(Flags::KILLS_SCRIPT) => scripts::kill(&client, &args).await,
             Coverage::Scripts => scripts::run(&client, &args).await,
             Coverage::Keys | Coverage::Database(DatabaseCommand::Swap) => {
                 unreachable!("{} runs on one shard", command.spec.name)

@@ -266,7 +266,7 @@ impl Draft {
     /// Runs an internal command, which names no key.
     pub(crate) fn record(&mut self, args: &[&[u8]]) {
         let command = lookup(args).expect("internal commands are in the table");
-        self.has_flushed_scripts |= command.spec.name == "ringfort.forget-scripts";
+        self.has_flushed_scripts |= command.spec.flags.has(Flags::FORGETS_SCRIPTS);
         self.call_here(&Call { command, args, db: 0 }, &mut |_| {});
         self.send(0, args);
     }

@@ -1,6 +1,5 @@
 //! A transaction on its way through batches.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyspace::across::{KeyId, Reach};
@@ -10,41 +9,39 @@ use proto::transaction::{Key, Status, Watched};
 use resp::Reply;
 use shard::{Home, Planned, Seen, Segment, Watch, WatchFlag};
 
-use crate::router::Router;
-
 /// After so many conflicts over keys that it had not declared, a script locks whole shards.
 const CONFLICTS_MAX: u32 = 3;
 
 /// See the module's documentation.
-pub(super) struct Member {
+pub(crate) struct Member {
     /// `None` while a runner has it.
-    pub(super) segment: Option<Box<Segment>>,
+    pub(crate) segment: Option<Box<Segment>>,
     /// `None`: it needs a runner.
-    pub(super) planned: Option<Planned>,
+    pub(crate) planned: Option<Planned>,
     /// What is locked before it runs.
-    pub(super) reach: Reach,
-    pub(super) watches: Vec<MemberWatch>,
-    pub(super) writes: bool,
+    pub(crate) reach: Reach,
+    pub(crate) watches: Vec<MemberWatch>,
+    pub(crate) writes: bool,
     /// It is refused at `maxmemory`.
-    pub(super) needs_memory: bool,
+    pub(crate) needs_memory: bool,
     /// It has met another session, so its next batch locks in order, and waits.
-    pub(super) waits: bool,
+    pub(crate) waits: bool,
     /// Its batch has no other members, since they were too large together.
-    pub(super) is_alone: bool,
+    pub(crate) is_alone: bool,
     conflicts: u32,
 }
 
 /// A client's watch at one shard.
-pub(super) struct MemberWatch {
-    pub(super) shard: u32,
-    pub(super) home: Home,
-    pub(super) flag: Arc<WatchFlag>,
-    pub(super) message: Watched,
+pub(crate) struct MemberWatch {
+    pub(crate) shard: u32,
+    pub(crate) home: Home,
+    pub(crate) flag: Arc<WatchFlag>,
+    pub(crate) message: Watched,
 }
 
 /// What became of a transaction in a batch.
 #[derive(Clone)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// Its segment has the replies.
     Executed,
     /// Not executed, for a reason of its own.
@@ -57,7 +54,7 @@ pub(super) enum Verdict {
 }
 
 impl Member {
-    pub(super) fn new(segment: Box<Segment>, watches: &[Watch]) -> Member {
+    pub(crate) fn new(segment: Box<Segment>, watches: &[Watch]) -> Member {
         let (mut reach, mut writes, mut needs_memory) = (segment.request.reach(), false, false);
         segment.request.each_command(&mut |args| {
             let Some(command) = keyspace::lookup(args) else { return };
@@ -93,32 +90,19 @@ impl Member {
         }
     }
 
-    pub(super) fn into_segment(self) -> Box<Segment> {
+    pub(crate) fn into_segment(self) -> Box<Segment> {
         let mut segment = self.segment.expect("a runner returns it before anything else happens");
         // No entry of this node's shard tells when the keys change, or whether replicas have the writes.
         (segment.response.seen, segment.response.index) = (Seen::Elsewhere, 0);
         segment
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
     }
 
-    /// The shards that it is known to need: at least one.
-    pub(super) fn shards(&self, router: &Router) -> BTreeSet<u32> {
-        let mut shards: BTreeSet<u32> =
-            self.reach.keys.iter().map(|key| router.owner(key.slot())).collect();
-        if self.reach.is_all {
-            shards.extend(router.shards_with_slots());
-        }
-        if shards.is_empty() {
-            shards.insert(router.any_shard());
-        }
-        shards
-    }
-
     /// Declares what it has met and found taken.
-    pub(super) fn learn(&mut self, met: &Reach) {
+    pub(crate) fn learn(&mut self, met: &Reach) {
         self.conflicts += 1;
         self.reach.add(met);
         self.reach.is_all |= self.conflicts >= CONFLICTS_MAX;
@@ -126,7 +110,7 @@ impl Member {
     }
 
     /// Whether it may change a key that a later member watches.
-    pub(super) fn may_break(&self, later: &Member) -> bool {
+    pub(crate) fn may_break(&self, later: &Member) -> bool {
         let mut watched = later
             .watches
             .iter()

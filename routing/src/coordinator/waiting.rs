@@ -1,0 +1,138 @@
+//! Forms batches of the transactions that wait.
+//!
+//! All members of a batch need its home, so that a home without a quorum holds up no others. While a batch runs, the
+//! transactions that need its home gather for the next one.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use shard::Linger;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::member::{Member, Verdict};
+
+/// Others do not wait for a batch that takes longer: it has a long script, or a shard that does not answer.
+pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(50);
+
+/// Members that need a runner in one batch. They run one after the other, while all their keys are locked.
+const UNPLANNED_MAX: usize = 64;
+
+/// A member with the way back to its client.
+pub(crate) struct Seat {
+    pub(crate) member: Member,
+    pub(crate) shards: BTreeSet<u32>,
+    pub(crate) since: Instant,
+    client: oneshot::Sender<(Member, Verdict)>,
+}
+
+impl Seat {
+    pub(crate) fn answer(self, verdict: Verdict) {
+        // An error means that the client's task has ended.
+        let _ = self.client.send((self.member, verdict));
+    }
+}
+
+/// Bounded, since a connection has at most one request in flight.
+#[derive(Default)]
+pub(crate) struct Queue {
+    pub(crate) state: Mutex<State>,
+    pub(crate) changed: Notify,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) waiting: VecDeque<Seat>,
+    /// By number.
+    pub(crate) running: BTreeMap<u64, Lane>,
+    pub(crate) last_number: u64,
+    last_home: u32,
+    pub(crate) linger: Option<Linger>,
+    /// The members that the next batch lingers for.
+    pub(crate) wanted: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Lane {
+    pub(crate) home: u32,
+    pub(crate) writes: bool,
+    pub(crate) since: Instant,
+}
+
+impl Queue {
+    /// Runs a transaction in the next batch; `None`: the node is stopping.
+    pub(crate) async fn submit(
+        &self,
+        member: Member,
+        shards: BTreeSet<u32>,
+    ) -> Option<(Member, Verdict)> {
+        let (client, verdict) = oneshot::channel();
+        let seat = Seat { shards, member, since: Instant::now(), client };
+        let is_enough = {
+            let mut state = self.state.lock();
+            state.waiting.push_back(seat);
+            state.waiting.len() >= state.wanted
+        };
+        if is_enough {
+            self.changed.notify_one();
+        }
+        verdict.await.ok()
+    }
+}
+
+impl State {
+    /// Takes the members of the next batch. `leads` says whether this node leads a shard.
+    pub(crate) fn take_batch(
+        &mut self,
+        leads: &dyn Fn(u32) -> bool,
+        bytes_max: usize,
+        now: Instant,
+    ) -> Option<(Lane, Vec<Seat>)> {
+        let lanes: Vec<Lane> =
+            self.running.values().filter(|lane| now - lane.since < SLOW_AFTER).copied().collect();
+        let is_free = |seat: &Seat| {
+            !lanes
+                .iter()
+                .any(|lane| lane.writes == seat.member.writes && seat.shards.contains(&lane.home))
+        };
+        let first = self.waiting.iter().find(|seat| is_free(seat))?;
+        let writes = first.member.writes;
+        let fits = |seat: &Seat, home: u32| {
+            seat.member.writes == writes && seat.shards.contains(&home) && is_free(seat)
+        };
+        // Home has no lock after its Commit, so the shard of a key that all of them need is the best.
+        let rank = |home: &u32| {
+            (
+                self.waiting.iter().filter(|seat| fits(seat, *home)).count(),
+                *home == self.last_home,
+                leads(*home),
+            )
+        };
+        let home = first.shards.iter().copied().max_by_key(rank)?;
+        self.last_home = home;
+        let (mut seats, mut bytes, mut unplanned) = (Vec::<Seat>::new(), 0, 0);
+        for seat in std::mem::take(&mut self.waiting) {
+            let member = &seat.member;
+            // A member that locks whole shards needs all of them, and would make the others need them too.
+            let is_apart = |other: &Member| {
+                other.is_alone || member.is_alone || other.reach.is_all != member.reach.is_all
+            };
+            let joins = seats.first().is_none_or(|first| {
+                !is_apart(&first.member)
+                    && bytes + member.bytes() <= bytes_max
+                    && unplanned < UNPLANNED_MAX
+                    && (member.watches.is_empty()
+                        || !seats.iter().any(|earlier| earlier.member.may_break(member)))
+            });
+            if joins && fits(&seat, home) {
+                bytes += member.bytes();
+                unplanned += usize::from(member.planned.is_none());
+                seats.push(seat);
+            } else {
+                self.waiting.push_back(seat);
+            }
+        }
+        Some((Lane { home, writes, since: now }, seats))
+    }
+}
