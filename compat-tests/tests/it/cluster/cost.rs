@@ -26,6 +26,8 @@ const INSTRUCTIONS_MAX: [(&[&str], u64); 2] =
     [(&["GET", "k"], 4_000), (&["SET", "k", "v"], 13_000)];
 /// Commands sent at once, so that the node's own work in the background hardly counts.
 const PIPELINE: usize = 50;
+/// In each round. That work goes on while valgrind is asked, and adds up to a million instructions.
+const PIPELINED_COMMANDS: u64 = 10_000;
 
 #[test]
 fn a_replicated_write_takes_few_system_calls_and_wake_ups() {
@@ -91,8 +93,8 @@ fn a_command_takes_few_instructions() {
     for (command, max) in INSTRUCTIONS_MAX {
         let rounds = (0..ROUNDS).map(|_| {
             count();
-            send(&mut client, command, PIPELINE, COMMANDS);
-            count() / COMMANDS
+            send(&mut client, command, PIPELINE, PIPELINED_COMMANDS);
+            count() / PIPELINED_COMMANDS
         });
         let least = rounds.min().expect("a round");
         println!("{command:?}: {least} instructions");
