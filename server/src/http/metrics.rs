@@ -87,14 +87,12 @@ fn has_leader(has_leader: bool) -> Metric {
     }
 }
 
+fn counter(name: &'static str, help: &'static str, value: &AtomicU64) -> Metric {
+    Metric { name, kind: Kind::Counter, help, value: value.load(Ordering::Relaxed) as f64 }
+}
+
 fn counters(node: &Node) -> Vec<Metric> {
     let stats = &node.metrics.stats;
-    let counter = |name, help, value: &AtomicU64| Metric {
-        name,
-        kind: Kind::Counter,
-        help,
-        value: value.load(Ordering::Relaxed) as f64,
-    };
     vec![
         counter("ringfort_connections_total", "Clients accepted.", &stats.connections),
         counter(
@@ -382,12 +380,6 @@ fn comparisons(node: &Node) -> [Metric; 3] {
 /// Transactions across shards. Their times are among the histograms.
 fn transactions(node: &Node) -> Vec<Metric> {
     let stats = &node.metrics.transactions;
-    let counter = |name, help, value: &AtomicU64| Metric {
-        name,
-        kind: Kind::Counter,
-        help,
-        value: value.load(Ordering::Relaxed) as f64,
-    };
     vec![
         counter(
             "ringfort_cross_shard_transactions_total",
