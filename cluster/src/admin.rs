@@ -169,6 +169,15 @@ impl Admin {
         self.answer(asked)
     }
 
+    /// Holds back the writes of all shards until `end` yields a message.
+    pub async fn hold_writes(
+        &mut self,
+        end: impl tonic::IntoStreamingRequest<Message = proto::HoldWritesRequest>,
+    ) -> Result<Streaming<proto::WritesHeld>, AdminError> {
+        let asked = self.client.hold_writes(end).await;
+        self.answer(asked)
+    }
+
     /// Streams the shard's committed entries for an archive.
     pub async fn archive_log(
         &mut self,

@@ -42,8 +42,8 @@ pub struct Leaders(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// The last known leaders.
-    leaders: RwLock<BTreeMap<u32, NodeId>>,
+    /// The last known leaders, after their terms.
+    leaders: RwLock<BTreeMap<u32, (u64, NodeId)>>,
     reports: Mutex<BTreeMap<Replica, ReplicaReport>>,
 }
 
@@ -79,6 +79,11 @@ impl Leaders {
 
     /// The last known leader of a shard.
     pub fn of(&self, shard: u32) -> Option<NodeId> {
+        self.with_term(shard).map(|(_, leader)| leader)
+    }
+
+    /// The same, after its term.
+    pub(crate) fn with_term(&self, shard: u32) -> Option<(u64, NodeId)> {
         self.0.leaders.read().get(&shard).copied()
     }
 
@@ -181,8 +186,7 @@ impl Leaders {
                 *best = named.max(*best);
             }
         }
-        let leaders = newest.into_iter().map(|(shard, (_, leader))| (shard, leader));
-        *self.0.leaders.write() = leaders.collect();
+        *self.0.leaders.write() = newest;
     }
 }
 

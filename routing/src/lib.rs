@@ -17,6 +17,7 @@ mod coordinator;
 mod databases;
 mod execute;
 mod forward_service;
+mod lanes;
 mod leaders;
 mod levels;
 mod limits;
@@ -34,6 +35,7 @@ mod topology_tasks;
 pub mod upgrade;
 mod watch;
 
+pub use self::across::HoldError;
 pub use self::any_slots::{AnySlots, SLOTS_SPREAD};
 pub use self::configure::configure_others;
 pub use self::databases::DatabaseNeed;

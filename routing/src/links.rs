@@ -80,8 +80,8 @@ pub(crate) struct Answer {
     pub term: u64,
     /// The last entry that it had begun to apply; 0: its version does not say.
     pub as_of: u64,
-    /// To a step of a transaction across shards.
-    pub to_step: Bytes,
+    /// To a step of a transaction across shards, or to an inquiry.
+    pub encoded: Bytes,
 }
 
 /// A request to a link.
@@ -102,7 +102,7 @@ enum LinkRequest {
         ticket: u64,
         ending: Ending,
     },
-    /// A request without commands, which its sender may give up: a WATCH, a revocation, or a step.
+    /// A request without commands, which its sender may give up: a WATCH, a revocation, an inquiry, or a step.
     Question {
         request: ExecuteRequest,
         shard: u32,
@@ -183,6 +183,18 @@ impl Links {
         self.ask(to, ExecuteRequest { revoke, ..self.request(shard, deadline) }, deadline).await
     }
 
+    /// Asks a follower of another shard what became of a request. Returns its encoded testimony.
+    pub(crate) async fn inquire(
+        &self,
+        to: NodeId,
+        shard: u32,
+        inquiry: proto::Inquiry,
+        deadline: Instant,
+    ) -> Option<Bytes> {
+        let request = ExecuteRequest { inquiry: Some(inquiry), ..self.request(shard, deadline) };
+        self.ask(to, request, deadline).await.map(|answer| answer.encoded)
+    }
+
     /// Sends an encoded step of a transaction across shards. `None`: it may or may not have arrived.
     pub(crate) async fn step(
         &self,
@@ -193,7 +205,7 @@ impl Links {
     ) -> Option<Bytes> {
         let answer =
             self.ask(to, ExecuteRequest { step, ..self.request(shard, deadline) }, deadline).await;
-        answer.map(|answer| answer.to_step)
+        answer.map(|answer| answer.encoded)
     }
 
     async fn ask(&self, to: NodeId, request: ExecuteRequest, deadline: Instant) -> Option<Answer> {
@@ -501,7 +513,7 @@ impl InFlight {
             }
             Some(LinkRequest::Question { answer, .. }) => {
                 let done =
-                    Answer { term: response.term, as_of: response.as_of, to_step: response.answer };
+                    Answer { term: response.term, as_of: response.as_of, encoded: response.answer };
                 // An error means that the connection is gone. It also sends an unwatch.
                 let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
             }

@@ -13,6 +13,7 @@ use shard::{Ending, Shard, Ticket, uptime_ms};
 
 use crate::any_slots::AnySlots;
 use crate::coordinator::Coordinator;
+use crate::lanes::Lanes;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};
@@ -37,6 +38,7 @@ pub struct Router {
     pub(crate) any_slots: Arc<AnySlots>,
     pub(crate) leaders: Leaders,
     pub(crate) links: Links,
+    pub(crate) lanes: Lanes,
     pub(crate) coordinator: Coordinator,
     /// They own this.
     pub(crate) clients: Weak<dyn LocalClients>,

@@ -18,6 +18,7 @@ use tonic::service::Routes;
 use crate::any_slots::AnySlots;
 use crate::coordinator::Coordinator;
 use crate::forward_service::ForwardService;
+use crate::lanes::Lanes;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::LocalClients;
@@ -69,6 +70,7 @@ impl Router {
             leaders,
             clients,
             coordinator: Coordinator::new(),
+            lanes: Lanes::default(),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),
         })

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use keyspace::across::Reach;
+use keyspace::entry::RequestId;
 use keyspace::{Args, Call, Keyspace};
 use metrics::{Meter, Timed};
+use proto::forward::{Inquiry, Testimony};
 use raft::ReadError;
 use resp::{Protocol, Reply};
 use settings::ReadConsistency;
@@ -24,6 +26,7 @@ use crate::request::{
 };
 use crate::shard::Shard;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
+use crate::witness;
 
 /// How often a script waits for the keys that it has met so far. After that it waits for the whole shard.
 const KEY_CLAIMS_MAX: usize = 3;
@@ -286,13 +289,30 @@ impl Shard {
 
 /// Requests that a follower forwards to this shard's leader.
 impl Shard {
-    /// On the follower: expects a request in the log, unless it can simply be sent again. Large requests do without,
-    /// since the leader would have to copy them to put a receipt before them.
+    /// On the follower: expects a request in the log, if that needs a receipt.
     pub fn expect(&self, request: &Request) -> Option<Expectation<'_>> {
-        let is_traceable = !request.is_repeatable()
+        self.needs_receipt(request)
+            .then(|| self.batcher.receipts().expect(request, self.group.term()))
+    }
+
+    /// An id for a request to another shard, if that needs a receipt and its outline fits into the log.
+    pub fn id_for_witnesses(&self, request: &Request) -> Option<RequestId> {
+        let fits =
+            request.scripts().is_some() || request.outline_bytes() <= witness::OUTLINE_BYTES_MAX;
+        (fits && self.needs_receipt(request)).then(|| self.batcher.receipts().next_id())
+    }
+
+    /// Not if it can simply be sent again. Large requests do without, since the leader would have to copy them to put
+    /// a receipt before them.
+    fn needs_receipt(&self, request: &Request) -> bool {
+        !request.is_repeatable()
             && request.writes.bytes() < MOVED_BYTES_MIN
-            && self.group.level() >= receipts::LEVEL;
-        is_traceable.then(|| self.batcher.receipts().expect(request, self.group.term()))
+            && self.group.level() >= receipts::LEVEL
+    }
+
+    /// On a follower: what became of a request from another shard.
+    pub fn testify(&self, inquiry: &Inquiry) -> Testimony {
+        self.witness.testify(inquiry, (self.group.applied(), self.group.applied_term()))
     }
 
     /// On the leader: makes sure that a request does not run any more. Returns whether it is certain now that no entry

@@ -22,7 +22,7 @@
 //!    one round trip and one fsync then serve all of them. The batch is remembered under a number that is also in the
 //!    entry.
 //! 4. Raft commits the entry, and every replica applies it (`apply`): the `interpreter` runs its commands. The leader
-//!    finds the batch by its number, and encodes the replies into each [`Response`]. Followers build no replies.
+//!    finds the batch by its number, and encodes the replies into each [`Response`]. Followers build replies only for receipts.
 //! 5. The segments return to their connections, with one wake-up for each thread (`request::delivery`).
 //!
 //! An attempt ends with an [`Outcome`]. *Not executed* is certain, so the request can be sent again. *Unknown* means
@@ -39,7 +39,7 @@
 //! - **A blocking command** that finds nothing waits on the leader (`blocked`). Each later entry lists the waiters that
 //!   it may serve, so that all replicas serve the same.
 //! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
-//!   it in its own log if the leader fails (`receipts`).
+//!   it in its own log if the leader fails (`receipts`), or asks the followers (`witness`).
 //! - **A transaction across shards** has a session here, with locks and a draft (`participant`, `across`). Other
 //!   requests wait for its keys before the batcher (`locked`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.
@@ -90,6 +90,7 @@ mod start;
 mod unreadable;
 mod upkeep;
 mod watch;
+mod witness;
 
 // The replica.
 pub use self::clock::uptime_ms;
@@ -112,7 +113,7 @@ pub use self::watch::{
 };
 
 // Transactions across shards.
-pub use self::across::{BatchId, BatchInDoubt, Unresolved};
+pub use self::across::{BatchId, BatchInDoubt, Flaw, Unresolved};
 pub use self::interpreter::Planned;
 pub use self::propose::Linger;
 pub use self::scripts::{Ran, Runner, RunnerEvent};

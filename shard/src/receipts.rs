@@ -12,7 +12,7 @@
 //! receipt unnoticed. A snapshot can, so it makes all expected outcomes unknown.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use keyspace::entry::RequestId;
 use parking_lot::Mutex;
@@ -28,8 +28,6 @@ pub(crate) const LEVEL: Level = 3;
 pub(crate) struct Receipts {
     boot: u64,
     last_number: AtomicU64,
-    /// Number of expected requests, so that apply skips an entry's receipts while there are none.
-    count: AtomicUsize,
     /// By number.
     expected: Mutex<HashMap<u64, Progress>>,
 }
@@ -45,6 +43,8 @@ enum Progress {
 pub enum Verdict {
     /// It was executed, with this response.
     Executed(Response),
+    /// It was not executed, and never will be.
+    Never,
     /// It was executed and its replies are lost, or a snapshot has replaced the entries that would tell.
     Lost,
 }
@@ -59,24 +59,20 @@ pub struct Expectation<'a> {
 impl Receipts {
     /// `boot`: a random number that identifies this process.
     pub(crate) fn new(boot: u64) -> Receipts {
-        let (last_number, count) = (AtomicU64::new(0), AtomicUsize::new(0));
-        Receipts { boot, last_number, count, expected: Mutex::default() }
+        Receipts { boot, last_number: AtomicU64::new(0), expected: Mutex::default() }
     }
 
     /// Expects a request that is about to be sent to the leader of `term`.
     pub(crate) fn expect(&self, request: &Request, term: u64) -> Expectation<'_> {
-        let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.next_id();
         let open = Progress::Open(Some(Segment::of(request.without_writes())));
-        let mut expected = self.expected.lock();
-        expected.insert(number, open);
-        self.count.store(expected.len(), Ordering::Release);
-        let id = RequestId { boot: self.boot, number };
-        Expectation { receipts: self, receipt: Receipt { id, term } }
+        self.expected.lock().insert(id.number, open);
+        Expectation { receipts: self, receipt: Receipt { id, term, lane: None } }
     }
 
-    /// Whether any request is expected.
-    pub(crate) fn any(&self) -> bool {
-        self.count.load(Ordering::Acquire) > 0
+    /// A new id for a request of this process.
+    pub(crate) fn next_id(&self) -> RequestId {
+        RequestId { boot: self.boot, number: self.last_number.fetch_add(1, Ordering::Relaxed) + 1 }
     }
 
     /// The client of an expected request, or 0.
@@ -149,8 +145,6 @@ impl Expectation<'_> {
 
 impl Drop for Expectation<'_> {
     fn drop(&mut self) {
-        let mut expected = self.receipts.expected.lock();
-        expected.remove(&self.receipt.id.number);
-        self.receipts.count.store(expected.len(), Ordering::Release);
+        self.receipts.expected.lock().remove(&self.receipt.id.number);
     }
 }

@@ -25,6 +25,7 @@ use crate::replica_lag::ReplicaLag;
 use crate::scripts::{Runner, ScriptServer, Scripts};
 use crate::slots::{SlotGate, Slots};
 use crate::watch::Watches;
+use crate::witness::Witness;
 
 /// This node's replica of one shard.
 pub struct Shard {
@@ -37,6 +38,7 @@ pub struct Shard {
     pub(crate) across: Arc<Across>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) watches: Arc<Watches>,
+    pub(crate) witness: Arc<Witness>,
     pub(crate) blocked: Arc<Blocked>,
     pub(crate) slots: Arc<Slots>,
     pub(crate) consistency: Arc<Consistency>,

@@ -93,6 +93,7 @@ impl Shard {
             across: machine.across.clone(),
             reader: Arc::new(reader),
             watches: machine.watches.clone(),
+            witness: machine.witness.clone(),
             blocked: machine.blocked.clone(),
             slots: machine.slots.clone(),
             consistency: machine.consistency.clone(),

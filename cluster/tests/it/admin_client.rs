@@ -8,11 +8,12 @@ use cluster::admin::proto::{
     BackupPiece, BackupRequest, CancelScaleRequest, CancelScaleResponse, ChangeMemberRequest,
     ChangeMemberResponse, CheckpointRequest, CheckpointResponse, Configuration, DigestRequest,
     DigestResponse, FinishUpgradeRequest, FinishUpgradeResponse, GetConfigurationRequest,
-    HistoryRequest, HistoryResponse, HistoryStep, ImportRequest, ImportResponse, KeepLogRequest,
-    KeepLogResponse, MeasurementsRequest, MeasurementsResponse, RemoveReplicaRequest,
-    RemoveReplicaResponse, Replica, ReserveReplicaRequest, ReserveReplicaResponse, RestoreRequest,
-    RestoreResponse, ScaleRequest, ScaleResponse, SetConfigurationResponse, StatusRequest,
-    StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    HistoryRequest, HistoryResponse, HistoryStep, HoldWritesRequest, ImportRequest, ImportResponse,
+    KeepLogRequest, KeepLogResponse, MeasurementsRequest, MeasurementsResponse,
+    RemoveReplicaRequest, RemoveReplicaResponse, Replica, ReserveReplicaRequest,
+    ReserveReplicaResponse, RestoreRequest, RestoreResponse, ScaleRequest, ScaleResponse,
+    SetConfigurationResponse, StatusRequest, StatusResponse, TransferLeaderRequest,
+    TransferLeaderResponse, WritesHeld,
 };
 use cluster::admin::{Admin, AdminError};
 use tonic::codegen::{BoxStream, tokio_stream};
@@ -155,6 +156,15 @@ impl AdminService for Echo {
             ..BackupPiece::default()
         };
         Ok(Response::new(Box::pin(tokio_stream::once(Ok(piece)))))
+    }
+
+    type HoldWritesStream = BoxStream<WritesHeld>;
+
+    async fn hold_writes(
+        &self,
+        _: Request<tonic::Streaming<HoldWritesRequest>>,
+    ) -> Result<Response<BoxStream<WritesHeld>>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
     }
 
     type ArchiveLogStream = BoxStream<ArchivePiece>;

@@ -167,16 +167,24 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
 }
 
 #[test]
-fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_to_three_shards() {
+fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_its_leaders_die() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let mut cluster = Cluster::start(1, 1, &["single-redis=yes"]);
-    let port = cluster.nodes[0].port;
-    run_through(start(port, None, Connections::Stay, dir.path()), || {
-        cluster.add_shard();
-        cluster.add_shard();
-        let (is_done, output) = cluster.admin(&["scale", "--shards", "3", "--wait"]);
-        assert!(is_done, "{output}");
-    });
+    let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    let mut runs = start(cluster.nodes[THEIR_NODE].port, None, Connections::Stay, dir.path());
+    expect_every_job_to_run(&mut runs);
+    cluster.add_shard();
+    cluster.add_shard();
+    let (is_done, output) = cluster.admin(&["scale", "--shards", "3", "--wait"]);
+    assert!(is_done, "{output}");
+    expect_every_job_to_run(&mut runs);
+    make_leader(&cluster, OTHER_NODES[0]);
+    for shard in 0..3 {
+        build_backlog(&mut runs, &dir.path().join(HOLD_FILE));
+        println!("the leader of shard {shard} is killed");
+        cluster.kill_node(cluster.leader(shard));
+        expect_every_job_to_run(&mut runs);
+    }
+    runs.iter_mut().for_each(Run::check_programs);
 }
 
 #[test]

@@ -266,7 +266,12 @@ mod tests {
                 resp: 2,
                 timeout_ms: 9,
                 scripts_unrestricted: is_current,
-                receipt: is_current.then_some(forward::Receipt { boot: 7, number: 1, term: 3 }),
+                receipt: is_current.then_some(forward::Receipt {
+                    boot: 7,
+                    number: 1,
+                    term: 3,
+                    lane: None,
+                }),
                 ..Default::default()
             };
             assert_eq!(request(execute.encode_to_vec()), Some(Method::Execute));

@@ -20,7 +20,9 @@ use bytes::Bytes;
 use resp::ArgVec;
 
 pub use self::in_flight::EntriesInFlight;
-pub use self::receipts::{Execution, ReceiptReader, ReceiptWriter, RequestId, ScriptReplies};
+pub use self::receipts::{
+    Execution, ReadReceipt, ReceiptReader, ReceiptWriter, RequestId, ScriptReplies, Witnessed,
+};
 use crate::keyspace::Clock;
 use crate::wire::{NEWER, check_version};
 

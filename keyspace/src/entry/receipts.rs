@@ -1,7 +1,8 @@
 //! An entry's table of receipts: the forwarded requests that it executes. The node that forwarded one finds its
 //! outcome there if the leader fails before it answers.
 //!
-//! Layout of a receipt: the request's id (two numbers), a kind, and what [`Execution`] has for that kind.
+//! Layout of a receipt: the request's id (two numbers), a kind, and what [`Execution`] has for that kind. A [`Witnessed`]
+//! may precede the kind, as a kind of its own.
 
 use super::{BadEntry, RecordReader, put_bytes, put_number};
 use crate::wire::NEWER;
@@ -10,6 +11,7 @@ const KIND_RECORDS: u8 = 1;
 const KIND_WAITER: u8 = 2;
 const KIND_SCRIPTS: u8 = 3;
 const KIND_SCRIPTS_WITH_REPLIES: u8 = 4;
+const KIND_WITNESSED: u8 = 5;
 
 /// Identifies a forwarded request in the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +21,18 @@ pub struct RequestId {
     /// Its number within that process.
     pub number: u64,
 }
+
+/// The part of a receipt for a sender without this log: the followers keep the replies for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Witnessed<'a> {
+    /// The sender has at most one request in each lane.
+    pub lane: u32,
+    /// The request without its writes, encoded.
+    pub outline: &'a [u8],
+}
+
+/// A receipt as it is read.
+pub type ReadReceipt<'a> = (RequestId, Option<Witnessed<'a>>, Execution<'a>);
 
 /// How an entry executes a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,10 +65,20 @@ pub struct ReceiptWriter(Vec<u8>);
 
 impl ReceiptWriter {
     /// Appends a receipt. Those of [`Execution::Records`] have to be in the order of their records.
-    pub fn push(&mut self, id: RequestId, execution: &Execution<'_>) {
+    pub fn push(
+        &mut self,
+        id: RequestId,
+        witnessed: Option<Witnessed<'_>>,
+        execution: &Execution<'_>,
+    ) {
         let table = &mut self.0;
         put_number(table, id.boot);
         put_number(table, id.number);
+        if let Some(Witnessed { lane, outline }) = witnessed {
+            table.push(KIND_WITNESSED);
+            put_number(table, lane.into());
+            put_bytes(table, outline);
+        }
         match execution {
             Execution::Records(first) => {
                 table.push(KIND_RECORDS);
@@ -91,14 +115,24 @@ impl<'a> ReceiptReader<'a> {
         ReceiptReader(RecordReader { rest: table })
     }
 
+    /// Whether no receipt is left.
+    pub fn is_empty(&self) -> bool {
+        self.0.rest.is_empty()
+    }
+
     /// The next receipt; `None` at the end.
-    pub fn next_receipt(&mut self) -> Result<Option<(RequestId, Execution<'a>)>, BadEntry> {
+    pub fn next_receipt(&mut self) -> Result<Option<ReadReceipt<'a>>, BadEntry> {
         let table = &mut self.0;
         if table.rest.is_empty() {
             return Ok(None);
         }
         let id = RequestId { boot: table.number()?, number: table.number()? };
-        let execution = match table.byte()? {
+        let (mut kind, mut witnessed) = (table.byte()?, None);
+        if kind == KIND_WITNESSED {
+            witnessed = Some(Witnessed { lane: narrow(table.number()?)?, outline: table.bytes()? });
+            kind = table.byte()?;
+        }
+        let execution = match kind {
             KIND_RECORDS => Execution::Records(narrow(table.number()?)?),
             KIND_WAITER => Execution::Waiter(table.number()?),
             KIND_SCRIPTS => Execution::Scripts { is_alone: table.byte()? == 1, replies: None },
@@ -110,7 +144,7 @@ impl<'a> ReceiptReader<'a> {
             }
             _ => return Err(BadEntry(NEWER)),
         };
-        Ok(Some((id, execution)))
+        Ok(Some((id, witnessed, execution)))
     }
 }
 
@@ -134,8 +168,12 @@ mod tests {
             Execution::Records(0),
         ];
         let id = |number| RequestId { boot: u64::MAX, number };
+        let witnessed =
+            |number| (number % 2 == 0).then_some(Witnessed { lane: 300, outline: b"ops" });
         let (mut receipts, mut writer) = (ReceiptWriter::default(), EntryWriter::default());
-        (0..).zip(&executions).for_each(|(number, execution)| receipts.push(id(number), execution));
+        (0..).zip(&executions).for_each(|(number, execution)| {
+            receipts.push(id(number), witnessed(number), execution)
+        });
         writer.fence(9, &receipts);
         writer.command(0, &[b"incr", b"n"]);
         let payload = writer.finish(Origin { boot: 1, batch: 2 }, Clock { now_ms: 3, seed: 4 });
@@ -144,7 +182,7 @@ mod tests {
         assert_eq!(entry.fence(), Some(9));
         let mut read = entry.receipts();
         for (number, execution) in (0..).zip(executions) {
-            assert_eq!(read.next_receipt(), Ok(Some((id(number), execution))));
+            assert_eq!(read.next_receipt(), Ok(Some((id(number), witnessed(number), execution))));
         }
         assert_eq!(read.next_receipt(), Ok(None));
         assert!(matches!(entry.records().next_record(), Ok(Some(Record::Command { db: 0, .. }))));

@@ -32,6 +32,14 @@ pub struct PlaceRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlaceResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldWritesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WritesHeld {
+    /// By shard: the last entry before the hold.
+    #[prost(map = "uint32, uint64", tag = "1")]
+    pub indexes: ::std::collections::HashMap<u32, u64>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupRequest {
     /// The node waits until it has applied this entry.
@@ -1066,6 +1074,25 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("ringfort.admin.v1.Admin", "Backup"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Holds back the writes of all shards, at a moment when no transaction across them is half done. The first message
+        /// says that they are held. The caller's first message ends that, and the second one confirms that no shard has
+        /// written in between. Only from feature level 3 on.
+        pub async fn hold_writes(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::HoldWritesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WritesHeld>>,
+            tonic::Status,
+        > {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/ringfort.admin.v1.Admin/HoldWrites");
+            let mut req = request.into_streaming_request();
+            req.extensions_mut().insert(GrpcMethod::new("ringfort.admin.v1.Admin", "HoldWrites"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// Streams committed entries of the shard for an archive; sent to the shard's leader.
         pub async fn archive_log(
             &mut self,
@@ -1326,6 +1353,18 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Server streaming response type for the HoldWrites method.
+        type HoldWritesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WritesHeld, tonic::Status>,
+            > + std::marker::Send
+            + 'static;
+        /// Holds back the writes of all shards, at a moment when no transaction across them is half done. The first message
+        /// says that they are held. The caller's first message ends that, and the second one confirms that no shard has
+        /// written in between. Only from feature level 3 on.
+        async fn hold_writes(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::HoldWritesRequest>>,
+        ) -> std::result::Result<tonic::Response<Self::HoldWritesStream>, tonic::Status>;
         /// Server streaming response type for the ArchiveLog method.
         type ArchiveLogStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ArchivePiece, tonic::Status>,
@@ -1916,6 +1955,46 @@ pub mod admin_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.admin.v1.Admin/HoldWrites" => {
+                    #[allow(non_camel_case_types)]
+                    struct HoldWritesSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::StreamingService<super::HoldWritesRequest> for HoldWritesSvc<T> {
+                        type Response = super::WritesHeld;
+                        type ResponseStream = T::HoldWritesStream;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::HoldWritesRequest>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut =
+                                async move { <T as Admin>::hold_writes(&inner, request).await };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HoldWritesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

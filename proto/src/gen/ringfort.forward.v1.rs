@@ -72,6 +72,9 @@ pub struct ExecuteRequest {
     /// A `Step` of transaction.proto (no ops).
     #[prost(bytes = "bytes", tag = "23")]
     pub step: ::prost::bytes::Bytes,
+    /// To any replica but the leader that got the request: what became of it (no ops).
+    #[prost(message, optional, tag = "24")]
+    pub inquiry: ::core::option::Option<Inquiry>,
 }
 /// By which the sender recognizes a request in the shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -84,6 +87,82 @@ pub struct Receipt {
     /// The request is executed in this term or never.
     #[prost(uint64, tag = "3")]
     pub term: u64,
+    /// The sender has no replica of the shard, so the followers keep the replies until the next request in this lane.
+    #[prost(uint32, optional, tag = "4")]
+    pub lane: ::core::option::Option<u32>,
+}
+/// What a follower needs, beside a request's writes, to compute its replies. Part of a receipt in the log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Outline {
+    /// As in ExecuteRequest.
+    #[prost(uint32, tag = "1")]
+    pub resp: u32,
+    #[prost(uint32, repeated, tag = "2")]
+    pub ops: ::prost::alloc::vec::Vec<u32>,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub reads: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub literals: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub may_block: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Inquiry {
+    #[prost(message, optional, tag = "1")]
+    pub receipt: ::core::option::Option<Receipt>,
+    /// An entry that was committed before the request was sent.
+    #[prost(uint64, tag = "2")]
+    pub sent_after: u64,
+    /// The last entry that may have executed it, if its leader has revoked it.
+    #[prost(uint64, optional, tag = "3")]
+    pub last_possible: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Testimony {
+    #[prost(enumeration = "testimony::Finding", tag = "1")]
+    pub finding: i32,
+    /// As in ExecuteResponse.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub replies: ::prost::bytes::Bytes,
+    #[prost(uint32, repeated, tag = "3")]
+    pub ends: ::prost::alloc::vec::Vec<u32>,
+}
+/// Nested message and enum types in `Testimony`.
+pub mod testimony {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[repr(i32)]
+    pub enum Finding {
+        /// The replica cannot tell, and never will.
+        Lost = 0,
+        /// An entry that it has not applied may still execute the request.
+        Pending = 1,
+        Executed = 2,
+        Never = 3,
+    }
+    impl Finding {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Lost => "LOST",
+                Self::Pending => "PENDING",
+                Self::Executed => "EXECUTED",
+                Self::Never => "NEVER",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LOST" => Some(Self::Lost),
+                "PENDING" => Some(Self::Pending),
+                "EXECUTED" => Some(Self::Executed),
+                "NEVER" => Some(Self::Never),
+                _ => None,
+            }
+        }
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct User {
@@ -130,7 +209,7 @@ pub struct ExecuteResponse {
     pub lost_quorum: bool,
     #[prost(message, optional, tag = "11")]
     pub report: ::core::option::Option<Report>,
-    /// To a step: an `Answer` of transaction.proto.
+    /// To a step: an `Answer` of transaction.proto. To an inquiry: a `Testimony`.
     #[prost(bytes = "bytes", tag = "12")]
     pub answer: ::prost::bytes::Bytes,
 }

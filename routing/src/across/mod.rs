@@ -1,8 +1,8 @@
 //! The coordinator of transactions across shards (decision 0040). A *transaction* here is a whole request.
 //!
 //! This file takes one through its attempts. `queue` starts batches of those that wait, `batch` runs one, `attempt`
-//! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, and `blocking`
-//! waits.
+//! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, `blocking`
+//! waits, and `hold` stops all shards for a backup.
 //!
 //! Invariant: a transaction is sent again only if its batch is certain never to commit.
 
@@ -10,6 +10,7 @@ mod attempt;
 mod batch;
 mod blocking;
 mod commit;
+mod hold;
 mod queue;
 mod resolver;
 mod steps;
@@ -24,6 +25,7 @@ use resp::Reply;
 use shard::{Outcome, ReplySink, Segment, UnknownCause, Watch, lost_segment};
 use tokio::time::{Instant, sleep};
 
+pub use self::hold::HoldError;
 use crate::coordinator::{Member, Verdict};
 use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER};
 use crate::router::{LEADER_POLL, Router};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use raft::NodeId;
 use tokio::time::Instant;
 
-use super::in_doubt;
+use super::in_doubt::{self, Trace};
 use crate::router::Router;
 use metrics::report::Report;
 use metrics::stats::count;
@@ -24,18 +24,21 @@ pub(super) async fn forward(
     let server = router.shard.script_server();
     segment.response.report =
         server.filter(|_| is_single_redis).map(|server| Report::new(server.is_monitored()));
-    let expectation =
-        (shard == router.shard.id()).then(|| router.shard.expect(&segment.request)).flatten();
-    segment.request.receipt = expectation.as_ref().map(|expectation| expectation.receipt);
+    let mut trace = Trace::of(router, (leader, shard), &segment.request);
+    segment.request.receipt = trace.as_ref().map(Trace::receipt);
     let (return_to, finished) = sink.promise();
     segment.return_to = Some(return_to);
     router.links.send(leader, shard, segment, deadline);
     let mut segment = finished.await.unwrap_or_else(lost_segment);
     // The segment of a node that stops may be lost, and its receipt with it.
-    if let (Outcome::Unknown(_), Some(expectation), Some(_)) =
-        (segment.response.outcome, &expectation, segment.request.receipt.take())
+    if let (Outcome::Unknown(_), Some(trace), Some(_)) =
+        (segment.response.outcome, &trace, segment.request.receipt.take())
     {
-        Box::pin(in_doubt::settle(router, sink, expectation, &mut segment, deadline)).await;
+        Box::pin(in_doubt::settle(router, sink, trace, &mut segment, deadline)).await;
+    }
+    if let (Outcome::Done, Some(Trace::Witnessed(_, lane))) = (segment.response.outcome, &mut trace)
+    {
+        lane.committed = segment.response.index;
     }
     if let (Some(report), Some(server)) = (segment.response.report.take(), server) {
         report.add_to(&router.metrics);

@@ -427,6 +427,12 @@ async fn answer(
         let is_revoked = router.shard.revoke(revoked).await;
         return if is_revoked { done_in(revoked.term) } else { not_leader };
     }
+    if let Some(inquiry) = request.inquiry {
+        return ExecuteResponse {
+            answer: router.shard.testify(&inquiry).encode_to_vec().into(),
+            ..done
+        };
+    }
     if let Watched::After(deletion) = watched {
         // The other node sees the result when it asks to watch the keys again.
         router.shard.execute(&TaskReplySink, deletion).await;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use cluster::admin::proto::{BackupPiece, RestoreRequest, RestoreResponse, RestoredKey};
+use cluster::admin::proto::{
+    BackupPiece, HoldWritesRequest, RestoreRequest, RestoreResponse, RestoredKey, WritesHeld,
+};
 use futures::Stream;
 use keyspace::slot::slot_of;
 use keyspace::{RdbTarget, RdbWriter};
@@ -14,7 +16,7 @@ use resp::Value;
 use shard::{Outcome, RunAs, Segment, TaskReplySink};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Status, Streaming};
 
 use crate::data_copy::Copying;
 use crate::node::Node;
@@ -29,6 +31,27 @@ const PIECES_MAX: usize = 4;
 
 /// The stream of a backup.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<BackupPiece, Status>> + Send>>;
+
+/// The two messages of a hold.
+pub(super) type Held = ReceiverStream<Result<WritesHeld, Status>>;
+
+/// Holds back the writes of all shards until the caller sends a message.
+pub(super) fn hold_writes(node: Arc<Node>, mut caller: Streaming<HoldWritesRequest>) -> Held {
+    let (messages, taken) = mpsc::channel(2);
+    // In a task, which also releases the shards if the caller is gone.
+    tokio::spawn(async move {
+        let wait = async |indexes: BTreeMap<u32, u64>| {
+            let held = WritesHeld { indexes: indexes.into_iter().collect() };
+            messages.send(Ok(held)).await.is_ok() && matches!(caller.message().await, Ok(Some(_)))
+        };
+        let held = node.router.hold_writes(wait).await;
+        let end =
+            held.map(|()| WritesHeld::default()).map_err(|why| Status::aborted(why.to_string()));
+        // An error means that the caller is gone.
+        let _ = messages.send(end).await;
+    });
+    ReceiverStream::new(taken)
+}
 
 /// Streams the shard's data as they are now, for a target such as `redis-7.0`; empty: for this program.
 pub(super) fn backup(node: &Arc<Node>, target: &str) -> Result<Pieces, Status> {

@@ -241,6 +241,15 @@ impl Admin for AdminService {
         copies::backup(node, &request.get_ref().target).map(Response::new)
     }
 
+    type HoldWritesStream = copies::Held;
+
+    async fn hold_writes(
+        &self,
+        request: Request<tonic::Streaming<proto::HoldWritesRequest>>,
+    ) -> Result<Response<copies::Held>, Status> {
+        Ok(Response::new(copies::hold_writes(self.node.clone(), request.into_inner())))
+    }
+
     type ArchiveLogStream = archive::Pieces;
 
     async fn archive_log(

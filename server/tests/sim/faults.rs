@@ -377,7 +377,10 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         Planted::ClocksDrift => vec![Kind::ClockRate, Kind::Isolate],
         Planted::SleepNotCounted => vec![Kind::Sleep],
         Planted::DiskForgotten | Planted::CheckpointNotSynced => vec![Kind::Kill],
-        Planted::UnknownIsCalledFailure | Planted::UnknownIsRepeated | Planted::TokenForgotten => {
+        Planted::UnknownIsCalledFailure
+        | Planted::UnknownIsRepeated
+        | Planted::TokenForgotten
+        | Planted::Across(_) => {
             vec![Kind::Kill, Kind::Isolate]
         }
         Planted::RepliesCross

@@ -128,6 +128,9 @@ fn set_now(now_ns: u64) {
 /// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
 fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     os::begin(options.seed);
+    if let Some(Planted::Across(flaw)) = options.planted {
+        flaw.plant();
+    }
     trace::begin(options.is_traced, || {
         (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))
     });
@@ -167,6 +170,9 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         ("forward-timeout-ms", "1500".to_owned()),
         ("shutdown-timeout", "1".to_owned()),
     ];
+    if options.has_transactions && options.seed % 4 < 2 {
+        settings.push(("single-redis", "yes".to_owned()));
+    }
     if options.planted == Some(Planted::AnswerBeforeFsync) {
         settings.push(("fsync", "everysec".to_owned()));
     }

@@ -2,7 +2,9 @@
 //! and the simulation has to find it.
 //!
 //! They are in the simulated settings, disks, clocks and clients, so that the server's own code does not
-//! change.
+//! change. Only those of transactions across shards are in the server, as a [`Flaw`].
+
+use shard::Flaw;
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,11 +43,13 @@ pub enum Planted {
     AddressesKept,
     /// ONCE does not recognize a command that is sent again.
     TokenForgotten,
+    /// A mistake in transactions across shards.
+    Across(Flaw),
 }
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 17] = [
+pub const ALL: [(&str, Planted, &[&str]); 20] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -67,6 +71,9 @@ pub const ALL: [(&str, Planted, &[&str]); 17] = [
     ("hang-not-noticed", Planted::HangNotNoticed, &["service: a leader whose disk hangs"]),
     ("addresses-kept", Planted::AddressesKept, &["service: the cluster stays down"]),
     ("token-forgotten", Planted::TokenForgotten, &["was added", "linearizability: "]),
+    ("lock-released-early", Planted::Across(Flaw::LockReleasedEarly), &["transactions: "]),
+    ("read-past-lock", Planted::Across(Flaw::ReadPastLock), &["transactions: "]),
+    ("decision-forgotten", Planted::Across(Flaw::DecisionForgotten), &["transactions: "]),
 ];
 
 /// A replica lacks entries that it had acknowledged. That shows in the logs, or the replica cannot continue, or

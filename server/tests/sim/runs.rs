@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::planted::ALL;
+use super::planted::{ALL, Planted};
 use super::{Report, RunOptions, simulate, trace};
 
 /// The prefix of the line with the report.
@@ -28,9 +28,9 @@ const SEEDS: u64 = 50;
 const SEEDS_ACROSS: u64 = 6;
 /// Default of `SIM_SECONDS`.
 const SECONDS: u64 = 4;
-/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents and of ONCE.
+/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents, ONCE and locks.
 /// `--planted all` tests all.
-const PLANTED: [&str; 8] = [
+const PLANTED: [&str; 9] = [
     "answer-before-fsync",
     "unknown-is-repeated",
     "replica-diverges",
@@ -39,6 +39,7 @@ const PLANTED: [&str; 8] = [
     "hang-not-noticed",
     "addresses-kept",
     "token-forgotten",
+    "lock-released-early",
 ];
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
@@ -119,7 +120,8 @@ fn one_seed() {
         return assert_eq!(report.violation, None);
     };
     let is_traced = env::var_os("SIM_TRACE").is_some();
-    let has_transactions = env::var_os("SIM_TRANSACTIONS").is_some();
+    let has_transactions =
+        env::var_os("SIM_TRANSACTIONS").is_some() || matches!(planted, Some(Planted::Across(_)));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
     let options = RunOptions { seed, seconds, is_traced, has_transactions, planted };
     let dir = tempfile::tempdir().expect("a temporary folder");

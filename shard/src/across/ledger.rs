@@ -15,7 +15,7 @@ use raft::{UnitId, Unreadable};
 use tokio::time::Instant;
 
 use super::locks::{Claim, IN_DOUBT_AFTER, Locks, Scope};
-use super::{BatchId, batch_id, id_message};
+use super::{BatchId, Flaw, batch_id, id_message};
 
 /// Its unit in checkpoints, after that of the slots.
 pub(crate) const LEDGER_UNIT: UnitId = (1 << 24) + 1;
@@ -91,14 +91,21 @@ impl Ledger {
         Ok(match record.kind.ok_or(Unreadable::Newer)? {
             Kind::Prepared(Prepared { step, effects }) => {
                 let (step, effects) = (step.unwrap_or_default(), effects.unwrap_or_default());
-                let claim = locks.lock_prepared(id, reach(&effects).into());
+                let keys = if Flaw::LockReleasedEarly.is_planted() {
+                    Reach::default()
+                } else {
+                    reach(&effects)
+                };
+                let claim = locks.lock_prepared(id, keys.into());
                 self.prepared.insert(id, PreparedBatch { step, effects, claim, since });
                 (None, None)
             }
             Kind::Committed(Committed { step, effects }) => {
                 let step = step.unwrap_or_default();
                 let (is_delivered, kept_until) = (step.prepared.is_empty(), since + OUTCOME_KEPT);
-                self.outcomes.insert(id, Outcome { step, since, is_delivered, kept_until });
+                if !Flaw::DecisionForgotten.is_planted() {
+                    self.outcomes.insert(id, Outcome { step, since, is_delivered, kept_until });
+                }
                 (effects, None)
             }
             Kind::Finished(finish) => match self.prepared.remove(&id) {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
-use super::BatchId;
+use super::{BatchId, Flaw};
 
 /// A batch that has been prepared for this long is in doubt: its home or its coordinator has failed.
 pub(super) const IN_DOUBT_AFTER: Duration = Duration::from_millis(500);
@@ -195,7 +195,9 @@ impl Locks {
     /// Whether a batch holds something that a command needs. `scope` is called only if any holds a lock.
     #[inline]
     pub(crate) fn blocks(&self, mode: Mode, scope: impl FnOnce() -> Scope) -> bool {
-        self.glance().any() && self.blocks_except(mode, &scope(), &[])
+        self.glance().any()
+            && !(mode == Mode::Read && Flaw::ReadPastLock.is_planted())
+            && self.blocks_except(mode, &scope(), &[])
     }
 
     /// Whether a batch other than the `ending` ones keeps writes away from a key.

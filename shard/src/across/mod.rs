@@ -6,6 +6,7 @@
 //!
 //! Leaves out: the steps (`participant`), applying effects (`apply`), and the coordinator (`routing`).
 
+mod flaws;
 mod ledger;
 mod locks;
 mod records;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub use self::flaws::Flaw;
 pub use self::ledger::{BatchInDoubt, Unresolved};
 pub(crate) use self::ledger::{LEDGER_UNIT, Ledger};
 pub(crate) use self::locks::{Claim, Locks, Mode, Patience, Refusal, Scope};

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 
 use super::ShardMachine;
 use super::changes::Changes;
+use super::forwarded::Forwarded;
 use crate::client_events::ClientEvents;
 use crate::interpreter::{self, OnReply, ReadStore, Store, known_command, too_few};
 use crate::request::{Deliveries, Segment};
@@ -67,10 +68,10 @@ pub(super) struct Applying<'a> {
     pub(super) has_applied_effects: bool,
     /// The client of this node whose scripts alone made the effects in another leader's entry, or 0.
     pub(super) effects_writer: u64,
-    /// The listed waiters that this node forwarded, with the numbers of their requests.
-    pub(super) forwarded_waiters: BTreeMap<u64, u64>,
+    /// The listed waiters whose replies this replica keeps.
+    pub(super) forwarded_waiters: BTreeMap<u64, Forwarded<'a>>,
     /// Those requests that were served, with their replies.
-    pub(super) forwarded_served: Vec<(u64, BytesMut)>,
+    pub(super) forwarded_served: Vec<(Forwarded<'a>, BytesMut)>,
 }
 
 impl<'a> Applying<'a> {

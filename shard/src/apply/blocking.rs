@@ -77,14 +77,14 @@ impl<'a> Applying<'a> {
 
     /// Runs a waiter's command; returns whether it was served.
     fn attempt(&mut self, id: u64, waiter: Waiter<'a>) -> Result<bool, Unreadable> {
+        let forwarded = self.forwarded_waiters.get(&id).copied();
+        let protocol = match forwarded {
+            Some(request) => self.encoding(request),
+            None => self.is_own.then(|| self.machine.blocked.encoding(id)).flatten(),
+        };
         let Applying { machine, changes, .. } = self;
         let changed = changes.serving.as_ref().map_or(0, |serving| serving.changes());
         let awaited = changes.awaited_changes.len();
-        let forwarded = self.forwarded_waiters.get(&id).copied();
-        let protocol = match forwarded {
-            Some(number) => machine.batcher.receipts().encoding(number),
-            None => self.is_own.then(|| machine.blocked.encoding(id)).flatten(),
-        };
         let mut out = BytesMut::new();
         let (mut result, mut error) = (AttemptResult::Nothing, None);
         let call = Call { command: waiter.command, args: &waiter.args, db: waiter.db };
@@ -121,8 +121,8 @@ impl<'a> Applying<'a> {
             return Ok(false);
         }
         serving.served(id, &waiter);
-        if let Some(number) = forwarded {
-            self.forwarded_served.push((number, out));
+        if let Some(request) = forwarded {
+            self.forwarded_served.push((request, out));
         } else if self.is_own
             && let Some(mut segment) = machine.blocked.take(id)
         {

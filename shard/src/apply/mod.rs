@@ -32,13 +32,14 @@ use crate::request::{Deliveries, Outcome};
 use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
 use crate::watch::Watches;
+use crate::witness::Witness;
 
 mod across;
 mod applying;
 mod blocking;
 mod changes;
 mod drafted;
-mod own_receipts;
+mod forwarded;
 mod pacing;
 mod serving;
 mod skipping;
@@ -47,6 +48,8 @@ mod skipping;
 pub(crate) struct ShardMachine {
     /// The data.
     pub keyspace: Arc<Keyspace>,
+    /// Replies to requests from other shards.
+    pub witness: Arc<Witness>,
     /// The batches in flight, whose clients wait for replies.
     pub batcher: Arc<Batcher>,
     /// Transactions across shards.
@@ -103,6 +106,7 @@ impl Machine for ShardMachine {
         self.slots.begin_restoring();
         self.watches.break_all();
         self.batcher.begin_restoring();
+        self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
         self.across.sessions.clear();
@@ -132,6 +136,7 @@ impl Machine for ShardMachine {
 
     fn restored(&self, last: u64) {
         self.consistency.replaced(last);
+        self.witness.missed_through(last);
     }
 
     fn set_level(&self, level: Level) {
@@ -164,6 +169,7 @@ impl ShardMachine {
             blocked,
             slots,
             watches: Arc::default(),
+            witness: Arc::default(),
             tracking: Arc::default(),
             notifier: Arc::new(NoClients),
             psync: Arc::default(),
@@ -176,6 +182,7 @@ impl ShardMachine {
         let reader = EntryReader::new(entry.payload).map_err(of_entry)?;
         let origin = reader.origin();
         count(&self.metrics.stats.entries, 1);
+        self.witness.sees_term(entry.term);
         if reader.fence().is_some_and(|term| term != entry.term) {
             self.batcher.skipped(origin);
             return Ok(());
@@ -193,7 +200,7 @@ impl ShardMachine {
         let mut meter = Meter::new(self.metrics.clone());
         let mut published = Vec::new();
         let listed = match flight {
-            None if self.batcher.receipts().any() => {
+            None if !reader.receipts().is_empty() => {
                 applying.run_forwarded(reader.receipts(), entry.index, &mut meter)?;
                 None
             }

@@ -15,6 +15,7 @@ use keyspace::{Args, Command, Run};
 
 use super::{KeyFilter, Keys, Registry, Wanted};
 use crate::request::Receipt;
+use crate::witness;
 
 /// Waiters that one entry lists. Each costs a command on every replica, a microsecond or two.
 const WAITERS_MAX: usize = 1024;
@@ -32,8 +33,8 @@ pub(crate) struct Listed {
     pub waiters: Vec<u64>,
     /// Ready keys.
     pub ready_keys: Vec<(u8, Vec<u8>)>,
-    /// The waiters that other nodes forwarded with a receipt.
-    pub receipts: Vec<(u64, Receipt)>,
+    /// The waiters that other nodes forwarded with a receipt. Those with a lane have an outline.
+    pub receipts: Vec<(u64, Receipt, Vec<u8>)>,
 }
 
 impl Listed {
@@ -73,9 +74,10 @@ impl Registry {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
             blocked.listed_in = Some(batch);
             writer.waiter(*waiter, &blocked.segment.request.writes);
-            listed
-                .receipts
-                .extend(blocked.segment.request.receipt.map(|receipt| (*waiter, receipt)));
+            let request = &blocked.segment.request;
+            if let Some(receipt) = request.receipt {
+                listed.receipts.push((*waiter, receipt, witness::outline(request)));
+            }
         }
         for (db, key) in &listed.ready_keys {
             writer.ready(*db, key);

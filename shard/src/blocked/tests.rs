@@ -110,7 +110,7 @@ impl TestShard {
         self.apply((self.batch, payload.unwrap()));
         let replies = expectation.verdict().map(|verdict| match verdict {
             Verdict::Executed(response) => response.out.escape_ascii().to_string(),
-            Verdict::Lost => "lost".into(),
+            Verdict::Lost | Verdict::Never => "lost".into(),
         });
         (client, replies)
     }

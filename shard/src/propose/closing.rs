@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use keyspace::Clock;
 use keyspace::entry::{
-    Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies, Trailer,
+    Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies, Trailer, Witnessed,
 };
 use keyspace::script::Published;
 use keyspace::slot::slot_of;
@@ -12,8 +12,8 @@ use super::across::TakenRecords;
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
 use crate::blocked::Listed;
 use crate::eviction::{Evictor, growth_max};
-use crate::request::Receipt;
-use crate::request::Segment;
+use crate::request::{Receipt, Segment};
+use crate::witness;
 
 /// Longest replies of a forwarded segment with scripts that go into the log: enough for a job with its arguments.
 /// Longer ones are lost with their leader.
@@ -177,28 +177,37 @@ impl Table {
     /// `first`: the index of the first record after the preamble.
     fn of(listed: &Listed, mut first: usize, contents: &Contents) -> Table {
         let mut table = Table::default();
-        for (waiter, receipt) in &listed.receipts {
-            table.push(*receipt, &Execution::Waiter(*waiter));
+        for (waiter, receipt, outline) in &listed.receipts {
+            table.push(*receipt, outline, &Execution::Waiter(*waiter));
         }
         let is_alone = contents.drafted.len() == 1;
         for Segment { request, response, .. } in contents.drafted.iter().map(Box::as_ref) {
             let Some(receipt) = request.receipt else { continue };
             let replies = (response.out.len() <= SCRIPT_REPLIES_BYTES_MAX)
                 .then(|| ScriptReplies { encoded: &response.out, ends: response.ends() });
-            table.push(receipt, &Execution::Scripts { is_alone, replies });
+            table.push(receipt, &[], &Execution::Scripts { is_alone, replies });
         }
         first += contents.effects.records();
         for segment in &contents.plain {
             if let Some(receipt) = segment.request.receipt {
-                table.push(receipt, &Execution::Records(first));
+                table.push(
+                    receipt,
+                    &witness::outline(&segment.request),
+                    &Execution::Records(first),
+                );
             }
             first += segment.request.writes.records();
         }
         table
     }
 
-    fn push(&mut self, Receipt { id, term }: Receipt, execution: &Execution<'_>) {
-        self.receipts.push(id, execution);
+    fn push(
+        &mut self,
+        Receipt { id, term, lane }: Receipt,
+        outline: &[u8],
+        execution: &Execution<'_>,
+    ) {
+        self.receipts.push(id, lane.map(|lane| Witnessed { lane, outline }), execution);
         self.term = Some(self.term.map_or(term, |lowest| lowest.min(term)));
     }
 

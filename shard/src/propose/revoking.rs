@@ -21,7 +21,7 @@ pub(super) struct Revoked {
 }
 
 impl Revoked {
-    fn add(&mut self, Receipt { id, term }: Receipt) {
+    fn add(&mut self, Receipt { id, term, .. }: Receipt) {
         if term > self.term {
             *self = Revoked { term, up_to: BTreeMap::new() };
         }

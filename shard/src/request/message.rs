@@ -7,6 +7,7 @@ use keyspace::Run;
 use keyspace::entry::{EntryWriter, Record, RequestId};
 use metrics::Metrics;
 use metrics::report::Report;
+use prost::Message;
 use raft::Level;
 use resp::{Protocol, Reply};
 
@@ -149,6 +150,40 @@ impl Segment {
     }
 }
 
+impl Request {
+    /// What a follower needs beside the writes to compute the replies, encoded.
+    pub(crate) fn outline(&self) -> Vec<u8> {
+        let outline = proto::Outline {
+            resp: resp_version(self.protocol),
+            ops: encode_ops(&self.ops),
+            reads: self.reads.raw().to_vec().into(),
+            literals: self.literals.to_vec().into(),
+            may_block: self.blocking().is_some(),
+        };
+        outline.encode_to_vec()
+    }
+
+    /// About the length of its outline.
+    pub(crate) fn outline_bytes(&self) -> usize {
+        self.reads.bytes() + self.literals.len() + size_of_val(&self.ops[..])
+    }
+
+    /// A request without writes from its outline, and whether it may block. `None`: this version cannot run it.
+    pub(crate) fn of_outline(encoded: &[u8]) -> Option<(Request, bool)> {
+        let outline = proto::Outline::decode(encoded).ok()?;
+        let (reads, mut are_known) = (decode_records(&outline.reads).ok()?, true);
+        each_command(&reads, &mut |args| are_known &= keyspace::lookup(args).is_some());
+        let request = Request {
+            protocol: protocol(outline.resp)?,
+            ops: decode_ops(&outline.ops)?,
+            reads,
+            literals: outline.literals.into(),
+            ..Request::default()
+        };
+        are_known.then_some((request, outline.may_block))
+    }
+}
+
 /// Decodes a message whose operations match its records, for a shard at this feature level. Does not check the
 /// commands. `ticket` is for a request that may block, and `watch` is this node's flag of a watched EXEC.
 pub(crate) fn decode_request(
@@ -238,14 +273,14 @@ fn protocol(resp: u32) -> Option<Protocol> {
 }
 
 impl From<Receipt> for proto::Receipt {
-    fn from(Receipt { id, term }: Receipt) -> proto::Receipt {
-        proto::Receipt { boot: id.boot, number: id.number, term }
+    fn from(Receipt { id, term, lane }: Receipt) -> proto::Receipt {
+        proto::Receipt { boot: id.boot, number: id.number, term, lane }
     }
 }
 
 impl From<proto::Receipt> for Receipt {
-    fn from(proto::Receipt { boot, number, term }: proto::Receipt) -> Receipt {
-        Receipt { id: RequestId { boot, number }, term }
+    fn from(proto::Receipt { boot, number, term, lane }: proto::Receipt) -> Receipt {
+        Receipt { id: RequestId { boot, number }, term, lane }
     }
 }
 
@@ -285,8 +320,6 @@ fn decode_ops(numbers: &[u32]) -> Option<Vec<Op>> {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
 
     #[test]

@@ -109,6 +109,8 @@ pub struct Receipt {
     pub id: RequestId,
     /// It is executed in this term or never.
     pub term: u64,
+    /// Its lane, if its sender has no replica of the shard and will ask the followers.
+    pub lane: Option<u32>,
 }
 
 /// What one operation does.

@@ -9,6 +9,7 @@
 //! servers; `patterns`, `redis_benchmark` and `load`, the load generators; `cpu_time` and `machine`, the
 //! measurements. `report`, `chart` and `page` write the results.
 
+mod across;
 mod busy;
 mod case;
 mod chart;
@@ -55,7 +56,7 @@ struct Scenario {
     run: fn(usize) -> BenchResult<Vec<Case>>,
 }
 
-const SCENARIOS: [Scenario; 21] = [
+const SCENARIOS: [Scenario; 22] = [
     Scenario {
         name: summary::NAME,
         about: "the page about performance: against Redis 8.8, Valkey 9.1 and etcd",
@@ -100,6 +101,11 @@ const SCENARIOS: [Scenario; 21] = [
         name: "follower",
         about: "three replicas, fsync always: clients of a follower, against clients of the leader",
         run: follower::run,
+    },
+    Scenario {
+        name: "across",
+        about: "three shards of three replicas, fsync always: keys of several shards, against one hash tag",
+        run: across::run,
     },
     Scenario {
         name: "memory",

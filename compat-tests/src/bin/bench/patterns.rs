@@ -21,6 +21,7 @@ const ROUND: Duration = Duration::from_millis(1200);
 /// As in the loads of redis-benchmark.
 const KEYS: usize = 100_000;
 const VALUE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const KEYS_AT_ONCE: usize = 10;
 /// Jobs in one ZADD that fills a queue: some 30 KB.
 const FILL_JOBS: usize = 1_000;
 
@@ -48,6 +49,13 @@ pub(crate) enum Pattern {
     Stream,
     /// Takes a job with a script or adds one with ZADD, alternately, so that the queue keeps this length.
     Queue(usize),
+    /// A transaction that sets a key with each of these prefixes.
+    Pair([&'static str; 2]),
+    /// A transaction that stores a new job and appends it to the one queue. All keys have this prefix.
+    Enqueue(&'static str),
+    /// Of [`KEYS_AT_ONCE`] keys with this prefix.
+    Mget(&'static str),
+    Mset(&'static str),
 }
 
 /// A server for the patterns.
@@ -66,6 +74,10 @@ impl Pattern {
             Pattern::Mixed => "scripts and SETs mixed".into(),
             Pattern::Watched => "WATCH, GET, MULTI, EXEC".into(),
             Pattern::Stream => "XADD, XREADGROUP, XACK".into(),
+            Pattern::Pair(_) => "MULTI with two SETs".into(),
+            Pattern::Enqueue(_) => "MULTI with a new job and one queue".into(),
+            Pattern::Mget(_) => format!("MGET of {KEYS_AT_ONCE} keys"),
+            Pattern::Mset(_) => format!("MSET of {KEYS_AT_ONCE} keys"),
             Pattern::Queue(jobs) => {
                 format!("a queue of {} jobs", crate::page::rounded(jobs as f64))
             }
@@ -194,8 +206,7 @@ impl Round {
         };
         match pattern {
             Pattern::Set | Pattern::Mixed => {
-                let key = format!("key:{}", random.below(KEYS));
-                connection.write(&["SET", &key, VALUE], is_ok).await?
+                connection.write(&["SET", &random_key("", random), VALUE], is_ok).await?
             }
             Pattern::Limiter => {
                 let key = format!("limit:{}", random.below(KEYS));
@@ -215,6 +226,34 @@ impl Round {
                 let entries = connection.write(&read, |reply| entry_id(reply).is_some()).await?;
                 let id = entry_id(&entries).expect("the reply was checked").text();
                 connection.write(&["XACK", EVENTS, "workers", &id], is_positive).await?
+            }
+            Pattern::Pair(prefixes) => {
+                connection.push(&["MULTI"], "OK");
+                for prefix in prefixes {
+                    connection.push(&["SET", &random_key(prefix, random), VALUE], "QUEUED");
+                }
+                connection.write(&["EXEC"], |reply| item(reply, &[1]).is_some_and(is_ok)).await?
+            }
+            Pattern::Enqueue(prefix) => {
+                let job = format!("{prefix}job:{}", random.bits());
+                connection.push(&["MULTI"], "OK");
+                connection.push(&["HSET", &job, "data", VALUE], "QUEUED");
+                connection.push(&["RPUSH", &format!("{prefix}queue"), &job], "QUEUED");
+                connection
+                    .write(&["EXEC"], |reply| item(reply, &[1]).is_some_and(is_positive))
+                    .await?
+            }
+            Pattern::Mget(prefix) => {
+                let keys = [(); KEYS_AT_ONCE].map(|()| random_key(prefix, random));
+                let words: Vec<&str> =
+                    ["MGET"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+                connection.read(&words).await?
+            }
+            Pattern::Mset(prefix) => {
+                let keys = [(); KEYS_AT_ONCE].map(|()| random_key(prefix, random));
+                let words: Vec<&str> =
+                    ["MSET"].into_iter().chain(keys.iter().flat_map(|key| [key, VALUE])).collect();
+                connection.write(&words, is_ok).await?
             }
             Pattern::Queue(_) if is_adding => {
                 let due = unix_us().to_string();
@@ -293,6 +332,10 @@ impl Connection {
             }
         }
     }
+}
+
+fn random_key(prefix: &str, random: &mut Random) -> String {
+    format!("{prefix}key:{}", random.below(KEYS))
 }
 
 fn is_ok(reply: &Value) -> bool {

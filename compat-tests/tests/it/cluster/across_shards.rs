@@ -1,9 +1,13 @@
-//! Transactions across shards where the comparison with Redis does not reach: limits, waits, failures and new shards.
+//! Transactions across shards where the comparison with Redis does not reach: limits, waits, failures, new shards and
+//! backups.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use compat_tests::client::Client;
 use compat_tests::cluster::{Cluster, info_field};
+use compat_tests::standalone::{Standalone, program};
 use compat_tests::{resp, wait};
 
 const FORWARD: &[&str] = &["redirect=forward", "fsync=no"];
@@ -114,4 +118,94 @@ fn a_new_shard_has_the_scripts_and_functions() {
         assert_eq!(say(&mut client, &["FCALL", "up", "1", &key]), ":1");
         assert_eq!(say(&mut client, &["EVALSHA", &sha, "1", &key]), ":2");
     }
+}
+
+/// Counts up all keys together, at every node, while `during` runs. Its argument waits for more transactions.
+fn while_counting<T>(cluster: &Cluster, during: impl FnOnce(&dyn Fn()) -> T) -> T {
+    /// Also stops the clients when a test fails.
+    struct Stopper<'a>(&'a AtomicBool);
+    impl Drop for Stopper<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (count, stops) = (AtomicU64::new(0), AtomicBool::new(false));
+    let script = "for _, key in ipairs(KEYS) do redis.call('incr', key) end";
+    std::thread::scope(|scope| {
+        for index in 0..cluster.nodes.len() {
+            let (mut client, count, stops) = (cluster.client(index), &count, &stops);
+            scope.spawn(move || {
+                while !stops.load(Ordering::Relaxed) {
+                    assert!(!client.call(&with_keys(&["EVAL", script, "20"], &[])).is_error());
+                    count.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        let _stopper = Stopper(&stops);
+        during(&|| {
+            let wanted = count.load(Ordering::Relaxed) + 10;
+            wait::until_true("transactions", PATIENCE, || count.load(Ordering::Relaxed) >= wanted);
+        })
+    })
+}
+
+/// Restores a backup, and returns the value that all keys have.
+fn restored_count(node: &Standalone, words: &[&str]) -> String {
+    let mut client = node.client();
+    client.call(&["FLUSHALL"]);
+    let mut restore = std::process::Command::new(program());
+    restore.args(["admin", "--node", &format!("127.0.0.1:{}", node.port + 10_000), "restore"]);
+    let output = restore.args(words).output().expect("the server's program runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let counts = client.call(&with_keys(&["MGET"], &[]));
+    let distinct: BTreeSet<String> = counts.items().iter().map(ToString::to_string).collect();
+    assert_eq!(distinct.len(), 1, "a part of a transaction in {words:?}: {counts}");
+    counts.items()[0].to_string()
+}
+
+#[test]
+fn rdb_files_have_each_transaction_whole_or_not_at_all() {
+    const BACKUPS: usize = 5;
+    let (cluster, node) = (Cluster::start(3, 2, FORWARD), Standalone::start(&["fsync=no"]));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let folder = |number: usize| format!("{}/{number}", dir.path().display());
+    while_counting(&cluster, |more| {
+        for number in 0..BACKUPS {
+            more();
+            let (is_done, output) = cluster.admin(&["backup", &folder(number)]);
+            assert!(is_done, "{output}");
+        }
+    });
+    let restore = |number| {
+        let files = [0, 1, 2].map(|shard| format!("{}/shard-{shard}.rdb", folder(number)));
+        restored_count(&node, &files.each_ref().map(String::as_str))
+    };
+    assert_eq!((0..BACKUPS).map(restore).collect::<BTreeSet<_>>().len(), BACKUPS);
+}
+
+#[test]
+fn a_restore_to_a_moment_has_each_transaction_whole_or_not_at_all() {
+    const MOMENTS: usize = 12;
+    let (cluster, node) = (Cluster::start(3, 1, FORWARD), Standalone::start(&["fsync=no"]));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (spool, address) =
+        (dir.path().display().to_string(), format!("file://{}/backup", dir.path().display()));
+    let back_up = || {
+        let (is_done, output) = cluster.admin(&["backup", &address]);
+        assert!(is_done, "{output}");
+    };
+    back_up();
+    let moments: Vec<String> = while_counting(&cluster, |more| {
+        let moment = |_| {
+            more();
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970");
+            format!("@{}.{:03}", now.as_secs(), now.subsec_millis())
+        };
+        let moments = (0..MOMENTS).map(moment).collect();
+        more();
+        moments
+    });
+    back_up();
+    let restore = |at: &String| restored_count(&node, &[&address, "--at", at, "--spool", &spool]);
+    assert_eq!(moments.iter().map(restore).collect::<BTreeSet<_>>().len(), MOMENTS);
 }

@@ -10,6 +10,7 @@ use compat_tests::process::Process;
 use compat_tests::resp::Value;
 use compat_tests::standalone::program;
 use compat_tests::{ports, wait};
+use rustix::process::Signal;
 
 const LIMIT: Duration = Duration::from_secs(30);
 const SINGLE: &[&str] = &["single-redis=yes", "fsync=no"];
@@ -304,8 +305,36 @@ fn writes_scripts_and_transactions_at_surviving_nodes_count_once_when_the_leader
 }
 
 #[test]
+fn writes_scripts_and_transactions_count_once_when_the_leader_of_another_shard_is_killed() {
+    let mut cluster = Cluster::start(2, 3, &["single-redis=yes"]);
+    // Only the owner counts a key in INFO.
+    let is_of_second = |tag: &String| {
+        say(&mut cluster.client(0), &format!("SET {tag} 1"));
+        let has_it = info_field(cluster.nodes[cluster.leader(1)].port, "keyspace", "db0").is_some();
+        say(&mut cluster.client(0), &format!("DEL {tag}"));
+        has_it
+    };
+    let name =
+        (0..100).map(|number| format!("{{t{number}}}")).find(is_of_second).expect("it has slots");
+    for round in 0..3 {
+        let leader = cluster.leader(1);
+        let rounds =
+            under_load(&mut cluster, &[0, 1, 2], &format!("{name}{round}:"), |cluster, more| {
+                more();
+                cluster.kill_node(leader);
+                more();
+            });
+        assert!(rounds >= 2000, "the clients did not go on: {rounds} rounds");
+        cluster.start_node(leader);
+        cluster.wait_until_ready();
+    }
+}
+
+/// The followers stand still while the commands arrive, so that the count does not depend on the speed of the disk.
+#[test]
 fn scripts_and_plain_writes_share_entries() {
-    let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
+    const CLIENTS: u64 = 60;
+    let cluster = Cluster::start(1, 3, &["single-redis=yes"]);
     let leader = cluster.leader(0);
     let port = cluster.nodes[leader].port;
     let entries = || -> u64 {
@@ -313,12 +342,22 @@ fn scripts_and_plain_writes_share_entries() {
             .and_then(|count| count.parse().ok())
             .expect("a count")
     };
+    let signal_followers = |signal| [1, 2].map(|step| cluster.signal((leader + step) % 3, signal));
+    let mut clients: Vec<Client> = (0..CLIENTS).map(|_| cluster.client(leader)).collect();
+    let commands = ["INCR n\r\n", "EVAL \"return redis.call('incr', KEYS[1])\" 1 n\r\n"];
     let before = entries();
-    let rounds = under_load(&mut cluster, &[leader], "k", |_, more| more());
+    signal_followers(Signal::STOP);
+    for (client, command) in clients.iter_mut().zip(commands.into_iter().cycle()) {
+        client.send(command.as_bytes()).expect("the leader is running");
+    }
+    assert_eq!(say(&mut cluster.client(leader), "PING"), "+PONG");
+    signal_followers(Signal::CONT);
+    let counts = clients.iter_mut().map(|client| client.reply().expect("it answers").integer());
+    assert_eq!(counts.max(), Some(CLIENTS as i64));
+    // Taking turns, each would need an entry.
     let entries = entries() - before;
-    // Taking turns, twelve clients put two or three commands into an entry.
     compat_tests::timing::expect(
-        rounds >= 4 * entries,
-        &format!("{rounds} commands took {entries} entries"),
+        entries <= CLIENTS / 4,
+        &format!("{CLIENTS} commands took {entries} entries"),
     );
 }

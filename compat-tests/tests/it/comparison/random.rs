@@ -114,6 +114,19 @@ fn random_commands_are_answered_as_by_redis_at_a_follower() {
     follower.finish();
 }
 
+/// Most commands with several keys, and most transactions, run across shards there.
+#[test]
+fn random_commands_are_answered_as_by_redis_at_one_of_three_shards() {
+    let cluster = Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
+    let redis = Redis::start_newer(&[]);
+    let ports = [cluster.nodes[1].port, redis.port];
+    let [mut ours, mut theirs] = connect(ports, 2);
+    let rows = rows(&mut ours, &mut theirs);
+    assert!(rows.len() > 150, "only {} commands are compared", rows.len());
+    let total = number_from("COMPAT_COMMANDS").map_or(COMMANDS_FORWARDED, |total| total as usize);
+    compare(ports, &rows, total);
+}
+
 /// If two equal servers seem to differ, the comparison is wrong.
 #[test]
 fn two_redis_servers_answer_random_commands_alike() {

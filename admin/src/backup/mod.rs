@@ -1,6 +1,9 @@
 //! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in
 //! object storage are in `archive`.
 
+mod sources;
+
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -8,9 +11,10 @@ use std::time::Duration;
 
 use base::atomic_file;
 use cluster::admin::proto;
-use cluster::survey::{Survey, Surveyed};
+use futures::future::try_join_all;
 use keyspace::RdbTarget;
 
+use self::sources::Source;
 use super::archive;
 use super::names::NameList;
 use super::rdb_file::check;
@@ -76,11 +80,23 @@ async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str
             there.display()
         )));
     }
-    for &shard in &shards {
-        let source = source(&before, shard, without_leader)?;
-        let bar = Bar::new(args.json, format!("backing up shard {shard}"));
-        let Written { node, keys, bytes, left_out } =
-            back_up(source, &before, &temporary(shard), target, bar).await?;
+    let sources = sources::begin(&before, without_leader, target).await?;
+    let bar = Bar::new(args.json, "backing up");
+    let (total, done) = (sources.iter().map(Source::keys).sum(), Cell::new(0));
+    let progress = |keys| bar.set(done.replace(done.get() + keys) + keys, total);
+    // All at once, since each node keeps the old values of what changes until its file is complete.
+    let files = sources.into_iter().zip(&shards);
+    let written = try_join_all(
+        files.map(async |(source, shard)| receive(source, &temporary(*shard), &progress).await),
+    )
+    .await?;
+    bar.set(0, 0);
+    for (&shard, written) in shards.iter().zip(&written) {
+        bar.set_message(format!("verifying {}", path(shard).display()));
+        verify(&temporary(shard), written, target)?;
+    }
+    drop(bar);
+    for (&shard, Written { node, keys, bytes, left_out }) in shards.iter().zip(written) {
         if args.json {
             super::print_json(&serde_json::json!({
                 "shard": shard, "node": node, "keys": keys, "bytes": bytes,
@@ -112,28 +128,6 @@ fn placement(topology: &proto::Topology) -> (u64, u64, Option<&proto::Migration>
     (topology.slots_checksum, topology.migrations_over, topology.migration.as_ref())
 }
 
-/// The node that sends a shard's data, and the log entry that it must have applied before. Prefers a follower
-/// that is ready, since a backup takes memory that the leader needs.
-fn source(survey: &Survey, shard: u32, without_leader: bool) -> Result<(&Surveyed, u64)> {
-    let replicas = survey.shard(shard).unwrap_or_default();
-    if let Some(leader) = survey.leader(shard) {
-        let committed = leader.group().map_or(0, |group| group.committed);
-        let follower = replicas.into_iter().find(|one| one.is_ready() && !one.leads());
-        return Ok((follower.unwrap_or(leader), committed));
-    }
-    if !without_leader {
-        return Err(Error::Unavailable(format!(
-            "shard {shard} has no leader: wait for one, or add --without-leader to back up the \
-             most recent replica"
-        )));
-    }
-    let applied = |node: &&Surveyed| node.group().map(|group| group.applied);
-    let furthest = replicas.into_iter().filter(|node| applied(node).is_some()).max_by_key(applied);
-    furthest
-        .map(|node| (node, 0))
-        .ok_or_else(|| Error::Unavailable(format!("no replica of shard {shard} answers")))
-}
-
 /// A shard's file.
 struct Written {
     /// The node that sent it.
@@ -144,21 +138,12 @@ struct Written {
     left_out: NameList,
 }
 
-/// Writes a shard's file.
-async fn back_up(
-    (node, applied_min): (&Surveyed, u64),
-    survey: &Survey,
+/// Writes a shard's file. `progress` gets the number of keys that have been added.
+async fn receive(
+    Source { node, mut pieces }: Source<'_>,
     path: &Path,
-    target: &str,
-    bar: Bar,
+    progress: &dyn Fn(u64),
 ) -> Result<Written> {
-    let keys_expected = node.answer.as_ref().map_or(0, |status| status.keys);
-    let mut admin = survey.connect(node).await?;
-    let started = tokio::time::timeout(SILENCE_MAX, admin.backup(applied_min, target)).await;
-    let started = started
-        .map_err(|_| Error::Unavailable(format!("node {} does not answer", node.node_id)))?;
-    let mut pieces = started?;
-
     let write = |error: io::Error| Error::file("write", path, error);
     let mut file = File::create(path).map_err(write)?;
     let (mut keys, mut bytes, mut left_out) = (0, 0, NameList::default());
@@ -172,17 +157,20 @@ async fn back_up(
         })? {
             Some(piece) => {
                 file.write_all(&piece.data).map_err(write)?;
+                progress(piece.keys.saturating_sub(keys));
                 keys = piece.keys;
-                bar.set(keys, keys_expected);
                 bytes += piece.data.len() as u64;
                 piece.left_out.into_iter().for_each(|what| left_out.push(what));
             }
             None => break,
         }
     }
-    bar.set(0, 0);
-    bar.set_message(format!("verifying {}", path.display()));
     file.sync_all().map_err(write)?;
+    Ok(Written { node: node.node_id, keys, bytes, left_out })
+}
+
+/// Reads a file back.
+fn verify(path: &Path, &Written { node, keys, .. }: &Written, target: &str) -> Result<()> {
     let content = check(path)?;
     if let Some(damage) = content.damage {
         return Err(Error::Damaged(format!("{}: {damage}", path.display())));
@@ -197,11 +185,10 @@ async fn back_up(
     // A node of an older version does not know of targets, and writes its own format.
     if !target.is_empty() && !content.is_for(target) {
         return Err(Error::Refused(format!(
-            "node {} cannot write files for {target}: upgrade it",
-            node.node_id
+            "node {node} cannot write files for {target}: upgrade it"
         )));
     }
-    Ok(Written { node: node.node_id, keys, bytes, left_out })
+    Ok(())
 }
 
 #[cfg(test)]

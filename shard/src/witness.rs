@@ -1,0 +1,226 @@
+//! Keeps the replies to requests from nodes of other shards, which cannot look into this log if the leader fails before
+//! it answers (decision 0032).
+//!
+//! A sender has at most one request in each of its *lanes*, so a follower keeps only the last request of each.
+//!
+//! Invariant: a request is said never to have run only if this process has applied every entry that could have run it,
+//! and has forgotten nothing of them.
+
+use std::collections::BTreeMap;
+
+use keyspace::entry::RequestId;
+use parking_lot::Mutex;
+use prost::Message;
+use proto::forward::testimony::Finding;
+use proto::forward::{Inquiry, Testimony};
+
+use crate::receipts::Verdict;
+use crate::request::{Outcome, Receipt, Request, Response};
+
+/// The reads and known replies of a request that go into the log with it. With more, it has no lane.
+pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
+
+/// Kept replies. Beyond this the older ones are dropped, and their requests' outcomes are unknown.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Lanes of all senders, those that have stopped included. Beyond this all are forgotten.
+const LANES_MAX: usize = 65_536;
+
+/// A request in its lane.
+#[derive(Clone, Copy)]
+pub(crate) struct Subject {
+    pub(crate) id: RequestId,
+    pub(crate) lane: u32,
+}
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Witness(Mutex<Memory>);
+
+#[derive(Default)]
+struct Memory {
+    /// By the sender's process and lane.
+    last: BTreeMap<(u64, u32), Executed>,
+    bytes: usize,
+    /// Nothing is known of the entries up to this one.
+    unseen_index: u64,
+    /// No earlier than that entry's term; `None`: nothing is unseen.
+    unseen_term: Option<u64>,
+}
+
+struct Executed {
+    number: u64,
+    /// With the ends of a transaction's replies; `None`: they are lost.
+    replies: Option<(Vec<u8>, Vec<u32>)>,
+}
+
+impl Executed {
+    fn bytes(&self) -> usize {
+        self.replies.as_ref().map_or(0, |(replies, ends)| replies.len() + size_of_val(&ends[..]))
+    }
+}
+
+/// The outline for a request's receipt; empty if it has no lane.
+pub(crate) fn outline(request: &Request) -> Vec<u8> {
+    request.receipt.and_then(|receipt| receipt.lane).map_or_else(Vec::new, |_| request.outline())
+}
+
+impl Witness {
+    /// Notes that the entry at `index` has executed a request. `response` is `None` if its replies are lost.
+    pub(crate) fn note(
+        &self,
+        Subject { id, lane }: Subject,
+        response: Option<&Response>,
+        index: u64,
+    ) {
+        let mut memory = self.0.lock();
+        // The sender has given this one up, and used its lane again.
+        if memory.last.get(&(id.boot, lane)).is_some_and(|last| last.number > id.number) {
+            return;
+        }
+        if memory.last.len() >= LANES_MAX {
+            *memory = Memory::blind_through(index);
+        }
+        let response = response.filter(|response| response.out.len() <= BYTES_MAX / 2);
+        let replies = response.map(|response| (response.out.to_vec(), response.ends()));
+        let executed = Executed { number: id.number, replies };
+        if memory.bytes + executed.bytes() > BYTES_MAX {
+            memory.last.values_mut().for_each(|last| last.replies = None);
+            memory.bytes = 0;
+        }
+        memory.bytes += executed.bytes();
+        let replaced = memory.last.insert((id.boot, lane), executed);
+        memory.bytes -= replaced.map_or(0, |replaced| replaced.bytes());
+    }
+
+    /// Called when a snapshot replaces the entries up to `index`; with `u64::MAX` before it does.
+    pub(crate) fn missed_through(&self, index: u64) {
+        *self.0.lock() = Memory::blind_through(index);
+    }
+
+    /// Called with the term of an entry after the unseen ones, which bounds theirs.
+    pub(crate) fn sees_term(&self, term: u64) {
+        let mut memory = self.0.lock();
+        memory.unseen_term = memory.unseen_term.map(|unseen| unseen.min(term));
+    }
+
+    /// What became of a request, on a replica that had applied up to `index`, of `term`, before this call.
+    pub(crate) fn testify(&self, inquiry: &Inquiry, (index, term): (u64, u64)) -> Testimony {
+        let only = |finding: Finding| Testimony { finding: finding.into(), ..Testimony::default() };
+        let Some(Receipt { id, term: fence, lane: Some(lane) }) =
+            inquiry.receipt.map(Receipt::from)
+        else {
+            return only(Finding::Lost);
+        };
+        let memory = self.0.lock();
+        if let Some(last) =
+            memory.last.get(&(id.boot, lane)).filter(|last| last.number >= id.number)
+        {
+            return match last.replies.clone().filter(|_| last.number == id.number) {
+                Some((replies, ends)) => {
+                    Testimony { replies: replies.into(), ends, ..only(Finding::Executed) }
+                }
+                None => only(Finding::Lost),
+            };
+        }
+        let has_seen_all = memory.unseen_index <= inquiry.sent_after
+            || memory.unseen_term.is_none_or(|unseen| unseen < fence);
+        let is_too_late = term > fence || inquiry.last_possible.is_some_and(|last| index >= last);
+        only(match (is_too_late, has_seen_all) {
+            (false, _) => Finding::Pending,
+            (true, true) => Finding::Never,
+            (true, false) => Finding::Lost,
+        })
+    }
+}
+
+impl Memory {
+    fn blind_through(index: u64) -> Memory {
+        Memory { unseen_index: index, unseen_term: Some(u64::MAX), ..Memory::default() }
+    }
+}
+
+impl Verdict {
+    /// What an encoded testimony says; `None`: it is too early to tell.
+    pub fn of_testimony(encoded: &[u8]) -> Option<Verdict> {
+        // The default, like a finding of a newer version, says that it is lost.
+        let testimony = Testimony::decode(encoded).unwrap_or_default();
+        Some(match testimony.finding() {
+            Finding::Pending => return None,
+            Finding::Lost => Verdict::Lost,
+            Finding::Never => Verdict::Never,
+            Finding::Executed => {
+                let mut response = Response { outcome: Outcome::Done, ..Response::default() };
+                response.set_encoded(&testimony.replies, testimony.ends);
+                Verdict::Executed(response)
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TERM: u64 = 5;
+    /// A replica that has applied an entry of the next term.
+    const LATER: (u64, u64) = (100, TERM + 1);
+
+    fn subject(lane: u32, number: u64) -> Subject {
+        Subject { id: RequestId { boot: 9, number }, lane }
+    }
+
+    fn inquiry(lane: u32, number: u64) -> Inquiry {
+        let receipt = Receipt { id: subject(lane, number).id, term: TERM, lane: Some(lane) };
+        Inquiry { receipt: Some(receipt.into()), sent_after: 10, last_possible: None }
+    }
+
+    fn replies(bytes: usize) -> Response {
+        Response::done(vec![b'x'; bytes][..].into())
+    }
+
+    #[test]
+    fn a_request_has_not_run_only_once_no_entry_can_run_it() {
+        let witness = Witness::default();
+        witness.note(subject(0, 1), Some(&replies(3)), 11);
+        let finding = |inquiry, applied| witness.testify(&inquiry, applied).finding();
+        assert_eq!(&witness.testify(&inquiry(0, 1), (11, TERM)).replies[..], b"xxx");
+        assert_eq!(finding(inquiry(0, 2), (50, TERM)), Finding::Pending);
+        assert_eq!(finding(inquiry(0, 2), LATER), Finding::Never);
+        let revoked = Inquiry { last_possible: Some(50), ..inquiry(0, 2) };
+        assert_eq!(finding(revoked, (49, TERM)), Finding::Pending);
+        assert_eq!(finding(revoked, (50, TERM)), Finding::Never);
+    }
+
+    #[test]
+    fn a_request_that_runs_after_it_was_given_up_does_not_hide_the_next_one() {
+        let witness = Witness::default();
+        witness.note(subject(0, 2), Some(&replies(2)), 11);
+        witness.note(subject(0, 1), Some(&replies(1)), 12);
+        assert_eq!(&witness.testify(&inquiry(0, 2), LATER).replies[..], b"xx");
+    }
+
+    #[test]
+    fn entries_in_a_snapshot_may_have_run_a_request() {
+        for (last, next_term, finding) in
+            [(10, TERM, Finding::Never), (11, TERM, Finding::Lost), (11, TERM - 1, Finding::Never)]
+        {
+            let witness = Witness::default();
+            witness.missed_through(last);
+            witness.sees_term(next_term);
+            witness.sees_term(TERM + 1);
+            assert_eq!(witness.testify(&inquiry(0, 1), LATER).finding(), finding);
+        }
+    }
+
+    #[test]
+    fn what_is_forgotten_for_lack_of_room_is_lost_rather_than_not_executed() {
+        let witness = Witness::default();
+        (0..3).for_each(|lane| witness.note(subject(lane, 1), Some(&replies(BYTES_MAX / 2)), 11));
+        assert_eq!(witness.testify(&inquiry(0, 1), LATER).finding(), Finding::Lost);
+        assert_eq!(witness.testify(&inquiry(2, 1), LATER).finding(), Finding::Executed);
+        (3..=LANES_MAX as u32).for_each(|lane| witness.note(subject(lane, 1), None, 12));
+        assert_eq!(witness.0.lock().last.len(), 1);
+        assert_eq!(witness.testify(&inquiry(2, 1), LATER).finding(), Finding::Lost);
+    }
+}
