@@ -3,7 +3,8 @@
 //! Every shard of the former cluster is replayed up to the moment into an RDB file. The files are then restored like
 //! any others, into a cluster with any number of shards.
 //!
-//! A slot that was moving at that moment is in two files. It belongs to the shard that served it then.
+//! A slot that was moving at that moment is in two files. It belongs to the shard that served it then. A shard
+//! that had only prepared a committed transaction is replayed twice, so that no replay has to stay in memory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use cluster::admin::proto::Configuration;
 use cluster::migration::SlotSet;
 use futures::StreamExt;
 use keyspace::slot::SLOTS;
-use shard::SlotState;
+use shard::{BatchId, SlotState};
 
 use super::replay::{next, replay, write};
 use super::{OpenBackup, shown_span};
@@ -36,9 +37,9 @@ struct Replayed {
     /// The slots that were being given to other shards.
     outgoing: SlotSet,
     /// The transactions across shards that it had committed as their home.
-    committed: Vec<shard::BatchId>,
-    /// Its data, if they depend on another shard's outcomes. Then its file is not written yet.
-    undecided: Option<shard::Replay>,
+    committed: Vec<BatchId>,
+    /// Those that it had prepared, each with its home.
+    prepared: Vec<(BatchId, u32)>,
 }
 
 /// Runs the command.
@@ -179,8 +180,10 @@ impl Restore<'_> {
             .find(|span| span.contains(at_ms));
         let later_ms = last_ms.map_or(at_ms, |span| span.until_ms.min(at_ms + CLOCKS_DIFFER_MS));
         for at_ms in [at_ms, later_ms] {
-            let mut replayed = self.replay_all(at_ms, parts.len()).await?;
-            write_undecided(&mut replayed).await?;
+            let mut replayed = BTreeMap::new();
+            self.replay_missing(&mut replayed, (at_ms, parts.len()), &[]).await?;
+            let committed = remove_unfinished(&mut replayed);
+            self.replay_missing(&mut replayed, (at_ms, parts.len()), &committed).await?;
             let owners = owners(replayed.iter().map(|(shard, one)| (*shard, one)));
             for (shard, one) in replayed {
                 let takes = |(owner, is_missing): (&Option<u32>, &mut bool)| {
@@ -202,14 +205,22 @@ impl Restore<'_> {
     }
 
     /// Skips unusable objects while others can replace them. `earlier`: the number of files from the first pass.
-    async fn replay_all(&mut self, at_ms: u64, earlier: usize) -> Result<BTreeMap<u32, Replayed>> {
-        let (mut replayed, mut plans) =
-            (BTreeMap::new(), plan(&self.existing.listing.catalog, at_ms)?.shards);
+    /// Prepared transactions are applied if they are among the `committed` ones.
+    async fn replay_missing(
+        &mut self,
+        replayed: &mut BTreeMap<u32, Replayed>,
+        (at_ms, earlier): (u64, usize),
+        committed: &[BatchId],
+    ) -> Result<()> {
+        let mut plans = plan(&self.existing.listing.catalog, at_ms)?.shards;
         loop {
             plans.retain(|plan| !replayed.contains_key(&plan.timeline.shard));
             let bar = Bar::new(self.is_json, "replaying the backup");
             let replays = plans.iter().map(async |plan| {
-                (plan.timeline.shard, self.replay_one(plan, at_ms, earlier, &bar).await)
+                (
+                    plan.timeline.shard,
+                    self.replay_one(plan, (at_ms, earlier), committed, &bar).await,
+                )
             });
             let results: Vec<_> =
                 futures::stream::iter(replays).buffer_unordered(self.parallel).collect().await;
@@ -226,7 +237,7 @@ impl Restore<'_> {
                     }
                 }
             }
-            let Some(error) = failed else { return Ok(replayed) };
+            let Some(error) = failed else { return Ok(()) };
             // A backup may have joined logs meanwhile.
             let mut catalog = self.existing.archive.listing().await?.catalog;
             for name in &self.bad {
@@ -244,54 +255,42 @@ impl Restore<'_> {
     async fn replay_one(
         &self,
         plan: &Plan,
-        at_ms: u64,
-        earlier: usize,
+        (at_ms, earlier): (u64, usize),
+        to_finish: &[BatchId],
         bar: &Bar,
     ) -> Result<Replayed, ArchiveError> {
         let shard = plan.timeline.shard;
-        let replay =
+        let mut replay =
             replay(&self.existing.archive, self.existing.is_clustered(), plan, at_ms).await?;
         let path = self
             .spool
             .join(format!("shard-{shard}{}.rdb", if earlier > 0 { "-arriving" } else { "" }));
         let (slots, outgoing, index) = (replay.slots(), replay.outgoing(), replay.at().index);
-        let (committed, mut undecided) = (replay.committed(), None);
-        if replay.prepared().is_empty() {
-            write_file(replay, &path)
-                .await
-                .map_err(|error| ArchiveError::Refused(error.to_string()))?;
-        } else {
-            undecided = Some(replay);
+        let (committed, prepared) = (replay.committed(), replay.prepared());
+        for (id, _) in prepared.iter().filter(|(id, _)| to_finish.contains(id)) {
+            replay.finish(*id).map_err(|why| ArchiveError::Refused(why.to_string()))?;
         }
+        let file = path.clone();
+        let written = tokio::task::spawn_blocking(move || write(replay, &file)).await;
+        written
+            .expect("writing a file does not panic")
+            .map_err(|error| ArchiveError::Refused(error.to_string()))?;
         if !self.is_json {
             bar.suspend(|| println!("shard {shard}: replayed up to entry {index}"));
         }
-        Ok(Replayed { path, slots, outgoing, committed, undecided })
+        Ok(Replayed { path, slots, outgoing, committed, prepared })
     }
 }
 
-/// Writes the shards that had prepared transactions at the moment, with those that their home shards had committed.
-async fn write_undecided(replayed: &mut BTreeMap<u32, Replayed>) -> Result<()> {
-    let undecided: Vec<_> = replayed
-        .values_mut()
-        .filter_map(|one| Some((one.undecided.take()?, one.path.clone())))
-        .collect();
-    for (mut replay, path) in undecided {
-        for (id, home) in replay.prepared() {
-            if replayed.get(&home).is_some_and(|home| home.committed.contains(&id)) {
-                replay.finish(id).map_err(|why| Error::Damaged(why.to_string()))?;
-            }
-        }
-        write_file(replay, &path).await?;
-    }
-    Ok(())
-}
-
-async fn write_file(replay: shard::Replay, path: &Path) -> Result<()> {
-    let path = path.to_owned();
-    tokio::task::spawn_blocking(move || write(replay, &path))
-        .await
-        .expect("writing a file does not panic")
+/// Removes the shards whose files lack a transaction that its home had committed. Returns those transactions.
+fn remove_unfinished(replayed: &mut BTreeMap<u32, Replayed>) -> Vec<BatchId> {
+    let prepared = replayed.values().flat_map(|one| &one.prepared);
+    let is_committed = |(id, home): &&(BatchId, u32)| {
+        replayed.get(home).is_some_and(|home| home.committed.contains(id))
+    };
+    let committed: Vec<BatchId> = prepared.filter(is_committed).map(|(id, _)| *id).collect();
+    replayed.retain(|_, one| !one.prepared.iter().any(|(id, _)| committed.contains(id)));
+    committed
 }
 
 /// The temporary folder for the RDB files. Dropping it deletes the folder.

@@ -171,6 +171,8 @@ fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_i
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
     let mut runs = start(cluster.nodes[THEIR_NODE].port, None, Connections::Stay, dir.path());
+    // It drops a job whose WATCH a move or another shard's failover has broken, as the manual says.
+    runs.retain(|run| run.framework.name != "arq");
     expect_every_job_to_run(&mut runs);
     cluster.add_shard();
     cluster.add_shard();

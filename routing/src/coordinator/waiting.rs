@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use keyspace::across::KeyId;
 use parking_lot::Mutex;
 use shard::Linger;
 use tokio::sync::{Notify, oneshot};
@@ -51,6 +52,8 @@ pub(crate) struct State {
     pub(crate) linger: Option<Linger>,
     /// The members that the next batch lingers for.
     pub(crate) wanted: usize,
+    /// The keys that several members of the last batch wrote across shards, ascending, and when it began.
+    hot: Option<(Vec<KeyId>, Instant)>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +64,14 @@ pub(crate) struct Lane {
 }
 
 impl Queue {
+    /// Whether one batch after the other locks one of these keys. A write within that shard is then faster as their
+    /// member: otherwise they would take turns, each with entries of its own.
+    pub(crate) fn is_hot(&self, keys: &[KeyId]) -> bool {
+        self.state.lock().hot.as_ref().is_some_and(|(hot, since)| {
+            keys.iter().any(|key| hot.binary_search(key).is_ok()) && since.elapsed() < SLOW_AFTER
+        })
+    }
+
     /// Runs a transaction in the next batch; `None`: the node is stopping.
     pub(crate) async fn submit(
         &self,
@@ -133,6 +144,17 @@ impl State {
                 self.waiting.push_back(seat);
             }
         }
+        if writes {
+            self.hot = Some((shared_keys(&seats), now));
+        }
         Some((Lane { home, writes, since: now }, seats))
     }
+}
+
+/// The keys that several members need, of those members that need several shards.
+fn shared_keys(seats: &[Seat]) -> Vec<KeyId> {
+    let across = seats.iter().filter(|seat| seat.shards.len() > 1);
+    let mut keys: Vec<KeyId> = across.flat_map(|seat| &seat.member.reach.keys).copied().collect();
+    keys.sort_unstable();
+    keys.chunk_by(KeyId::eq).filter(|same| same.len() > 1).map(|same| same[0]).collect()
 }

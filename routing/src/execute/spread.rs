@@ -68,6 +68,7 @@ impl Router {
         self.execute_across(sink, segment, watches).await
     }
 
+    /// The shard that has all its keys, unless it is better run in a batch.
     fn only_shard(&self, request: &Request, watches: &[Watch]) -> Option<u32> {
         let (reach, mut runs_command) = (request.reach(), false);
         // A shard's gate does not see the keys of the command that ONCE runs.
@@ -82,6 +83,12 @@ impl Router {
             .chain(watches.iter().map(|watch| watch.shard));
         let first = shards.next().unwrap_or_else(|| self.any_shard());
         let is_named = !(reach.is_all || reach.has_patterns || runs_command);
-        (is_named && watches.len() <= 1 && shards.all(|shard| shard == first)).then_some(first)
+        let is_in_one = is_named && watches.len() <= 1 && shards.all(|shard| shard == first);
+        // A script is faster at its shard, and blocked clients are served in order only there.
+        let may_join = request.has_writes()
+            && request.scripts().is_none()
+            && request.blocking().is_none()
+            && watches.is_empty();
+        (is_in_one && !(may_join && self.coordinator.queue.is_hot(&reach.keys))).then_some(first)
     }
 }

@@ -14,8 +14,9 @@ use crate::shard::Shard;
 /// Interval of the check whether a record can still be committed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long Finish waits for an entry that is proposed anyway, while nobody waits for its keys.
-const FINISH_DELAY: Duration = Duration::from_millis(2);
+/// How long Finish waits for an entry that is proposed anyway, while nobody waits for its keys: long enough for
+/// the Prepare of the coordinator's next batch.
+const FINISH_DELAY: Duration = Duration::from_millis(10);
 
 impl Shard {
     pub(super) async fn prepare(
@@ -114,16 +115,28 @@ impl Shard {
         let (sender, mut receiver) = oneshot::channel();
         let record = Record { id: id_message(id), kind: Some(kind) };
         self.across.records.push(Queued { record, term, not_before_ms, stored: Some(sender) });
-        if may_wait {
-            let _ = timeout(FINISH_DELAY, self.across.locks.contended()).await;
-        }
-        loop {
+        let mut wake = std::pin::pin!(async {
+            if may_wait {
+                let _ = timeout(FINISH_DELAY, self.across.locks.contended()).await;
+            }
             self.batcher.wake();
-            match timeout(CHECK_INTERVAL, &mut receiver).await {
+            std::future::pending::<std::convert::Infallible>().await
+        });
+        loop {
+            // A record that is stored wakes nobody, which would give the next one an entry of its own.
+            let stored = tokio::select! {
+                biased;
+                stored = timeout(CHECK_INTERVAL, &mut receiver) => stored,
+                never = &mut wake => match never {},
+            };
+            match stored {
                 Ok(Ok(Stored::Applied)) => return Ok(()),
                 Ok(Ok(Stored::Never)) => return Err(Status::Unavailable),
                 Ok(_) => return Err(Status::Unknown),
-                Err(_) if self.group.leads() && !self.batcher.quorum().is_silent() => continue,
+                Err(_) if self.group.leads() && !self.batcher.quorum().is_silent() => {
+                    self.batcher.wake();
+                    continue;
+                }
                 Err(_) => {}
             }
             self.across

@@ -253,12 +253,13 @@ impl Locks {
         }
     }
 
-    /// Resolves when anybody waits.
+    /// Resolves when anybody waits, or if the whole shard is locked: the coordinator then waits.
     pub(crate) async fn contended(&self) {
         let arrived = self.waiter_arrived.notified();
         let has_waiters = {
             let table = self.table.lock();
-            !table.of_batches.values().chain(table.of_commands.values()).all(Entry::is_held)
+            let mut entries = table.of_batches.values().chain(table.of_commands.values());
+            entries.any(|entry| !entry.is_held() || matches!(entry.scope, Scope::All))
         };
         if !has_waiters {
             arrived.await;
@@ -351,3 +352,6 @@ impl Drop for Claim {
         self.locks.decide_all(&mut table, self.mode.is_of_batch());
     }
 }
+
+#[cfg(test)]
+mod tests;
