@@ -1,7 +1,9 @@
 //! What routing has to know of its node's clients.
 
 use futures::future::BoxFuture;
+use proto::forward::Changes;
 use resp::Reply;
+use tokio::sync::mpsc;
 
 /// How a client sent a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,9 @@ pub trait LocalClients: Send + Sync {
 
     /// Sends a message that another node published to the subscribers of a channel, or of a shard channel.
     fn publish(&self, to_shard: bool, channel: &[u8], message: &[u8]);
+
+    /// Reports the keys that change from now on, for another node's clients that cache. `None`: too many nodes ask.
+    fn follow_changes(&self) -> Option<mpsc::Receiver<Changes>>;
 
     /// Changes settings of this node as a client has at another one: names and values in turn. Fails with the error
     /// of CONFIG SET.

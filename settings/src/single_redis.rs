@@ -11,7 +11,8 @@ const FORWARD_TIMEOUT_MS: &str = "30000";
 const NEEDS_FORWARD: &str = "it has to be forward, since single-redis is set";
 
 /// The rows whose defaults it changes.
-const CHANGED: [Id; 3] = [Id::Redirect, Id::ForwardTimeoutMs, Id::ClusterDatabases];
+const CHANGED: [Id; 4] =
+    [Id::Redirect, Id::ForwardTimeoutMs, Id::ClusterDatabases, Id::NotifyKeyspaceEventsFrom];
 
 impl Settings {
     /// Whether this node's cluster answers as a single Redis does.
@@ -40,6 +41,7 @@ impl Settings {
             _ if !self.is_single_redis() => row.default.into(),
             Id::Redirect => "forward".into(),
             Id::ForwardTimeoutMs => FORWARD_TIMEOUT_MS.into(),
+            Id::NotifyKeyspaceEventsFrom => "cluster".into(),
             Id::ClusterDatabases => self.databases().to_string(),
             _ => row.default.into(),
         }
@@ -72,6 +74,7 @@ mod tests {
         assert_eq!(derived(&completed(&[]).unwrap()), (Redirect::Moved, 1500, 1, true));
         let single = completed(&[("single-redis", "yes")]).unwrap();
         assert_eq!(derived(&single), (Redirect::Forward, 30_000, 16, false));
+        assert!(single.events_of_cluster());
         let changed = single.to_keep().into_iter().filter(|(_, value, default)| value != default);
         let changed: Vec<&str> = changed.map(|(name, ..)| name).collect();
         assert!(changed.contains(&"single-redis") && !changed.contains(&"redirect"), "{changed:?}");

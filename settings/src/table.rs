@@ -368,8 +368,9 @@ pub const ROWS: &[Row] = &[
         default: "no",
         change: Change::AtStart,
         about: "Whether the nodes of a cluster answer as a single Redis does, for programs that \
-                know no cluster. Set it on every node. It changes three defaults: `redirect` to forward, \
-                `cluster-databases` to `databases`, and `forward-timeout-ms` to 30000.",
+                know no cluster. Set it on every node. It changes four defaults: `redirect` to forward, \
+                `cluster-databases` to `databases`, `notify-keyspace-events-from` to cluster, and \
+                `forward-timeout-ms` to 30000.",
     },
     Row {
         id: Id::Redirect,

@@ -348,7 +348,7 @@ mod tests {
                 slots,
                 outgoing,
                 committed: Vec::new(),
-                undecided: None,
+                prepared: Vec::new(),
             }
         };
         use SlotState::{Foreign, Frozen, Served};

@@ -306,6 +306,21 @@ pub struct Leader {
     #[prost(string, tag = "9")]
     pub availability_zone: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FollowChangesRequest {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+}
+/// Without content, ten times a second: the node still leads. The numbers are none of the other responses', so that a
+/// tracer does not mistake it for one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Changes {
+    #[prost(bytes = "bytes", repeated, tag = "14")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Any key may have changed.
+    #[prost(bool, tag = "15")]
+    pub all: bool,
+}
 /// PUBLISH and SPUBLISH at the sender.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishRequest {
@@ -552,6 +567,26 @@ pub mod forward_client {
             req.extensions_mut().insert(GrpcMethod::new("ringfort.forward.v1.Forward", "Publish"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// The keys that the asked leader changes from now on, for the sender's clients that cache. The stream ends when it
+        /// may miss one. Only from feature level 3 on.
+        pub async fn follow_changes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FollowChangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Changes>>,
+            tonic::Status,
+        > {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path =
+                http::uri::PathAndQuery::from_static("/ringfort.forward.v1.Forward/FollowChanges");
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("ringfort.forward.v1.Forward", "FollowChanges"));
+            self.inner.server_streaming(req, path, codec).await
+        }
         /// What a client has set at another node of a single Redis.
         pub async fn configure(
             &mut self,
@@ -608,6 +643,17 @@ pub mod forward_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
         ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status>;
+        /// Server streaming response type for the FollowChanges method.
+        type FollowChangesStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Changes, tonic::Status>,
+            > + std::marker::Send
+            + 'static;
+        /// The keys that the asked leader changes from now on, for the sender's clients that cache. The stream ends when it
+        /// may miss one. Only from feature level 3 on.
+        async fn follow_changes(
+            &self,
+            request: tonic::Request<super::FollowChangesRequest>,
+        ) -> std::result::Result<tonic::Response<Self::FollowChangesStream>, tonic::Status>;
         /// What a client has set at another node of a single Redis.
         async fn configure(
             &self,
@@ -802,6 +848,50 @@ pub mod forward_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.forward.v1.Forward/FollowChanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct FollowChangesSvc<T: Forward>(pub Arc<T>);
+                    impl<T: Forward>
+                        tonic::server::ServerStreamingService<super::FollowChangesRequest>
+                        for FollowChangesSvc<T>
+                    {
+                        type Response = super::Changes;
+                        type ResponseStream = T::FollowChangesStream;
+                        type Future =
+                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FollowChangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Forward>::follow_changes(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FollowChangesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

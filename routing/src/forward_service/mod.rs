@@ -48,6 +48,7 @@ type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl Forward for ForwardService {
     type ExecuteStream = Outgoing<ExecuteResponse>;
     type FollowLeaderStream = Outgoing<Leader>;
+    type FollowChangesStream = Outgoing<proto::Changes>;
 
     async fn execute(
         &self,
@@ -91,6 +92,23 @@ impl Forward for ForwardService {
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+    }
+
+    async fn follow_changes(
+        &self,
+        request: Request<proto::FollowChangesRequest>,
+    ) -> Result<Response<Self::FollowChangesStream>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        if !router.leads(request.get_ref().shard) {
+            return Err(Status::unavailable("this node does not lead that shard"));
+        }
+        let changes = router.clients.upgrade().ok_or_else(stopping)?.follow_changes();
+        let changes = changes.ok_or_else(|| Status::resource_exhausted("too many nodes follow"))?;
+        // An entry that is being applied may not report its keys.
+        let reached = router.shard.reached_index();
+        router.shard.group().wait_applied(reached).await.map_err(|_| stopping())?;
+        Ok(Response::new(Box::pin(ReceiverStream::new(changes).map(Ok))))
     }
 
     async fn publish(

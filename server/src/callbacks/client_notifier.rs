@@ -23,14 +23,17 @@ impl ClientNotifier for NodeNotifier {
             self.tracking.flush();
         }
         self.tracking.invalidate(&events.changed);
+        self.tracking.subscribers.report(events, is_ours);
         self.notifications.publish_events(&events.notices, is_ours);
     }
 
     fn state_replaced(&self) {
+        self.tracking.subscribers.end();
         self.tracking.flush();
     }
 
     fn slots_frozen(&self, slots: &SlotSet) {
+        self.tracking.subscribers.report_all();
         self.tracking.flush_matching(|key| slots.contains(slot_of(key)));
     }
 

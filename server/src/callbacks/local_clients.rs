@@ -2,8 +2,10 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use proto::forward::Changes;
 use resp::Reply;
 use routing::{LocalClients, RequestGrouping};
+use tokio::sync::mpsc;
 
 use crate::node::Node;
 use crate::pubsub::Kind;
@@ -23,6 +25,10 @@ impl LocalClients for Node {
     fn publish(&self, to_shard: bool, channel: &[u8], message: &[u8]) {
         let kind = if to_shard { Kind::Shard } else { Kind::Channel };
         self.pubsub.publish(kind, channel, message);
+    }
+
+    fn follow_changes(&self) -> Option<mpsc::Receiver<Changes>> {
+        self.tracking.subscribe()
     }
 
     fn configure(&self, settings: &[&[u8]]) -> Result<(), Reply<'static>> {

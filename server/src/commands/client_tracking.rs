@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::{BoxFuture, OptionFuture};
 use keyspace::command::{Arg, ArgKind};
 use keyspace::{Args, Spec};
 use resp::Reply;
@@ -66,7 +67,7 @@ pub(super) const TRACKING: ServerCommand = ServerCommand {
         ..BASE
     },
     // Must run after the earlier commands, whose keys are not tracked.
-    run: ServerRun::Ordered(tracking),
+    run: ServerRun::Deferred(tracking_everywhere, Some(tracking)),
 };
 
 pub(super) const TRACKINGINFO: ServerCommand = ServerCommand {
@@ -142,6 +143,21 @@ fn info(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
             Reply::Array(prefixes.map(|prefix| Reply::Bulk(prefix.into())).collect()),
         ),
     ])
+}
+
+/// Replies when the changes of all shards arrive at this node.
+fn tracking_everywhere(
+    scope: &mut Scope<'_>,
+    args: Args<'_>,
+) -> BoxFuture<'static, Reply<'static>> {
+    let was_tracking = scope.session.tracks.is_some();
+    let reply = tracking(scope, args);
+    let has_begun = !was_tracking && scope.session.tracks.is_some();
+    let followed = has_begun.then(|| scope.node.tracking.await_other_shards(&scope.node.router));
+    Box::pin(async move {
+        OptionFuture::from(followed).await;
+        reply
+    })
 }
 
 fn tracking(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {

@@ -256,7 +256,12 @@ impl Connection {
     fn resolve_invalidations(&mut self, seen: Seen) {
         let Dispatch { pending_invalidations, session, node, .. } = &mut self.dispatch;
         if !pending_invalidations.is_empty() {
-            pending_invalidations.resolve(seen, session.client.id, &node.tracking);
+            let follows =
+                seen == Seen::Elsewhere && node.tracking.follows_other_shards(&node.router);
+            let is_followed = |key: &[u8]| {
+                follows && node.router.owner(keyspace::slot::slot_of(key)) != node.shard.id()
+            };
+            pending_invalidations.resolve(seen, session.client.id, &node.tracking, &is_followed);
         }
     }
 

@@ -125,6 +125,9 @@ fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
         node.shard.clone(),
         node.router.clone(),
     ));
+    if node.router.is_clustered() {
+        node.tasks.spawn(tracking::follow_other_shards(node.tracking.clone(), node.router.clone()));
+    }
     node.shard.start_scripts(Arc::new(NodeScriptServer::new(node)), node.router.cluster_rules())?;
     let groups = Groups::new(node.router.identity().clone());
     node.router.groups().for_each(|group| groups.insert(group));

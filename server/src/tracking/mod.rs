@@ -8,26 +8,33 @@
 //! never keeps an outdated value.
 //!
 //! A value from another node may be older than what this replica has applied, or belong to a shard
-//! that this replica does not apply. Such a read is a pending invalidation
+//! that this node does not follow (`other_shards`). Such a read is a pending invalidation
 //! ([`PendingInvalidations`]): unless the value proves to be recent enough, the key is invalidated
 //! directly after the reply. Decision 0014 has the whole argument.
 //!
 //! Invariants: a client is in the table exactly while it tracks. There may be unnecessary
 //! invalidations, but none is missing.
 
+mod other_shards;
 mod pending_invalidations;
 mod staleness;
+mod subscribers;
 mod table;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use proto::forward::Changes;
 use settings::Settings;
 use shard::{Change, TrackingProgress};
+use tokio::sync::mpsc;
 
+use self::other_shards::OtherShards;
+pub use self::other_shards::follow_other_shards;
 pub use self::pending_invalidations::PendingInvalidations;
 pub use self::staleness::watch;
+use self::subscribers::Subscribers;
 use self::table::Table;
 pub use self::table::{Counts, Mode};
 use crate::clients::Client;
@@ -38,6 +45,9 @@ pub struct Tracking {
     /// This replica does not receive the shard's writes in time.
     stale: AtomicBool,
     table: Mutex<Table>,
+    /// Nodes of other shards whose clients cache. They count as clients for apply.
+    pub subscribers: Subscribers,
+    other_shards: OtherShards,
     settings: Arc<Settings>,
 }
 
@@ -48,6 +58,8 @@ impl Tracking {
             progress: Arc::default(),
             stale: AtomicBool::new(false),
             table: Mutex::default(),
+            subscribers: Subscribers::default(),
+            other_shards: OtherShards::default(),
             settings,
         }
     }
@@ -72,7 +84,18 @@ impl Tracking {
     pub fn start(&self, client: &Arc<Client>, mode: Mode, prefixes: &[&[u8]]) {
         let mut table = self.table.lock();
         table.start(client, mode, prefixes, &self.settings);
-        self.progress.set_clients(table.clients());
+        self.count_clients(&table);
+    }
+
+    /// Adds a subscriber; `None`: there are too many.
+    pub fn subscribe(&self) -> Option<mpsc::Receiver<Changes>> {
+        let changes = self.subscribers.add();
+        self.count_clients(&self.table.lock());
+        changes
+    }
+
+    fn count_clients(&self, table: &Table) {
+        self.progress.set_clients(table.clients() + self.subscribers.count());
     }
 
     /// Stops tracking for a client, also when it disconnects.
@@ -80,7 +103,7 @@ impl Tracking {
         if self.is_on() {
             let mut table = self.table.lock();
             table.stop(client);
-            self.progress.set_clients(table.clients());
+            self.count_clients(&table);
         }
     }
 

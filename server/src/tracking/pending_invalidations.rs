@@ -33,13 +33,22 @@ impl PendingInvalidations {
     /// Called when the values were read. `seen` says how recent they are. If they contain at least
     /// everything that this replica had applied when the keys were added, all later changes will be
     /// notified. Otherwise, the keys are invalidated now.
-    pub fn resolve(&mut self, seen: Seen, client: u64, tracking: &Tracking) {
-        let certain = match seen {
-            Seen::Here => true,
-            Seen::Through(Reverse(index)) => index >= self.reached_index,
-            Seen::Elsewhere => false,
-        };
-        if self.always || !certain {
+    /// `is_followed` says whether a key is of another shard, whose changes arrive here.
+    pub fn resolve(
+        &mut self,
+        seen: Seen,
+        client: u64,
+        tracking: &Tracking,
+        is_followed: &dyn Fn(&[u8]) -> bool,
+    ) {
+        match seen {
+            _ if self.always => {}
+            Seen::Here => self.keys.clear(),
+            Seen::Through(Reverse(index)) if index >= self.reached_index => self.keys.clear(),
+            Seen::Through(_) => {}
+            Seen::Elsewhere => self.keys.retain(|key| !is_followed(key)),
+        }
+        if !self.keys.is_empty() {
             tracking.invalidate_for(client, self.keys.iter().map(Vec::as_slice));
         }
         *self = PendingInvalidations::default();

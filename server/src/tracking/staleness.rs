@@ -15,11 +15,11 @@ use tokio::time::Instant;
 use super::Tracking;
 
 /// Interval of the checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A leader that does not answer within this time counts as unreachable. A replica that is this far
 /// behind the leader is too stale for client-side caching.
-const LAG_MAX: Duration = Duration::from_secs(1);
+pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the checks for as long as the node lives.
 pub async fn watch(tracking: Arc<Tracking>, shard: Arc<Shard>, router: Arc<Router>) {
@@ -35,6 +35,12 @@ pub async fn watch(tracking: Arc<Tracking>, shard: Arc<Shard>, router: Arc<Route
         }
         tracking.shrink();
         let leads = shard.group().leads();
+        if !leads {
+            tracking.subscribers.end();
+        } else if shard.group().lease_valid() {
+            tracking.subscribers.confirm();
+        }
+        tracking.count_clients(&tracking.table.lock());
         let is_current = match leads {
             true => shard.group().lease_valid(),
             false => follows(&shard, &router, &mut lag).await,

@@ -129,7 +129,7 @@ async fn a_value_older_than_a_sent_invalidation_is_invalidated() {
     let settled = |seen, reached_index| {
         let mut pending = PendingInvalidations::default();
         pending.add(b"k", reached_index);
-        pending.resolve(seen, one.client.id, &fixture.tracking);
+        pending.resolve(seen, one.client.id, &fixture.tracking, &|_| false);
         assert!(pending.is_empty());
         fixture.received(&one) == "invalidate k"
     };

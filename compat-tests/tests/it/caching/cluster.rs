@@ -193,3 +193,33 @@ fn stale<'a>(ports: &[u16], caches: &'a [(String, Cache)]) -> Vec<(&'a str, Vec<
     let all = caches.iter().map(|(name, cache)| (name.as_str(), of(cache)));
     all.filter(|(_, wrong)| !wrong.is_empty()).collect()
 }
+
+#[test]
+fn a_single_redis_caches_the_keys_of_all_shards_and_none_stays_stale() {
+    let mut cluster = Cluster::start(2, 3, &["single-redis=yes", "fsync=no"]);
+    let mut writer = cluster.client(0);
+    let setups = [TRACKING_ON, "CLIENT TRACKING ON BCAST PREFIX cached:"];
+    let mut caches =
+        setups.map(|setup| Cache::new(cluster.nodes[1].port, &[setup], Invalidations::Applied));
+    for fault in [Fault::Nothing, Fault::Nothing, Fault::LeaderDies(1), Fault::SlotsComeBack] {
+        for cache in &mut caches {
+            wait::until_true("all keys to be cached", MOVED_LIMIT, || {
+                let hits = cache.hits;
+                (0..KEYS).for_each(|number| drop(cache.get(&key(number))));
+                cache.hits == hits + KEYS
+            });
+        }
+        inject(&mut cluster, fault);
+        let values: Vec<i64> =
+            (0..KEYS).map(|number| writer.call(&["INCR", &key(number)]).integer()).collect();
+        for cache in &mut caches {
+            wait::until_true("the new values", REPLY_LIMIT, || {
+                (0..KEYS).all(|number| {
+                    cache.get(&key(number)).is_some_and(|value| {
+                        value == Value::Bulk(values[number].to_string().into())
+                    })
+                })
+            });
+        }
+    }
+}

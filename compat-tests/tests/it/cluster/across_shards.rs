@@ -104,6 +104,19 @@ fn the_keys_of_a_dead_coordinator_become_free_and_have_none_of_its_writes() {
 }
 
 #[test]
+fn a_single_redis_publishes_the_keyspace_events_of_all_shards() {
+    let cluster =
+        Cluster::start(3, 1, &["single-redis=yes", "fsync=no", "notify-keyspace-events=E$"]);
+    let mut listener = cluster.client(0);
+    listener.call(&["SUBSCRIBE", "__keyevent@0__:set"]);
+    let script = "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end";
+    cluster.client(1).call(&with_keys(&["EVAL", script, "20"], &[]));
+    let set: BTreeSet<String> =
+        keys().iter().map(|_| listener.reply().unwrap().items()[2].text()).collect();
+    assert_eq!(set, keys().into_iter().collect());
+}
+
+#[test]
 fn a_new_shard_has_the_scripts_and_functions() {
     let mut cluster = Cluster::start(1, 1, FORWARD);
     let mut client = cluster.client(0);
