@@ -162,6 +162,11 @@ impl Router {
         let _ = tokio::time::timeout(wait_max, leader.changed()).await;
     }
 
+    /// The number by which other nodes know a client of this one, or the reverse. No other client has either.
+    pub fn alias(&self, client: u64) -> u64 {
+        client ^ self.coordinator.boot
+    }
+
     /// Whether this replica lacks writes that this node has acknowledged to clients of a single Redis.
     pub fn lags_own_clients(&self) -> bool {
         let answered = self.answered_index.load(Ordering::Relaxed);

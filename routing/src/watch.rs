@@ -98,13 +98,16 @@ impl Router {
         keys: &[WatchedKey],
         deadline: Instant,
     ) -> Option<(Home, Answer)> {
-        loop {
-            let placed = self.try_place(watch, keys, deadline).await;
+        // A working leader refuses once, after it has waited for locks or deleted expired keys.
+        let mut placed = self.try_place(watch, keys, deadline).await;
+        while placed.is_none() {
+            placed = self.try_place(watch, keys, deadline).await;
             if placed.is_some() || Instant::now() >= deadline {
-                return placed;
+                break;
             }
             self.leader_changed(LEADER_POLL).await;
         }
+        placed
     }
 
     async fn try_place(
@@ -120,6 +123,10 @@ impl Router {
         }
         let term = self.shard.group().term();
         self.shard.read_barrier().await.ok()?;
+        if let Some(read) = self.shard.read_behind_locks(keys) {
+            // If they stay locked, the watch may only be broken without need.
+            let _ = timeout_at(deadline, self.shard.execute(&TaskReplySink, read)).await;
+        }
         if let Some(deletion) = self.shard.deletion_of_expired(keys)
             && self.shard.execute(&TaskReplySink, deletion).await.response.outcome != Outcome::Done
         {

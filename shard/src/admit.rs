@@ -9,9 +9,8 @@ use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record};
 use keyspace::{DATABASES_MAX, Run};
 use proto::forward::ExecuteRequest;
-use resp::Reply;
 
-use crate::request::{Request, Segment, Ticket, decode_request};
+use crate::request::{Part, Request, Segment, Ticket, decode_request};
 use crate::shard::Shard;
 use crate::slots::{SlotGate, SlotState};
 use crate::watch::WatchFlag;
@@ -39,19 +38,39 @@ impl Shard {
         Ok(segment)
     }
 
-    /// The error for a request that only allocates memory while this shard is at its limit. The sender checked only
-    /// its own shard's memory. Requests that also read or free memory are let through.
-    pub fn refuses_forwarded(&self, request: &Request) -> Option<Reply<'static>> {
-        if request.reads.records() > 0 {
-            return None;
+    /// How much of a request allocates memory while this shard is at its limit. The sender checked only its own shard's
+    /// memory.
+    pub fn beyond_memory(&self, request: &Request) -> BeyondMemory {
+        if !self.is_out_of_memory() {
+            return BeyondMemory::Nothing;
         }
-        let (mut records, mut refusal) = (request.writes.reader(), None);
-        while let Ok(Some(record)) = records.next_record() {
-            let Record::Command { args, .. } = record else { return None };
-            refusal = Some(self.refuses_write(&keyspace::lookup(&args)?.spec)?);
+        let (mut allocating, mut others) = (0, 0);
+        for part in request.parts() {
+            let Part::Record { record, .. } = part else { continue };
+            let mut allocates = false;
+            record.each_command(&mut |_, args| {
+                allocates |= keyspace::lookup(args)
+                    .is_some_and(|command| command.spec.flags.has(Flags::DENYOOM));
+            });
+            *(if allocates { &mut allocating } else { &mut others }) += 1;
         }
-        refusal
+        match (allocating, others) {
+            (0, _) => BeyondMemory::Nothing,
+            (_, 0) => BeyondMemory::All,
+            _ => BeyondMemory::Some,
+        }
     }
+}
+
+/// Which of a request's commands and transactions `maxmemory` refuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BeyondMemory {
+    /// None of them.
+    Nothing,
+    /// Others read or free memory, and must run.
+    Some,
+    /// Every one.
+    All,
 }
 
 /// The purpose of records.

@@ -72,7 +72,7 @@ impl Shard {
             (segment, result) = Box::pin(self.read_after_locks(segment)).await;
         }
         let Some(result) = result else {
-            segment.response.outcome = Outcome::Locked;
+            self.give_up_waiting(&mut segment);
             return segment;
         };
         match result {
@@ -119,7 +119,10 @@ impl Shard {
         for attempt in 0..=KEY_CLAIMS_MAX {
             reach.add(&segment.met.take().unwrap_or_default());
             let scope = if attempt < KEY_CLAIMS_MAX { reach.clone().into() } else { Scope::All };
-            let Some(claim) = self.wait_for_locks(Mode::Write, scope).await else { break };
+            let Some(claim) = self.wait_for_locks(Mode::Write, scope).await else {
+                self.give_up_waiting(&mut segment);
+                break;
+            };
             segment.claim = Some(Box::new(claim));
             segment = self.write_once(sink, segment).await;
             segment.claim = None;

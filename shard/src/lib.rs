@@ -101,6 +101,7 @@ pub use self::start::{ShardOptions, StartError};
 pub use self::upkeep::clock_check::ClockCheck;
 
 // Requests and responses.
+pub use self::admit::BeyondMemory;
 pub use self::execute::{LocalRead, ReplySink, RequestReplySink, TaskReplySink, lost_segment};
 pub use self::receipts::{Expectation, Verdict};
 pub use self::request::{

@@ -5,7 +5,9 @@ use tokio::time::{Duration, Instant, sleep};
 
 use crate::across::{Claim, Mode, Patience, Refusal, Scope};
 use crate::moving::WriteHold;
+use crate::request::{Outcome, Segment};
 use crate::shard::Shard;
+use crate::watch::WatchedKey;
 
 /// How often a command queues again behind working batches before the router checks its deadline.
 const CLAIMS_MAX: usize = 5;
@@ -29,6 +31,26 @@ impl Shard {
             }
         }
         None
+    }
+
+    /// Ends a request whose keys stay locked. Behind a long script it gets `BUSY`, as within a shard.
+    pub(crate) fn give_up_waiting(&self, segment: &mut Segment) {
+        let threshold = self.settings.busy_reply_threshold();
+        if !threshold.is_zero() && self.across.sessions.runs_script_for(threshold) {
+            segment.refuse(Outcome::Done, &self.keyspace.busy_error(), &self.metrics.errors);
+        } else {
+            segment.response.outcome = Outcome::Locked;
+        }
+    }
+
+    /// A read that waits for the locks of keys that are about to be watched; `None`: they have none. A transaction that
+    /// was acknowledged before may have yet to change them here, which the watch must not notice.
+    pub fn read_behind_locks(&self, keys: &[WatchedKey]) -> Option<Box<Segment>> {
+        self.across.locks.glance().any().then_some(())?;
+        let mut segment = Box::<Segment>::default();
+        // Locks are on names in all databases, and TYPE is no access of the key.
+        keys.iter().for_each(|(_, key)| segment.request.read(0, &[b"type", key], true));
+        self.across.locks.blocks(Mode::Read, || segment.request.reach().into()).then_some(segment)
     }
 
     /// Holds writes to some slots back until the result is dropped. Resolves when no such write is in flight.

@@ -6,7 +6,7 @@ use resp::Reply;
 
 use super::plan::key_indexes;
 use super::remote::{Remote, Sent};
-use crate::command::{Group, KeyAccess};
+use crate::command::{Flags, Group, KeyAccess};
 use crate::entry::EntryWriter;
 use crate::events::{Class, Event};
 use crate::generic::{has_key_patterns, pattern_keys};
@@ -35,6 +35,13 @@ pub(super) fn run(remote: &mut Remote, call: &Call<'_>, scratch: &Keyspace, now_
             .fetch(remote, keys.into_iter().map(|key| ((call.db, key), Depth::Whole)).collect())?;
     }
     let (reply, changes) = run_here(call, scratch, now_ms);
+    // RENAME takes no memory in one Redis, but here it moves a value to another shard.
+    if remote.shards.state().is_full
+        && !changes.keys.is_empty()
+        && !call.command.spec.flags.has(Flags::DENYOOM)
+    {
+        return Ok(crate::OUT_OF_MEMORY);
+    }
     let mut parts = EntryWriter::default();
     for key @ (db, name) in &changes.keys {
         let value = scratch.copy(*db, name).as_ref().map(encode_one_key).unwrap_or_default();

@@ -75,6 +75,9 @@ pub struct ExecuteRequest {
     /// To any replica but the leader that got the request: what became of it (no ops).
     #[prost(message, optional, tag = "24")]
     pub inquiry: ::core::option::Option<Inquiry>,
+    /// Stands for the client in `Changes`; 0: no client of the sender caches.
+    #[prost(fixed64, tag = "25")]
+    pub writer: u64,
 }
 /// By which the sender recognizes a request in the shard's log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -320,6 +323,9 @@ pub struct Changes {
     /// Any key may have changed.
     #[prost(bool, tag = "15")]
     pub all: bool,
+    /// For each key: who changed it, as in ExecuteRequest.
+    #[prost(fixed64, repeated, tag = "16")]
+    pub writers: ::prost::alloc::vec::Vec<u64>,
 }
 /// PUBLISH and SPUBLISH at the sender.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

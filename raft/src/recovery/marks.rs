@@ -102,6 +102,14 @@ impl Marks {
         mark.number <= self.known_upto || is_forgotten || self.latest.contains(&mark)
     }
 
+    /// Whether a mark is of this folder, whose data are of `founding`, or of an empty one that stood in for it without
+    /// ever getting data. A later state of this folder would have a number from that of its last start on.
+    fn covers(&self, received: ReceivedMark, founding: Option<Founding>) -> bool {
+        // Nodes from before 0.3.0 name no founding, whatever they have.
+        let had_no_data = received.founding.is_none() && founding.is_some_and(|own| own != UNDRAWN);
+        self.knows(received.mark) || (had_no_data && received.mark.number < self.last())
+    }
+
     fn last(&self) -> u64 {
         self.latest.back().map_or(self.known_upto, |last| last.number)
     }
@@ -262,11 +270,11 @@ impl Folder {
         by: NodeId,
         returned: ReceivedMark,
     ) -> StorageResult<Relation> {
-        let is_known = self.state.lock().own.marks.knows(returned.mark);
-        if is_known {
+        let founding = self.founding();
+        if self.state.lock().own.marks.covers(returned, founding) {
             return Ok(Relation::Peer);
         }
-        if self.founding().zip(returned.founding).is_none_or(|(own, theirs)| own == theirs) {
+        if founding.zip(returned.founding).is_none_or(|(own, theirs)| own == theirs) {
             return self.lose(by, returned.mark).map(|()| Relation::Peer);
         }
         self.meet_stranger(by, returned.mark.number);
@@ -381,7 +389,7 @@ impl Folder {
     ) {
         let mut state = self.state.lock();
         let before = state.heard.get(&node).copied();
-        if before.is_some_and(|before| !marks.knows(before.mark.mark)) {
+        if before.is_some_and(|before| !marks.covers(before.mark, founding)) {
             return;
         }
         state.strangers.remove(&node);
@@ -523,6 +531,26 @@ mod tests {
         assert_eq!((a.strangers(), a.lacks(0)), (vec![2, 3], false));
         assert!(a.accept().unwrap());
         assert_eq!(a.check_returned_mark(2, returned(5, Some(UNDRAWN))).unwrap(), Relation::Peer);
+    }
+
+    #[test]
+    fn a_folder_is_not_lost_to_an_empty_one_that_stood_in_for_it() {
+        let start_with_data = |node: &Node| {
+            let folder = node.start();
+            folder.foundings().adopt(0, 7).unwrap();
+            folder.fix_founding(0);
+            folder
+        };
+        let (one, b) = (Node::new(1), Node::new(2));
+        let b = b.start();
+        drop(start_with_data(&one));
+        let empty = Node::new(1);
+        introduce((1, &empty.start()), (2, &b));
+        let a = start_with_data(&one);
+        introduce((1, &a), (2, &b));
+        assert!(!a.lacks(0) && b.trusts(1, Some(a.incarnation())));
+        a.check_returned_mark(2, returned(2, None)).unwrap();
+        assert!(a.lacks(0), "that may be a later state of this folder, just after its start");
     }
 
     #[test]

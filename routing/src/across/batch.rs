@@ -46,8 +46,8 @@ enum Progress {
 /// Why a batch is aborted.
 enum Stop {
     Shard(Failure),
-    /// The member with this index is refused.
-    Refused(usize, Reply<'static>),
+    /// The member with this index ends it, and gets this verdict.
+    Member(usize, Verdict),
 }
 
 impl From<Failure> for Stop {
@@ -147,10 +147,8 @@ fn answer_aborted(seats: Vec<Seat>, stop: &Stop) {
     for (index, mut seat) in seats.into_iter().enumerate() {
         let member = &mut seat.member;
         let verdict = match *stop {
-            Stop::Refused(refused, ref error) if refused == index => {
-                Verdict::Refused(error.clone())
-            }
-            Stop::Refused(..) => Verdict::Again,
+            Stop::Member(cause, ref verdict) if cause == index => verdict.clone(),
+            Stop::Member(..) => Verdict::Again,
             Stop::Shard(Failure { shard, status }) => {
                 let is_involved =
                     seat.shards.contains(&shard) || (!is_declared && member.planned.is_none());
@@ -294,7 +292,14 @@ impl Batch<'_> {
                 RunnerEvent::FindScript(sha) => Some(find_script(router, &sha).await),
                 RunnerEvent::Run(_) if attempt.key_count() > keys_max => None,
                 RunnerEvent::Run(parts) => {
-                    Some(attempt.run(&parts, false).await.inspect_err(|failure| {
+                    let was_full = attempt.state.is_full;
+                    let mut replies = attempt.run(&parts, false).await;
+                    if attempt.state.is_full && !was_full {
+                        // `maxmemory` stops a script only before its first write, so it has to begin again.
+                        replies = replies
+                            .and(Err(Failure { shard: attempt.home, status: Status::Conflict }));
+                    }
+                    Some(replies.inspect_err(|failure| {
                         if matches!(failure.status, Status::Conflict | Status::InDoubt) {
                             member.learn(&Reach::of_records(parts.reader()));
                         }
@@ -309,14 +314,16 @@ impl Batch<'_> {
         let stop = stop.or(attempt.pulse.failure.lock().take());
         match (ran, stop) {
             _ if attempt.key_count() > keys_max => {
-                Err(Stop::Refused(index, Reply::error(TOO_MANY_KEYS)))
+                Err(Stop::Member(index, Verdict::Refused(Reply::error(TOO_MANY_KEYS))))
             }
-            (Ran::TooLarge, _) => Err(Stop::Refused(index, Reply::error(TOO_MANY_BYTES))),
+            (Ran::TooLarge, _) => {
+                Err(Stop::Member(index, Verdict::Refused(Reply::error(TOO_MANY_BYTES))))
+            }
             (_, Some(failure)) if failure.status != Status::Killed => {
                 self.seats[index].shards.insert(failure.shard);
                 Err(failure.into())
             }
-            (Ran::Stopped(killed), _) => Err(Stop::Refused(index, killed)),
+            (Ran::Stopped(killed), _) => Err(Stop::Member(index, Verdict::Killed(killed))),
             (Ran::Whole(published), _) => {
                 self.progress[index] = Progress::Ran(published);
                 Ok(())

@@ -51,7 +51,8 @@ impl Router {
         let ending = loop {
             let mut attempt = Segment::of(segment.request.empty_piece());
             attempt.request.write(db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>(), false);
-            let response = self.transact(sink, attempt, &[]).await.response;
+            let response = self.transact(sink, attempt, &[]).await;
+            let response = response.unwrap_or_else(|refused| refused.answer(self)).response;
             let is_null = response.out.len() <= b"*-1\r\n".len()
                 && response.first_reply() == Some(Value::Null);
             if response.outcome != Outcome::Done || !is_null {

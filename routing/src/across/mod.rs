@@ -2,10 +2,11 @@
 //!
 //! This file takes one through its attempts. `queue` starts batches of those that wait, `batch` runs one, `attempt`
 //! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, `blocking`
-//! waits, and `hold` stops all shards for a backup.
+//! waits, `hold` stops all shards for a backup, and `apart` runs a pipeline that was refused as a whole.
 //!
 //! Invariant: a transaction is sent again only if its batch is certain never to commit.
 
+mod apart;
 mod attempt;
 mod batch;
 mod blocking;
@@ -39,6 +40,21 @@ const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 
 /// How long a transaction keeps trying behind working batches. A long script may hold its keys.
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
 
+/// A request that was not executed, for a reason that may not hold for each of its commands.
+struct Refused {
+    segment: Box<Segment>,
+    outcome: Outcome,
+    error: Reply<'static>,
+}
+
+impl Refused {
+    /// Answers all its commands with the error.
+    fn answer(mut self, router: &Router) -> Box<Segment> {
+        self.segment.refuse(self.outcome, &self.error, &router.metrics.errors);
+        self.segment
+    }
+}
+
 /// Starts the tasks that form batches and resolve old ones.
 pub(crate) fn start(router: &Arc<Router>, tasks: &Supervisor) {
     tasks.spawn(queue::run(router.clone()));
@@ -56,7 +72,10 @@ impl Router {
     ) -> Box<Segment> {
         match segment.request.blocking() {
             Some(_) => self.block_across(sink, segment).await,
-            None => self.transact(sink, segment, watches).await,
+            None => match self.transact(sink, segment, watches).await {
+                Ok(segment) => segment,
+                Err(refused) => Box::pin(self.execute_apart(sink, refused)).await,
+            },
         }
     }
 
@@ -65,25 +84,30 @@ impl Router {
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
         watches: &[Watch],
-    ) -> Box<Segment> {
+    ) -> Result<Box<Segment>, Refused> {
         let (begun, stats) = (Instant::now(), &self.metrics.transactions);
         segment.response.clear_replies();
         let segment = self.try_until_deadline(sink, Member::new(segment, watches)).await;
         stats.latency.record(begun.elapsed());
-        count(
-            if segment.response.outcome == Outcome::Done { &stats.executed } else { &stats.failed },
-            1,
-        );
+        let is_done =
+            segment.as_ref().is_ok_and(|segment| segment.response.outcome == Outcome::Done);
+        count(if is_done { &stats.executed } else { &stats.failed }, 1);
         segment
     }
 
-    async fn try_until_deadline(&self, sink: &impl ReplySink, mut member: Member) -> Box<Segment> {
+    async fn try_until_deadline(
+        &self,
+        sink: &impl ReplySink,
+        mut member: Member,
+    ) -> Result<Box<Segment>, Refused> {
         let (begun, mut troubled_since) = (Instant::now(), None);
-        let refuse = |member: Member, outcome, error: Reply<'static>| {
-            let mut segment = member.into_segment();
-            segment.refuse(outcome, &error, &self.metrics.errors);
-            segment
+        let refused = |member: Member, outcome, error| Refused {
+            segment: member.into_segment(),
+            outcome,
+            error,
         };
+        let refuse = |member, outcome, error| Err(refused(member, outcome, error));
+        let fail = |member, outcome, error| Ok(refused(member, outcome, error).answer(self));
         loop {
             if member.reach.keys.len() > self.settings.transaction_keys_max() {
                 return refuse(member, Outcome::Done, Reply::error(TOO_MANY_KEYS));
@@ -92,20 +116,21 @@ impl Router {
                 return refuse(member, Outcome::Done, Reply::error(TOO_MANY_BYTES));
             }
             if sink.has_hung_up().await {
-                return refuse(member, Outcome::Unavailable, Reply::error(HUNG_UP));
+                return fail(member, Outcome::Unavailable, Reply::error(HUNG_UP));
             }
             let shards = queue::shards_of(&member, self);
             let Some((returned, verdict)) = self.coordinator.queue.submit(member, shards).await
             else {
-                return lost_segment();
+                return Ok(lost_segment());
             };
             member = returned;
             let (shard, mut status) = match verdict {
-                Verdict::Executed => return member.into_segment(),
+                Verdict::Executed => return Ok(member.into_segment()),
+                Verdict::Killed(error) => return fail(member, Outcome::Done, error),
                 Verdict::Refused(error) => return refuse(member, Outcome::Done, error),
                 Verdict::Unknown => {
                     let cause = UnknownCause::Leader;
-                    return refuse(member, Outcome::Unknown(cause), cause.reply());
+                    return fail(member, Outcome::Unknown(cause), cause.reply());
                 }
                 Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {
                     continue;

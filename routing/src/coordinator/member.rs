@@ -46,6 +46,8 @@ pub(crate) enum Verdict {
     Executed,
     /// Not executed, for a reason of its own.
     Refused(Reply<'static>),
+    /// Not executed, since its script was stopped.
+    Killed(Reply<'static>),
     /// Not executed; the next batch may succeed.
     Again,
     /// Not executed, because of this shard.

@@ -26,6 +26,9 @@ pub(super) async fn forward(
         server.filter(|_| is_single_redis).map(|server| Report::new(server.is_monitored()));
     let mut trace = Trace::of(router, (leader, shard), &segment.request);
     segment.request.receipt = trace.as_ref().map(Trace::receipt);
+    if is_single_redis && router.shard.is_tracked() {
+        segment.request.alias = router.alias(segment.request.client);
+    }
     let (return_to, finished) = sink.promise();
     segment.return_to = Some(return_to);
     router.links.send(leader, shard, segment, deadline);

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a request that may have been executed is never sent again; an error that says "not
 //! executed" is true. Retries end at a deadline. Time that the request spent with a working leader
-//! does not count.
+//! does not count, unless it waited for locks in vain.
 
 mod forwarding;
 mod in_doubt;
@@ -187,7 +187,9 @@ impl Router {
             let now = Instant::now();
             let is_moving = outcome == Outcome::Moved && now < moving_until;
             let leader_search_max = if is_moving { Duration::ZERO } else { LEADER_SEARCH_MAX };
-            *deadline += (now - begun).saturating_sub(leader_search_max);
+            if outcome != Outcome::Locked {
+                *deadline += (now - begun).saturating_sub(leader_search_max);
+            }
             begun = now;
             if segment.request.blocking().is_some_and(|blocking| blocking.ticket.take_was_blocked())
             {
@@ -279,7 +281,7 @@ impl Router {
 }
 
 /// Appends a piece's response to those of the earlier pieces; `is_ours`: this node's shard executed it.
-fn append_piece(whole: &mut Response, mut piece: Response, is_ours: bool) {
+pub(crate) fn append_piece(whole: &mut Response, mut piece: Response, is_ours: bool) {
     if !is_ours {
         // WAIT uses the index in this shard's log. Another shard's index means nothing there.
         piece.index = 0;

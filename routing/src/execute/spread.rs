@@ -28,7 +28,7 @@ impl Router {
     }
 
     /// Executes such a request: at one shard if that has all its keys, which needs no locks.
-    pub(super) async fn execute_spread(
+    pub(crate) async fn execute_spread(
         &self,
         sink: &impl ReplySink,
         mut segment: Box<Segment>,

@@ -3,7 +3,7 @@
 
 mod silence;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,8 +21,8 @@ use futures::{Stream, StreamExt};
 use prost::Message;
 use raft::{NodeId, uptime};
 use shard::{
-    BlockedNote, Ending, Hangups, Outcome, Receipt, RequestReplySink, Segment, TaskReplySink,
-    Ticket, Watch, WatchFlag, WatchedKey,
+    BeyondMemory, BlockedNote, Ending, Hangups, Outcome, Receipt, RequestReplySink, Segment,
+    TaskReplySink, Ticket, Watch, WatchFlag, WatchedKey,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -161,12 +161,7 @@ async fn serve(
     shared.hangups.checked(uptime());
     // In a task of its own, since a long command may delay the task that serves the stream.
     tokio::spawn(send_keepalives(shared.clone(), responses.downgrade()));
-    let mut sessions = Sessions {
-        router: router.clone(),
-        watches: HashMap::new(),
-        tickets: HashMap::new(),
-        hangups: shared.hangups.clone(),
-    };
+    let mut sessions = Sessions::new(router.clone(), shared.hangups.clone());
     let mut in_flight = FuturesUnordered::new();
     // Kept apart, since they may block without limit. There is at most one for each of the other
     // node's clients.
@@ -292,6 +287,8 @@ async fn blocked_response(
 struct Sessions {
     router: Arc<Router>,
     watches: HashMap<u64, Watch>,
+    /// The sessions that are about to repeat a WATCH which has waited for locks. A hot key always has new ones.
+    have_waited: HashSet<u64>,
     /// By request id.
     tickets: HashMap<u64, Arc<Ticket>>,
     /// Requests whose clients have disconnected.
@@ -304,14 +301,19 @@ enum Watched {
     No,
     /// It watches keys, in this term; `None`: this node does not lead.
     Now(Option<u64>),
-    /// It watches keys of which some have expired. This segment deletes them, then the other node
-    /// asks again.
+    /// It watches keys of which some are locked or have expired. This segment waits for them or deletes them, then the
+    /// other node asks again.
     After(Box<Segment>),
     /// It is an EXEC with this watch.
     Exec(Arc<WatchFlag>),
 }
 
 impl Sessions {
+    fn new(router: Arc<Router>, hangups: Arc<Hangups>) -> Sessions {
+        let (watches, have_waited, tickets) = Default::default();
+        Sessions { router, watches, have_waited, tickets, hangups }
+    }
+
     fn prepare(&mut self, request: &ExecuteRequest) -> Watched {
         if !request.watch.is_empty() {
             return self.watch(request);
@@ -361,6 +363,12 @@ impl Sessions {
             (u8::try_from(watched.db).unwrap_or(0), watched.key.to_vec())
         };
         let keys: Vec<WatchedKey> = request.watch.iter().map(key).collect();
+        if !self.have_waited.remove(&request.session)
+            && let Some(read) = self.router.shard.read_behind_locks(&keys)
+        {
+            self.have_waited.insert(request.session);
+            return Watched::After(read);
+        }
         if let Some(deletion) = self.router.shard.deletion_of_expired(&keys) {
             return Watched::After(deletion);
         }
@@ -403,6 +411,7 @@ impl Sessions {
     }
 
     fn unwatch(&mut self, session: u64) {
+        self.have_waited.remove(&session);
         if let Some(watch) = self.watches.remove(&session) {
             self.router.shard.unwatch(&watch.keys, &watch.flag);
         }
@@ -451,9 +460,9 @@ async fn answer(
             ..done
         };
     }
-    if let Watched::After(deletion) = watched {
+    if let Watched::After(segment) = watched {
         // The other node sees the result when it asks to watch the keys again.
-        router.shard.execute(&TaskReplySink, deletion).await;
+        router.shard.execute(&TaskReplySink, segment).await;
         return not_leader;
     }
     if !router.leads(request.shard) {
@@ -471,9 +480,16 @@ async fn answer(
             return not_leader;
         }
     };
-    if let Some(refusal) = router.shard.refuses_forwarded(&segment.request) {
-        segment.refuse(Outcome::Done, &refusal, &router.metrics.errors);
-        return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
+    match router.shard.beyond_memory(&segment.request) {
+        BeyondMemory::All => {
+            segment.refuse(Outcome::Done, &keyspace::OUT_OF_MEMORY, &router.metrics.errors);
+            return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
+        }
+        // That is refused as a whole, and then sent command by command.
+        BeyondMemory::Some if router.any_slots.is_enabled() => {
+            return ExecuteResponse { outcome: proto::Outcome::SpansShards.into(), ..done };
+        }
+        BeyondMemory::Some | BeyondMemory::Nothing => {}
     }
     let (before, only_reads) = (router.shard.visible_index(), !segment.request.has_writes());
     let executing = router.shard.execute(&sink, segment);

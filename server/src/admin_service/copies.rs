@@ -141,7 +141,7 @@ pub(super) async fn restore(
 }
 
 /// Executes a segment on its shard's leader. Like a client's write, it is refused here if this shard is out of
-/// memory. The leaders of other shards check that themselves (`Shard::refuses_forwarded`).
+/// memory. The leaders of other shards check that themselves (`Shard::beyond_memory`).
 pub(super) async fn execute(
     node: &Arc<Node>,
     shard: u32,

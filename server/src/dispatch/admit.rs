@@ -50,7 +50,9 @@ impl Dispatch {
             Ok(target) => target,
             Err(error) => return Err(self.reject(spec, error)),
         };
-        if let Some(refusal) = self.node.shard.refuses_write(spec) {
+        if let Some(refusal) = self.node.shard.refuses_write(spec)
+            && !self.is_for_other_shards(spec, args)
+        {
             return Err(self.reject(spec, refusal));
         }
         if commands::in_subscribe_mode(&self.session)
@@ -59,6 +61,15 @@ impl Dispatch {
             return Err(self.refuse(error));
         }
         Ok((row, target))
+    }
+
+    /// Whether a command has keys, and none of this shard. Their own shards check their memory.
+    #[cold]
+    fn is_for_other_shards(&self, spec: &Spec, args: Args<'_>) -> bool {
+        let mut owners = Vec::new();
+        // Malformed key arguments name no key.
+        let _ = spec.slots(args, &mut |slot| owners.push(self.node.router.owner(slot)));
+        !owners.is_empty() && !owners.contains(&self.node.shard.id())
     }
 
     /// The gates of a command in another one's arguments (ONCE): that it exists, and its user's permissions. The other

@@ -95,6 +95,11 @@ impl Dispatch {
             self.segment.request.protocol = self.session.protocol;
             self.segment.request.client = self.session.client.id;
             self.segment.request.admission = self.admission;
+        } else if self.shard != shard {
+            // The router finds the shards.
+            self.shard = self.node.router.any_slots().shard().unwrap_or(self.node.shard.id());
+            self.segment.request.needs_all_slots = true;
+            self.segment.request.admission = Admission::NONE;
         }
         self.segment.request.needs_all_slots |= self.needs_all_slots;
         if !self.owned {

@@ -87,17 +87,18 @@ impl Dispatch {
     pub(super) fn transaction_target(&mut self) -> Result<u32, Reply<'static>> {
         let multi = self.session.multi.as_ref().expect("the caller checked");
         let Node { shard: local, router, .. } = &*self.node;
+        let mut slot = multi.slot;
         if router.is_clustered() && router.any_slots().is_enabled() {
             let watched = self.session.watches.iter().flat_map(|watch| &watch.keys);
             let mut slots = watched.map(|(_, key)| slot_of(key)).chain(multi.slot);
-            let first = slots.next();
-            if multi.needs_all_slots || slots.any(|slot| Some(slot) != first) {
+            slot = slots.next();
+            if multi.needs_all_slots || slots.any(|other| Some(other) != slot) {
                 return Ok(self.any_slots());
             }
         } else if multi.needs_all_slots {
             return Err(SLOTS_SPREAD);
         }
-        let Some(slot) = multi.slot else {
+        let Some(slot) = slot else {
             self.owned = !local.is_moving();
             return Ok(local.id());
         };
@@ -182,16 +183,13 @@ impl Dispatch {
         self.node.router.any_slots().shard().unwrap_or(self.node.shard.id())
     }
 
-    /// Whether the request has to follow the pending segment in another one.
+    /// Whether the request has to follow the pending segment in another one. Where keys may be in any shards, a
+    /// pipeline becomes one transaction across them: each change of the shard would otherwise wait for a commit.
     #[inline]
     pub(super) fn needs_other_segment(&self, shard: u32) -> bool {
-        let pending = &self.segment.request;
-        // Commands within one shard would become a part of a transaction across shards.
-        let differs = || {
-            pending.needs_all_slots != self.needs_all_slots
-                && self.node.router.any_slots().shard().is_none()
-        };
-        !pending.is_empty() && (self.shard != shard || differs())
+        self.shard != shard
+            && !self.segment.request.is_empty()
+            && !self.node.router.any_slots().is_enabled()
     }
 
     /// The reply for one of a cluster's rules. A single Redis names the true cause while it is being upgraded.

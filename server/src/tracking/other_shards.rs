@@ -139,7 +139,12 @@ async fn listen(tracking: &Tracking, router: &Router, shard: u32) -> Result<(), 
         if changes.all {
             tracking.flush();
         }
-        let changed: Vec<Change> = changes.keys.into_iter().map(|key| (key.into(), 0)).collect();
+        let writers = changes
+            .writers
+            .into_iter()
+            .map(|alias| router.alias(alias))
+            .chain(std::iter::repeat(0));
+        let changed: Vec<Change> = changes.keys.into_iter().map(Vec::from).zip(writers).collect();
         tracking.invalidate(&changed);
     }
     Ok(())

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a subscriber gets every change, or its stream ends.
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::forward::Changes;
 use shard::ClientEvents;
@@ -39,19 +40,24 @@ impl Subscribers {
         if self.count() == 0 || (events.changed.is_empty() && !events.emptied) {
             return;
         }
-        let keys = events.changed.iter().map(|(key, _)| key);
+        let bytes: usize = events.changed.iter().map(|(key, _)| key.len()).sum();
         if !is_ours {
             self.end();
-        } else if events.emptied || keys.clone().map(Vec::len).sum::<usize>() > KEYS_BYTES_MAX {
+        } else if events.emptied || bytes > KEYS_BYTES_MAX {
             self.report_all();
         } else {
-            self.send(&Changes { keys: keys.map(|key| key.clone().into()).collect(), all: false });
+            let (keys, writers) = events
+                .changed
+                .iter()
+                .map(|(key, writer)| (Bytes::from(key.clone()), *writer))
+                .unzip();
+            self.send(&Changes { keys, writers, all: false });
         }
     }
 
     /// Reports that any key may have changed.
     pub fn report_all(&self) {
-        self.send(&Changes { keys: Vec::new(), all: true });
+        self.send(&Changes { all: true, ..Changes::default() });
     }
 
     /// Shows that this node still leads.

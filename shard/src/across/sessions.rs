@@ -37,8 +37,8 @@ pub(crate) struct Session {
     pub(crate) draft: Option<Box<PartDraft>>,
     pub(crate) is_closing: bool,
     pub(crate) heard_at: Instant,
-    /// Set by SCRIPT KILL.
-    pub(crate) killed: Option<KillFlag>,
+    /// While a script runs: the flag that SCRIPT KILL sets, and since when.
+    pub(crate) script: Option<(KillFlag, Instant)>,
 }
 
 /// Bounded by the coordinators and their batches in flight.
@@ -64,7 +64,7 @@ impl Sessions {
             draft: Some(draft),
             is_closing: false,
             heard_at: Instant::now(),
-            killed: None,
+            script: None,
         };
         let mut by_batch = self.by_batch.lock();
         (!by_batch.contains_key(&id)).then(|| by_batch.insert(id, session)).map(|_| number)
@@ -88,6 +88,12 @@ impl Sessions {
     /// Whether a batch has a session of this term, so that it may still be prepared or committed here.
     pub(crate) fn has(&self, id: BatchId, term: u64) -> bool {
         self.by_batch.lock().get(&id).is_some_and(|session| session.term == term)
+    }
+
+    /// Whether any batch has been running scripts for this long.
+    pub(crate) fn runs_script_for(&self, time: Duration) -> bool {
+        let is_long = |(_, since): &(KillFlag, Instant)| since.elapsed() >= time;
+        self.by_batch.lock().values().any(|session| session.script.as_ref().is_some_and(is_long))
     }
 
     /// Ends a session unless its record is on its way. Returns its number and term.

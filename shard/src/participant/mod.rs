@@ -53,13 +53,12 @@ impl Shard {
     fn keep_alive(&self, key: SessionKey, step: KeepAlive) -> Result<(), Status> {
         let is_killed = self.across.sessions.with(key, |session| {
             if !(step.runs_script || step.runs_function) {
-                session.killed = None;
+                session.script = None;
                 return false;
             }
-            session
-                .killed
-                .get_or_insert_with(|| self.keyspace.announce_script(step.runs_function))
-                .is_set()
+            let announce =
+                || (self.keyspace.announce_script(step.runs_function), tokio::time::Instant::now());
+            session.script.get_or_insert_with(announce).0.is_set()
         });
         if is_killed.ok_or(Status::Unavailable)? { Err(Status::Killed) } else { Ok(()) }
     }

@@ -61,6 +61,7 @@ impl Segment {
             scripts_unrestricted: matches!(user, Some(None)),
             receipt: request.receipt.map(proto::Receipt::from),
             needs_all_slots: request.needs_all_slots,
+            writer: request.alias,
             wants_report: response.report.is_some(),
             is_monitored: response.report.as_ref().is_some_and(|report| report.is_monitored),
             ..ExecuteRequest::default()
@@ -220,6 +221,7 @@ pub(crate) fn decode_request(
     let mut segment = Segment::of(Request {
         protocol: protocol(message.resp).ok_or("unknown RESP version")?,
         needs_all_slots: message.needs_all_slots,
+        client: message.writer,
         receipt: message.receipt.map(Receipt::from),
         kind,
         ops,

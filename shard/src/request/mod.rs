@@ -43,8 +43,10 @@ const KEPT_BYTES: usize = 16 * 1024;
 pub struct Request {
     /// The encoding of the replies.
     pub protocol: Protocol,
-    /// The client of this node that sent it; 0: another node's client, or none.
+    /// The client of this node that sent it; 0: none. For another node's client, its `alias`.
     pub client: u64,
+    /// If it is forwarded: a number for its client that no client of another node has, for NOLOOP; 0: none is needed.
+    pub alias: u64,
     /// When all its slots were found to be served here.
     pub admission: Admission,
     /// A command has keys of several slots, or reaches keys that it does not name. Then the request runs only on a
@@ -244,7 +246,7 @@ impl Request {
         }
         clear_buffer(&mut self.literals);
         (self.client, self.admission, self.needs_all_slots) = (0, Admission::NONE, false);
-        (self.receipt, self.kind) = (None, Kind::Pipeline);
+        (self.alias, self.receipt, self.kind) = (0, None, Kind::Pipeline);
     }
 }
 

@@ -73,10 +73,13 @@ fn a_transaction_beyond_its_limits_is_refused_and_changes_nothing() {
 
 #[test]
 fn an_endless_script_across_shards_is_killed_from_another_node_and_leaves_nothing() {
-    let cluster = Cluster::start(3, 1, FORWARD);
+    let cluster = Cluster::start(3, 1, &[FORWARD, &["busy-reply-threshold=100"]].concat());
     let (mut runner, mut killer) = (cluster.client(0), cluster.client(2));
     let script = "for _, key in ipairs(KEYS) do redis.call('set', key, 1) end while true do end";
     send(&mut runner, &with_keys(&["EVAL", script, "20"], &[]));
+    wait::until_true("a command on its key to get BUSY", PATIENCE, || {
+        say(&mut killer, &["GET", "key0"]).starts_with("-BUSY")
+    });
     wait::until_true("the script is killed", PATIENCE, || {
         say(&mut killer, &["SCRIPT", "KILL"]) == "+OK"
     });
@@ -114,6 +117,86 @@ fn a_single_redis_publishes_the_keyspace_events_of_all_shards() {
     let set: BTreeSet<String> =
         keys().iter().map(|_| listener.reply().unwrap().items()[2].text()).collect();
     assert_eq!(set, keys().into_iter().collect());
+}
+
+/// Sends commands at once, and returns their replies.
+fn pipeline(client: &mut Client, commands: &[Vec<String>]) -> Vec<String> {
+    let mut request = Vec::new();
+    commands.iter().for_each(|args| resp::request(args, &mut request));
+    client.send(&request).expect("the node is running");
+    commands.iter().map(|_| client.reply().expect("it answers").to_string()).collect()
+}
+
+fn for_each_key(before: &[&str], after: &[&str]) -> Vec<Vec<String>> {
+    let command =
+        |key: String| [before, &[&key], after].concat().into_iter().map(String::from).collect();
+    keys().into_iter().map(command).collect()
+}
+
+#[test]
+fn a_pipeline_over_several_shards_takes_few_entries_and_a_refusal_spares_its_other_commands() {
+    let mut cluster = Cluster::start(3, 1, FORWARD);
+    let mut client = cluster.client(0);
+    let port = cluster.nodes[0].port;
+    let entries =
+        || info_field(port, "stats", "total_entries_applied").unwrap().parse::<u64>().unwrap();
+    let (before, counting) = (entries(), for_each_key(&["INCR"], &[]));
+    assert_eq!(pipeline(&mut client, &vec![counting.clone(); 25].concat()).last().unwrap(), ":25");
+    assert!(entries() - before < 20, "{} entries", entries() - before);
+
+    client.call(&["CONFIG", "SET", "transaction-max-keys", "10"]);
+    let replies =
+        pipeline(&mut client, &[counting.clone(), vec![with_keys(&["DEL"], &[])]].concat());
+    assert_eq!(replies[..20], [":26"; 20]);
+    assert!(replies[20].contains("'transaction-max-keys'"), "{replies:?}");
+
+    client.call(&["CONFIG", "SET", "transaction-max-keys", "100"]);
+    cluster.kill_node(2);
+    let replies = pipeline(&mut client, &counting);
+    let (done, refused): (Vec<_>, Vec<_>) = replies.iter().partition(|reply| *reply == ":27");
+    let is_down = |reply: &&String| reply.starts_with("-CLUSTERDOWN");
+    assert!(done.len() > 5 && !refused.is_empty() && refused.iter().all(is_down), "{replies:?}");
+}
+
+#[test]
+fn a_watch_after_a_transaction_across_shards_holds_whatever_its_exec_has() {
+    let cluster = Cluster::start(3, 1, FORWARD);
+    let mut client = cluster.client(0);
+    let mset = [vec![vec!["MSET".to_owned()]], for_each_key(&[], &["1"])].concat().concat();
+    for key in keys() {
+        client.call(&mset);
+        client.call(&["WATCH", &key]);
+        client.call(&["MULTI"]);
+        client.call(&["EVAL", "return 1", "0"]);
+        assert_eq!(say(&mut client, &["EXEC"]), "[:1]", "{key}");
+    }
+}
+
+#[test]
+fn a_full_shard_takes_no_data_by_any_way_and_stops_no_other() {
+    let cluster = Cluster::start(2, 1, &[FORWARD, &["maxmemory=4mb"]].concat());
+    let [free, full] = [0, 1].map(|shard| format!("{{{}}}", cluster.tags()[shard]));
+    let (free_key, full_key) = (format!("{free}k"), format!("{full}k"));
+    cluster.client(1).call(&["SET", &full, &"x".repeat(5 << 20)]);
+    let script = "redis.call('set', KEYS[1], 1) return redis.call('set', ARGV[1], 1)";
+    for mut client in [0, 1].map(|index| cluster.client(index)) {
+        assert_eq!(say(&mut client, &["SET", &free_key, "1"]), "+OK");
+        for command in
+            [&["RENAME", &free_key, &full_key][..], &["EVAL", script, "1", &free_key, &full_key]]
+        {
+            assert!(say(&mut client, command).starts_with("-OOM"), "{command:?}");
+        }
+        client.call(&["MULTI"]);
+        client.call(&["SET", &full_key, "1"]);
+        client.call(&["EXEC"]);
+        let words = |words: &[&str]| words.iter().map(ToString::to_string).collect();
+        let commands = [
+            words(&["SET", &full_key, "1"]),
+            words(&["DEL", &free_key]),
+            words(&["EXISTS", &full_key]),
+        ];
+        assert_eq!(pipeline(&mut client, &commands)[1..], [":1", ":0"]);
+    }
 }
 
 #[test]
