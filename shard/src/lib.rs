@@ -22,7 +22,8 @@
 //!    one round trip and one fsync then serve all of them. The batch is remembered under a number that is also in the
 //!    entry.
 //! 4. Raft commits the entry, and every replica applies it (`apply`): the `interpreter` runs its commands. The leader
-//!    finds the batch by its number, and encodes the replies into each [`Response`]. Followers build replies only for receipts.
+//!    finds the batch by its number, and encodes the replies into each [`Response`]. Followers build replies only
+//!    for receipts.
 //! 5. The segments return to their connections, with one wake-up for each thread (`request::delivery`).
 //!
 //! An attempt ends with an [`Outcome`]. *Not executed* is certain, so the request can be sent again. *Unknown* means

@@ -1,8 +1,8 @@
 //! An entry's table of receipts: the forwarded requests that it executes. The node that forwarded one finds its
 //! outcome there if the leader fails before it answers.
 //!
-//! Layout of a receipt: the request's id (two numbers), a kind, and what [`Execution`] has for that kind. A [`Witnessed`]
-//! may precede the kind, as a kind of its own.
+//! Layout of a receipt: the request's id (two numbers), a kind, and what [`Execution`] has for that kind. A
+//! [`Witnessed`] may precede the kind, as a kind of its own.
 
 use super::{BadEntry, RecordReader, put_bytes, put_number};
 use crate::wire::NEWER;
