@@ -207,7 +207,12 @@ impl Workload {
         let is_last = attempt.rounds.is_empty();
         let result = replies.as_ref().ok().and_then(|replies| replies.last());
         let is_watched = matches!(attempt.kind, Kind::Lists { form: Form::Watched, .. });
-        let outcome = match replies.as_deref().map(reply::outcome) {
+        let outcome_of = |replies: &[Reply]| {
+            // A WATCH may be refused, and the read after it answered.
+            let refused = replies.iter().position(|reply| matches!(reply, Reply::Error(_)));
+            reply::outcome(refused.filter(|_| !is_last).map_or(replies, |index| &replies[..=index]))
+        };
+        let outcome = match replies.as_deref().map(outcome_of) {
             Ok(Some(Outcome::Done)) if !is_last => {
                 attempt.watched = result.cloned();
                 return None;
