@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use keyspace::across::Reach;
-use tokio::time::timeout;
+use proto::transaction::Status;
+use tokio::time::{Instant, timeout};
 
 use super::attempt::{Attempt, Failure};
-use super::commit;
+use super::{CONTENDED_MAX, commit};
 use crate::router::Router;
 
 /// The longest hold. Its caller needs milliseconds, unless it has failed.
@@ -36,16 +37,12 @@ impl Router {
         &self,
         work: impl FnOnce(BTreeMap<u32, u64>) -> Work,
     ) -> Result<(), HoldError> {
-        let (mut attempt, mut orders) =
-            (Attempt::new(self, self.any_shard(), false), BTreeMap::new());
-        attempt.order_locks(&Reach { is_all: true, ..Reach::default() }, &mut orders);
+        let (mut attempt, indexes) = self.lock_all_shards().await?;
         let (pulse, id) = (attempt.pulse.clone(), attempt.id);
         let held = tokio::select! {
             biased;
             held = async {
-                let answers = attempt.send(orders, true).await?;
-                let indexes = answers.into_iter().map(|(shard, answer)| (shard, answer.index));
-                if timeout(HOLD_MAX, work(indexes.collect())).await != Ok(true) {
+                if timeout(HOLD_MAX, work(indexes)).await != Ok(true) {
                     return Err(HoldError::Unfinished);
                 }
                 commit::prepare(&mut attempt).await?;
@@ -57,5 +54,32 @@ impl Router {
             attempt.abort().await;
         }
         held
+    }
+
+    /// Queues again for as long as it meets working batches. Also returns each shard's last entry.
+    async fn lock_all_shards(&self) -> Result<(Attempt<'_>, BTreeMap<u32, u64>), Failure> {
+        let begun = Instant::now();
+        loop {
+            let (mut attempt, mut orders) =
+                (Attempt::new(self, self.any_shard(), false), BTreeMap::new());
+            attempt.order_locks(&Reach { is_all: true, ..Reach::default() }, &mut orders);
+            let (pulse, id) = (attempt.pulse.clone(), attempt.id);
+            let locked = tokio::select! {
+                biased;
+                locked = attempt.send(orders, true) => locked,
+                never = pulse.beat(self, id) => match never {},
+            };
+            let failure = match locked {
+                Ok(answers) => {
+                    let indexes = answers.into_iter().map(|(shard, answer)| (shard, answer.index));
+                    return Ok((attempt, indexes.collect()));
+                }
+                Err(failure) => failure,
+            };
+            attempt.abort().await;
+            if failure.status != Status::Conflict || begun.elapsed() >= CONTENDED_MAX {
+                return Err(failure);
+            }
+        }
     }
 }

@@ -216,7 +216,7 @@ fn a_new_shard_has_the_scripts_and_functions() {
     }
 }
 
-/// Counts up all keys together, at every node, while `during` runs. Its argument waits for more transactions.
+/// Counts up all keys together, at three nodes, while `during` runs. Its argument waits for more transactions.
 fn while_counting<T>(cluster: &Cluster, during: impl FnOnce(&dyn Fn()) -> T) -> T {
     /// Also stops the clients when a test fails.
     struct Stopper<'a>(&'a AtomicBool);
@@ -226,13 +226,16 @@ fn while_counting<T>(cluster: &Cluster, during: impl FnOnce(&dyn Fn()) -> T) -> 
         }
     }
     let (count, stops) = (AtomicU64::new(0), AtomicBool::new(false));
-    let script = "for _, key in ipairs(KEYS) do redis.call('incr', key) end";
+    let word = |word: &str| vec![vec![word.to_owned()]];
+    let transaction = [word("MULTI"), for_each_key(&["INCR"], &[]), word("EXEC")].concat();
     std::thread::scope(|scope| {
-        for index in 0..cluster.nodes.len() {
+        for index in 0..3 {
             let (mut client, count, stops) = (cluster.client(index), &count, &stops);
+            let transaction = &transaction;
             scope.spawn(move || {
                 while !stops.load(Ordering::Relaxed) {
-                    assert!(!client.call(&with_keys(&["EVAL", script, "20"], &[])).is_error());
+                    let replies = pipeline(&mut client, transaction);
+                    assert!(replies[replies.len() - 1].starts_with('['), "{replies:?}");
                     count.fetch_add(1, Ordering::Relaxed);
                 }
             });
