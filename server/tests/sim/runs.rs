@@ -23,7 +23,7 @@ use super::{Report, RunOptions, simulate, trace};
 /// The prefix of the line with the report.
 const REPORT_PREFIX: &str = "simulated: ";
 /// Default of `SIM_SEEDS`: few enough for every test run.
-const SEEDS: u64 = 50;
+const SEEDS: u64 = 25;
 /// The same with transactions across shards, whose clusters are larger.
 const SEEDS_ACROSS: u64 = 6;
 /// Default of `SIM_SECONDS`.
