@@ -101,7 +101,10 @@ pub use discard::Discarded;
 pub use eviction::{Eviction, Order};
 pub use expired::Expired;
 pub use generic::option_with_other_keys;
-pub use importing::{COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args};
+pub use importing::{
+    COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args,
+    import_transaction_args,
+};
 pub use keyspace::{Call, Clock, Corrupt, DATABASES_MAX, Keyspace, Observer, UnitId, slot_unit};
 pub use log_time::BEHIND_MS_MAX;
 pub use long_work::LongWork;

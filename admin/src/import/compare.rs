@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use redis_source::compare::{Entry, Extent, KeyReader, ValueComparison};
 use redis_source::{Endpoint, Keys, SourceError};
 
-use super::cross_slot;
+use super::dumps;
 use super::feed::KeyCopy;
 use super::target::Target;
 use crate::error::{Error, Result};
@@ -77,7 +77,7 @@ impl Comparer {
             let database =
                 u8::try_from(database).map_err(|_| Error::Refused("an unknown database".into()))?;
             let keys: Vec<&[u8]> = entries.iter().map(|entry| &entry.key[..]).collect();
-            let copies = cross_slot::fetch(target, database, &keys, now_ms).await?;
+            let copies = dumps::fetch(target, database, &keys, now_ms).await?;
             self.keys += entries.len() as u64;
             let different = entries
                 .into_iter()
@@ -120,7 +120,7 @@ impl Leftovers {
     }
 }
 
-fn is_same(values: &ValueComparison, entry: &Entry, copy: Option<&cross_slot::Dump>) -> bool {
+fn is_same(values: &ValueComparison, entry: &Entry, copy: Option<&dumps::Dump>) -> bool {
     copy.is_some_and(|(payload, expires_at_ms)| {
         *expires_at_ms == entry.expires_at_ms.unwrap_or(0)
             && values.is_same(&entry.payload, payload) == Some(true)

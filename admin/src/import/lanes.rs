@@ -8,12 +8,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use keyspace::ImportedCommands;
+use keyspace::{ImportedCommands, import_transaction_args};
 use redis_source::Command;
 use resp::Value;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::cross_slot;
 use super::plan::SlotCommand;
 use super::target::{Target, command};
 use crate::error::{Error, Result};
@@ -25,6 +24,9 @@ const WAITING_MAX: usize = 4_096;
 /// A request ends after this many commands or bytes. A larger value goes alone.
 const REQUEST_COMMANDS_MAX: usize = 1_024;
 const REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// Fails in every version.
+const UNKNOWN_COMMAND: &str = "failed";
 
 /// What waits in a lane.
 enum Item {
@@ -118,7 +120,7 @@ impl Lanes {
             arrivals.push(arrival);
             holds.push(hold);
         }
-        let sender = self.sender.clone();
+        let (sender, slots) = (self.sender.clone(), slots.iter().copied().collect());
         tokio::task::spawn_local(async move {
             for arrival in arrivals {
                 if arrival.await.is_err() {
@@ -126,7 +128,7 @@ impl Lanes {
                     return;
                 }
             }
-            if let Err(why) = sender.combine(&command, top).await {
+            if let Err(why) = sender.combine(slots, command, (first, top)).await {
                 *sender.outcome.fatal.borrow_mut() = Some(why);
             }
             drop(holds);
@@ -231,17 +233,28 @@ impl Sender {
         }
     }
 
-    /// Runs a command on copies of its keys, and writes the results one after the other.
-    async fn combine(&self, command: &Command, top: u64) -> Result<()> {
-        let Some(writes) = cross_slot::split(&self.target, command, self.now_ms).await? else {
-            let error = "it cannot be repeated".into();
-            self.failed.borrow_mut().push(Failed { number: top, command: command.clone(), error });
-            return Ok(());
+    /// Runs a command as a transaction. If the cluster cannot, because it is too large or the nodes are too old, it has
+    /// failed, and its keys are copied.
+    async fn combine(
+        &self,
+        slots: BTreeSet<u16>,
+        source: Command,
+        numbers: (u64, u64),
+    ) -> Result<()> {
+        let database = u8::try_from(source.database).expect("the plan has checked it");
+        let words: Vec<&[u8]> = source.args.iter().map(|arg| &arg[..]).collect();
+        let args = import_transaction_args((self.epoch, self.now_ms), numbers, &words);
+        let error = match self.target.run(vec![command(database, args)]).await.as_deref() {
+            Ok([Value::Error(error)]) | Err(Error::Refused(error)) => error.clone(),
+            Ok(_) => return Ok(()),
+            Err(other) => other.to_string(),
         };
-        let first = top + 1 - writes.len() as u64;
-        for (number, write) in (first..).zip(writes) {
-            self.send(vec![(number, write)]).await?;
-        }
+        // The slots remember it for an importer that continues before this one has stored its notes.
+        let mut failure = ImportedCommands::new(self.epoch, self.now_ms);
+        failure.push(numbers.1, &[UNKNOWN_COMMAND]);
+        let in_slot = |slot| command(database, failure.clone().into_args(slot, &[]));
+        self.target.run(slots.into_iter().map(in_slot).collect()).await?;
+        self.failed.borrow_mut().push(Failed { number: numbers.1, command: source, error });
         Ok(())
     }
 

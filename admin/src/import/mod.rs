@@ -6,8 +6,8 @@
 //! slot's progress (`keyspace::ImportedCommands`), and the `state` from which a later run resumes.
 
 mod compare;
-mod cross_slot;
 mod dirty;
+mod dumps;
 mod feed;
 mod lanes;
 mod master;

@@ -6,7 +6,7 @@ use resp::Reply;
 
 use super::plan::key_indexes;
 use super::remote::{Remote, Sent};
-use crate::command::{Flags, Group, KeyAccess};
+use crate::command::{Flags, Group, KeyAccess, lookup};
 use crate::entry::EntryWriter;
 use crate::events::{Class, Event};
 use crate::generic::{has_key_patterns, pattern_keys};
@@ -34,7 +34,10 @@ pub(super) fn run(remote: &mut Remote, call: &Call<'_>, scratch: &Keyspace, now_
         copies
             .fetch(remote, keys.into_iter().map(|key| ((call.db, key), Depth::Whole)).collect())?;
     }
-    let (reply, changes) = run_here(call, scratch, now_ms);
+    let (reply, changes) = remote.at_its_time(call.args, |args| {
+        let command = lookup(args).expect("it is the call's, or an internal one");
+        run_here(&Call { command, args, db: call.db }, scratch, now_ms)
+    });
     // RENAME takes no memory in one Redis, but here it moves a value to another shard.
     if remote.shards.state().is_full
         && !changes.keys.is_empty()

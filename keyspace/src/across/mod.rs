@@ -38,4 +38,6 @@ pub enum Spread {
     ListMove,
     /// As a removal and an addition.
     SetMove,
+    /// As the command in it, with each part at that command's time.
+    AtEarlierTime,
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use resp::Reply;
 
+use super::Spread;
 use crate::argument::SYNTAX;
 use crate::command::{Args, Flags, Group, Run, lookup};
 use crate::entry::EntryWriter;
@@ -101,7 +102,8 @@ impl PartDraft {
             });
         });
         // Workers poll empty queues all day, which should cost no entries.
-        if is_null && matches!(command.spec.group, Group::List | Group::SortedSet) {
+        let has_polled = is_null && matches!(command.spec.group, Group::List | Group::SortedSet);
+        if has_polled || command.spec.spread == Spread::AtEarlierTime {
             self.draft.forget_if_unchanged(&call, before);
         }
         Ok(())

@@ -4,6 +4,7 @@ use crate::command::{Args, Coverage, Flags, Keys, Run, lookup};
 use crate::entry::{Record, RecordReader};
 use crate::generic::has_key_patterns;
 use crate::hashing::hash;
+use crate::importing::position_record;
 use crate::keyspace::Call;
 use crate::once::{inner_command, kept_reply_name};
 use crate::slot::slot_of;
@@ -67,6 +68,7 @@ impl Reach {
         // Malformed key arguments name no key, and the reply will be an error.
         let _ = spec.key_indexes(args, &mut |index| self.keys.push(KeyId::of(args[index])));
         self.has_patterns |= has_key_patterns(&Call { command, args, db: 0 });
+        self.keys.extend(position_record(spec, args).map(|name| KeyId::of(&name)));
         if let Some(inner) = inner_command(spec, args) {
             self.keys.push(KeyId::of(&kept_reply_name(args[1], args[2])));
             if lookup(inner).is_some_and(|inner| !inner.spec.flags.has(Flags::RUNS_COMMAND)) {

@@ -1,12 +1,14 @@
 //! Runs commands by sending their parts to the shards, in place of a draft of local data.
 
-use resp::Reply;
+use resp::{ArgVec, Reply};
 
 use super::plan::{Plan, key_indexes, with_one_key};
 use super::{Spread, copies, moves};
+use crate::argument::SYNTAX;
 use crate::command::{Args, Group};
 use crate::entry::EntryWriter;
 use crate::hashing::next_random;
+use crate::importing::several_slots::{unwrap_earlier, wrap_earlier};
 use crate::keyspace::{Call, Keyspace};
 use crate::stream::is_group_read_id;
 
@@ -53,6 +55,8 @@ pub(crate) struct Remote {
     pub(crate) random: u64,
     /// Whether the draft has the shards' libraries.
     pub(crate) has_libraries: bool,
+    /// While an imported command runs: its time at the source.
+    pub(crate) earlier_ms: Option<u64>,
 }
 
 impl Remote {
@@ -70,11 +74,33 @@ impl Remote {
             Spread::Streams => self.streams(call),
             Spread::ListMove => moves::list(self, call, without_keys()),
             Spread::SetMove => moves::set(self, call),
+            Spread::AtEarlierTime => {
+                let Some((earlier_ms, inner)) = unwrap_earlier(call.args) else {
+                    return Ok(SYNTAX);
+                };
+                self.earlier_ms = Some(earlier_ms);
+                let reply = self.call(&Call { db: call.db, ..inner }, scratch, now_ms);
+                self.earlier_ms = None;
+                reply
+            }
         }
     }
 
+    /// Calls `run` with a command's arguments as they have to run now.
+    pub(super) fn at_its_time<R>(&self, args: Args<'_>, run: impl FnOnce(Args<'_>) -> R) -> R {
+        let Some(earlier_ms) = self.earlier_ms else { return run(args) };
+        run(&wrap_earlier(earlier_ms, args).iter().map(Vec::as_slice).collect::<Vec<_>>())
+    }
+
     /// Runs parts.
-    pub(super) fn send(&mut self, parts: EntryWriter) -> Sent<Vec<Reply<'static>>> {
+    pub(super) fn send(&mut self, mut parts: EntryWriter) -> Sent<Vec<Reply<'static>>> {
+        if self.earlier_ms.is_some() {
+            let (plain, mut args) = (std::mem::take(&mut parts), ArgVec::new());
+            let mut reader = plain.reader();
+            while let Some(db) = reader.next_command(&mut args) {
+                self.at_its_time(&args, |args| parts.command(db, args));
+            }
+        }
         self.spend(parts.bytes())?;
         if parts.records() == 0 {
             Ok(Vec::new())

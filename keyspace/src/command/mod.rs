@@ -125,6 +125,7 @@ static FAMILIES: &[&[Command]] = &[
     once::COMMANDS,
     internal::COMMANDS,
     importing::COMMANDS,
+    importing::several_slots::COMMANDS,
     generic::SLOT_COMMANDS,
     script::CATALOG_COMMANDS,
     across::COMMANDS,

@@ -10,10 +10,12 @@
 //! its expired keys, as no replica does in Redis: the source sends a DEL.
 
 mod listing;
+pub(crate) mod several_slots;
 
 use resp::{ArgVec, Reply};
 
 pub use self::listing::{COUNT_KEYS, LIST_KEYS};
+pub use self::several_slots::import_transaction_args;
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply};
 use crate::command::{
@@ -84,7 +86,7 @@ impl ImportedCommands {
     /// The arguments of the internal command that runs them. `databases` are those that the commands access
     /// besides their own (MOVE).
     pub fn into_args(self, slot: u16, databases: &[u8]) -> Vec<Vec<u8>> {
-        let header = [self.epoch, self.now_ms].map(u64::to_be_bytes).concat();
+        let header = numbers_as_bytes((self.epoch, self.now_ms));
         let mut args =
             vec![IMPORT.spec.name.into(), once::slot_tag(slot).to_vec(), header, self.commands];
         args.extend(databases.iter().map(|database| database.to_string().into_bytes()));
@@ -183,7 +185,6 @@ const END_IMPORT: Command = Command {
 fn import(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     // The source has executed them.
     txn.budget().lift();
-    let malformed = |fault: Fault| Reply::Error(format!("ERR imported commands: {fault}").into());
     let (slot, db) = (slot_of(args[1]), txn.db());
     let (epoch, now_ms) = two_numbers(args[2]).map_err(malformed)?;
     let commands = read_commands(args[3], slot).map_err(malformed)?;
@@ -221,7 +222,7 @@ fn import(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let replies = replies.collect();
     for ((name, before), now) in names.iter().zip(before).zip([position, failed]) {
         if now > before {
-            keep(txn, name, &[now.0, now.1].map(u64::to_be_bytes).concat());
+            keep(txn, name, &numbers_as_bytes(now));
         }
     }
     Ok(Reply::Array(replies))
@@ -239,6 +240,20 @@ fn needs_the_present(txn: &Txn<'_>, args: Args<'_>, entry_ms: u64) -> bool {
         has_expired |= expiry.is_some_and(|at_ms| at_ms <= entry_ms);
     });
     !has_expired
+}
+
+fn malformed(fault: Fault) -> Reply<'static> {
+    Reply::Error(format!("ERR imported commands: {fault}").into())
+}
+
+/// The record of the position, if a command imports into a slot. A transaction has it locked until its effects are
+/// applied, so later commands of the source wait for that.
+pub(crate) fn position_record(spec: &Spec, args: Args<'_>) -> Option<Vec<u8>> {
+    spec.flags.has(Flags::KEPT_REPLIES).then(|| once::record_name(slot_of(args[1]), POSITION))
+}
+
+fn numbers_as_bytes((first, second): (u64, u64)) -> Vec<u8> {
+    [first, second].map(u64::to_be_bytes).concat()
 }
 
 /// Two numbers of eight bytes, the highest byte first.
@@ -312,12 +327,16 @@ fn run(txn: &mut Txn<'_>, db: u8, args: Args<'_>) -> Reply<'static> {
     if flags.has(Flags::KEYLESS_DATA) || flags.has(Flags::INTERNAL) {
         return Reply::error("ERR this command cannot be imported");
     }
-    match command.run.attempt() {
-        Run::Write(run) if keyspace.enabled_events().classes() != Classes::default() => {
-            events::run_and_notify(txn, &Call { command, args, db }, run)
+    run_row(txn, &Call { command, args, db })
+}
+
+fn run_row(txn: &mut Txn<'_>, call: &Call<'_>) -> Reply<'static> {
+    match call.command.run.attempt() {
+        Run::Write(run) if txn.keyspace.enabled_events().classes() != Classes::default() => {
+            events::run_and_notify(txn, call, run)
         }
-        Run::Write(run) => run(txn, args),
-        Run::Read(run) => run(txn, args).into_owned(),
+        Run::Write(run) => run(txn, call.args),
+        Run::Read(run) => run(txn, call.args).into_owned(),
         Run::Container(_) | Run::Block(_) | Run::Draft(_) => {
             Reply::error("ERR this command cannot be imported")
         }

@@ -1,10 +1,11 @@
 //! Chooses between one shard and a transaction across shards, for a request with keys of several slots.
 
 use keyspace::command::Flags;
-use shard::{Outcome, ReplySink, Request, Segment, Watch, WatchVerdict};
+use shard::{Outcome, ReplySink, Request, Segment, TaskReplySink, Watch, WatchVerdict};
 use tokio::time::Instant;
 
 use super::NO_LEADER;
+use crate::levels;
 use crate::router::Router;
 
 impl Router {
@@ -25,6 +26,13 @@ impl Router {
             }
             _ => false,
         }
+    }
+
+    /// Executes a request as one transaction, also in a cluster that gives its clients Redis Cluster's rules. `None`:
+    /// nodes of an earlier release may still be started.
+    pub async fn execute_on_any_slots(&self, segment: Box<Segment>) -> Option<Box<Segment>> {
+        (self.shard.keyspace().level() >= levels::ANY_SLOTS).then_some(())?;
+        Some(self.execute_spread(&TaskReplySink, segment, &mut []).await)
     }
 
     /// Executes such a request: at one shard if that has all its keys, which needs no locks.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cluster::admin::proto::{ImportCommand, ImportRequest, ImportResponse};
-use keyspace::command::{Coverage, Flags, Spec};
+use keyspace::command::{Coverage, Flags, Run, Spec};
 use keyspace::slot::slot_of;
 use resp::{Protocol, ReplyDecoder, Value};
 use shard::MESSAGE_BYTES_MAX;
@@ -28,6 +28,11 @@ pub(super) async fn import(
     request: &ImportRequest,
 ) -> Result<ImportResponse, Status> {
     let ImportRequest { commands, for_all_shards } = request;
+    if let [only] = &commands[..]
+        && let Some(reply) = transaction(node, only).await?
+    {
+        return Ok(ImportResponse { replies: vec![reply] });
+    }
     let mut by_shard: BTreeMap<u32, ShardCommands> = BTreeMap::new();
     for (position, command) in commands.iter().enumerate() {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
@@ -66,6 +71,26 @@ pub(super) async fn import(
     Ok(ImportResponse { replies })
 }
 
+/// Runs a command if it is a transaction, which is alone in its request.
+async fn transaction(node: &Node, command: &ImportCommand) -> Result<Option<Bytes>, Status> {
+    let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
+    if !keyspace::lookup(&args).is_some_and(|row| matches!(row.run, Run::Draft(_))) {
+        return Ok(None);
+    }
+    let db = check(node, command, &args, |spec| spec.flags.has(Flags::INTERNAL))?;
+    let mut segment = Box::<Segment>::default();
+    segment.request.protocol = Protocol::Resp3;
+    segment.request.script(db, &args, false, RunAs(None));
+    let segment = node.router.execute_on_any_slots(segment).await.ok_or_else(unfinished_upgrade)?;
+    Ok(Some(segment.response.out.freeze()))
+}
+
+fn unfinished_upgrade() -> Status {
+    Status::failed_precondition(
+        "nodes of an older version may still be started: `ringfort admin upgrade --finish` ends that",
+    )
+}
+
 /// The command's database, if it may run.
 fn check(
     node: &Node,
@@ -77,8 +102,7 @@ fn check(
     let row = row.filter(|row| row.spec.accepts(args.len()));
     let row = row.ok_or_else(|| Status::invalid_argument("not a command of an import"))?;
     if row.spec.is_too_new(args, node.shard.keyspace().level()) {
-        let why = "nodes of an older version may still be started: `ringfort admin upgrade --finish` ends that";
-        return Err(Status::failed_precondition(why));
+        return Err(unfinished_upgrade());
     }
     let db = u8::try_from(command.database).ok();
     db.filter(|db| *db < node.router.databases()).ok_or_else(|| {

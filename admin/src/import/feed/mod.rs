@@ -15,8 +15,8 @@ use resp::Value;
 
 pub(super) use self::resync::KeyCopy;
 use self::resync::Resync;
-use super::cross_slot;
 use super::dirty::DirtySet;
+use super::dumps;
 use super::lanes::{Lanes, Outcome};
 use super::master::Import;
 use super::plan::{Plan, SlotCommand, keys, plan};
@@ -241,7 +241,7 @@ impl Feed {
                     return Err(Error::Refused(format!("the cluster has no database {database}")));
                 };
                 self.remember_database(database).await?;
-                let mut args = cross_slot::restore(&key, expires_at_ms.unwrap_or(0), &payload);
+                let mut args = dumps::restore(&key, expires_at_ms.unwrap_or(0), &payload);
                 if !self.replaces {
                     args.retain(|arg| arg != b"REPLACE");
                 }

@@ -12,8 +12,8 @@ use redis_source::{Endpoint, Entry, Keys, Position, SourceError};
 
 use super::Feed;
 use crate::error::Result;
-use crate::import::cross_slot;
 use crate::import::dirty::Key;
+use crate::import::dumps;
 use crate::import::lanes::Failed;
 use crate::import::plan::{SlotCommand, keys};
 
@@ -248,9 +248,7 @@ impl Feed {
 
     async fn put(&mut self, (database, key): &Key, entry: Option<&Entry>) -> Result<()> {
         let args = match entry {
-            Some(entry) => {
-                cross_slot::restore(key, entry.expires_at_ms.unwrap_or(0), &entry.payload)
-            }
+            Some(entry) => dumps::restore(key, entry.expires_at_ms.unwrap_or(0), &entry.payload),
             None => vec![b"DEL".to_vec(), key.clone()],
         };
         let args = args.into_iter().map(Bytes::from).collect();

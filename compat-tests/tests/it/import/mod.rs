@@ -166,3 +166,47 @@ fn a_running_redis_moves_into_a_cluster_without_losing_or_doubling_a_write() {
         }
     });
 }
+
+#[test]
+fn commands_over_several_slots_are_transactions_at_the_time_of_the_source() {
+    let redis = Redis::start(&["--repl-diskless-sync-delay", "0"]);
+    let mut source = Client::connect(redis.port).expect("Redis runs");
+    let (cluster, spool) = (Cluster::start(2, 1, &[]), tempfile::tempdir().expect("a folder"));
+    let mut client = ClusterClient::new(&cluster.ports(), STEP_LIMIT);
+    let mut importer = import(&cluster, &redis, spool.path(), &[]);
+    let mut await_key = |source: &mut Client, key: &str| {
+        source.call(&["SET", key, "1"]);
+        wait::until_true("the key to arrive", STEP_LIMIT, || {
+            client.read(key.as_bytes(), &[b"GET", key.as_bytes()]) != Value::Null
+        });
+    };
+    await_key(&mut source, "first");
+    // Time stands still in a script, so the keys have expired by the time they reach the cluster.
+    let script = "for n = 1, 20 do
+        redis.call('SADD', 'a' .. n, n) redis.call('PEXPIRE', 'a' .. n, 1)
+        redis.call('SUNIONSTORE', 'b' .. n, 'a' .. n) redis.call('RENAME', 'a' .. n, 'c' .. n)
+        redis.call('SMOVE', 'c' .. n, 'd' .. n, n)
+    end";
+    assert_eq!(source.call(&["EVAL", script, "0"]), Value::Null);
+    (0..64).for_each(|n| await_key(&mut source, &format!("last{n}")));
+    importer.kill().expect("it runs");
+    importer.wait().expect("it ends");
+    for (n, name) in (1..=20).flat_map(|n| ["b", "d"].map(|name| (n, format!("{name}{n}")))) {
+        let members = client.read(name.as_bytes(), &[b"SMEMBERS", name.as_bytes()]);
+        assert_eq!(members, Value::Array(vec![Value::Bulk(n.to_string().into())]), "{name}");
+    }
+    let (executed, failed) =
+        cluster.ports().into_iter().fold((0, 0), |(executed, failed), port| {
+            let info =
+                Client::connect(port).expect("the node runs").call(&["INFO", "everything"]).text();
+            let number = |name: &str| -> u64 {
+                let value = info.lines().find_map(|line| line.strip_prefix(name));
+                value.expect("INFO has it").trim().parse().expect("a number")
+            };
+            (
+                executed + number("cross_shard_transactions:"),
+                failed + number("cross_shard_transactions_failed:"),
+            )
+        });
+    assert!(executed > 10 && failed == 0, "{executed} executed, {failed} failed");
+}

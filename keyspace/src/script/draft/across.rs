@@ -28,7 +28,13 @@ impl Draft {
     /// Sends its commands to `shards` from now on. Its base has to be empty.
     pub(crate) fn run_on(&mut self, shards: Box<dyn Shards>) {
         self.overlay.set_notification_classes(Classes(u16::MAX));
-        self.remote = Some(Remote { shards, bytes_left: None, random: 0, has_libraries: false });
+        self.remote = Some(Remote {
+            shards,
+            bytes_left: None,
+            random: 0,
+            has_libraries: false,
+            earlier_ms: None,
+        });
     }
 
     /// What the shards have answered so far; `None`: the draft has data of its own.
