@@ -1,7 +1,7 @@
 //! An imported command with keys of several slots: one transaction, which also advances the position of each slot.
 //!
-//! It runs on a draft, so it is the same within a shard and across shards. The command, or each of its parts, is wrapped
-//! in `ringfort.at`, which gives it the source's time.
+//! It runs on a draft, so it is the same within a shard and across shards. The command, or each of its parts, is
+//! wrapped in `ringfort.at`, which gives it the source's time.
 
 use std::collections::BTreeSet;
 
