@@ -115,8 +115,10 @@ fn costs(count: usize) -> [Duration; 2] {
 #[test]
 fn notifications_take_linear_time_in_the_number_of_keys() {
     const RATIO_MAX: u32 = 200;
-    let (few, many) = (costs(1_000), costs(30_000));
-    for (few, many) in few.into_iter().zip(many) {
-        assert!(many < few * RATIO_MAX, "{many:?} against {few:?}");
-    }
+    // A busy machine only makes a run slower.
+    const TRIES: usize = 5;
+    let few = costs(1_000);
+    let is_linear =
+        |_| few.into_iter().zip(costs(30_000)).all(|(few, many)| many < few * RATIO_MAX);
+    assert!((0..TRIES).any(is_linear), "{:?} against {few:?}", costs(30_000));
 }

@@ -3,6 +3,7 @@
 //! There are few keys, mostly of the type that the command works on. Values and numbers are often
 //! edge cases, but none would create a string of hundreds of megabytes.
 
+use keyspace::across::Spread;
 use keyspace::command::{Arg, ArgKind, Flags, Group, all};
 use keyspace::limits::LIMITS;
 use keyspace::slot::slot_of;
@@ -396,6 +397,8 @@ impl Generator {
             self.generate_limit(&mut args);
         } else if ["ringfort.import"].contains(&spec.name) {
             args = self.import();
+        } else if spec.spread == Spread::AtEarlierTime {
+            self.generate_earlier(&mut args);
         } else {
             self.generate_args(spec.args, spec.group, &mut args);
         }
@@ -467,6 +470,13 @@ impl Generator {
         let mut commands = ImportedCommands::new(1, 1);
         commands.push(number, &[&b"set"[..], &key, &self.word(INTEGERS)]);
         commands.into_args(slot_of(&key), &[])
+    }
+
+    /// Changes a key at a time before any expiry.
+    fn generate_earlier(&mut self, call: &mut Vec<Vec<u8>>) {
+        let (_, keys) = KEYS[self.random.below(KEYS.len())];
+        let key = self.word(keys);
+        call.extend([&b"1"[..], b"1", &key, b"persist", &key].map(<[u8]>::to_vec));
     }
 
     /// Sets a limit, mostly to a value so small that encodings change all the time.

@@ -1,5 +1,6 @@
 //! Random calls: some with nonsensical arguments, some exactly as described in the command table.
 
+use keyspace::across::Spread;
 use keyspace::command::{Arg, ArgKind, all};
 use keyspace::{Command, Run};
 use proptest::prelude::*;
@@ -169,6 +170,10 @@ proptest! {
             let words: Vec<&str> = call.iter().map(String::as_str).collect();
             // In Redis' description both are optional, but they exclude each other.
             if words.contains(&"IDLETIME") && words.contains(&"FREQ") {
+                continue;
+            }
+            // The table cannot say that the last arguments are a command.
+            if command.spec.spread == Spread::AtEarlierTime {
                 continue;
             }
             let reply = store.words(0, &words);

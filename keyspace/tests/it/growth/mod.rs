@@ -49,7 +49,8 @@ const WITHOUT_CASE: &[&str] = &[
     "ringfort.forget-scripts",
     "ringfort.library",
     "ringfort.delete-libraries",
-    // It only runs other commands.
+    // They only run other commands.
+    "ringfort.at",
     "ringfort.import",
 ];
 
