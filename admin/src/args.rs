@@ -11,8 +11,8 @@ use crate::error::{Error, Result};
 #[derive(Clone, Debug, Args)]
 pub struct AdminArgs {
     /// Peer or client address of any node, or of several, separated by commas: the first that
-    /// answers is asked. A port alone is on this machine [default: $RINGFORT_NODE, or a running node
-    /// of `ringfort up`, or 127.0.0.1:16379 for read-only commands].
+    /// answers is asked. A port alone is on this machine [default: $RINGFORT_NODE, or this machine's
+    /// `ringfort start`, or a running node of `ringfort up`, or 127.0.0.1:16379 for read-only commands].
     #[arg(long, value_name = "ADDR", value_delimiter = ',', global = true, value_parser = node_address)]
     pub(crate) node: Vec<cluster::Address>,
     /// Folder with tls.crt, tls.key and ca.crt, if the cluster's nodes use TLS between each other
@@ -22,7 +22,7 @@ pub struct AdminArgs {
     /// Take the addresses and the certificates from a node's configuration file.
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
-    /// Take them from the folder of a `ringfort up`.
+    /// Take them from the data folder of a `ringfort start`, or the folder of a `ringfort up`.
     #[arg(long, value_name = "DIR", global = true)]
     pub dir: Option<PathBuf>,
     /// How to connect without `tls_dir`, according to a file.
@@ -31,6 +31,9 @@ pub struct AdminArgs {
     /// The only cluster that the command may use, according to a file.
     #[arg(skip)]
     pub(crate) expected: Option<crate::Identity>,
+    /// The first client address of the `ringfort start` whose folder was read.
+    #[arg(skip)]
+    pub(crate) machine: Option<cluster::Address>,
     /// Print JSON.
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -45,6 +48,28 @@ pub(crate) enum AdminCommand {
     /// Show shards, slots, leaders and the lag of each replica, and which shards would stop at the
     /// next failure; exits with 1 if a shard has no leader.
     Status,
+    /// Create a cluster of the machines on which `ringfort start` waits; run it once, on any of them.
+    ///
+    /// If one of them has the data folder of a running standalone node, that node grows into the cluster while it
+    /// serves, with its data, users and settings.
+    Init(InitArgs),
+    /// Move all replicas off a machine, also a dead one, and remove it from the cluster.
+    Drain {
+        /// Its host, HOST:PORT or name, as `status` shows them.
+        #[arg(value_name = "MACHINE")]
+        which: String,
+    },
+    /// Bring back shards that have lost their majority for good, each from its best surviving replica.
+    ///
+    /// Shows what survives and what may be lost, and asks. Replicas that do not answer are given up, and can never
+    /// return. First try to start them again with their data: that loses nothing.
+    Recover {
+        /// The shard's number [default: every shard without a majority].
+        shard: Option<u32>,
+        /// Do not ask: accept the loss of acknowledged writes that only the other replicas had.
+        #[arg(long)]
+        lose_writes: bool,
+    },
     /// Show commands a second, latency, hot keys, big keys and slow commands, live until q or Ctrl-C; once if the
     /// output is not a terminal.
     Top {
@@ -64,7 +89,7 @@ pub(crate) enum AdminCommand {
     /// Scale to a number of shards, or balance them: moves slots online until these shards own all of them.
     #[command(group(clap::ArgGroup::new("what").required(true).args(["shards", "by_load", "cancel"])))]
     Scale {
-        /// Shards that will own the slots; the nodes of new shards must be running already.
+        /// Shards that will own the slots. Without `ringfort start`, the nodes of new shards must be running already.
         #[arg(long)]
         shards: Option<u32>,
         /// Move slots until every shard gets about the same number of commands, as measured over the last minutes.
@@ -88,14 +113,14 @@ pub(crate) enum AdminCommand {
     BalanceLeaders,
     /// Change the number of replicas of every shard online.
     ///
-    /// In a cluster of `ringfort up` this starts and stops the processes, and removes replicas without
-    /// asking. Elsewhere it prints which replicas to add with add-replica, or to remove with remove-replica.
+    /// In a cluster of `ringfort start` or `ringfort up` this starts and stops the processes, and removes replicas
+    /// without asking. Elsewhere it prints which replicas to add with add-replica, or to remove with remove-replica.
     Replicas {
         /// Replicas per shard.
         #[arg(value_parser = clap::value_parser!(u32).range(1..=9))]
         count: u32,
     },
-    /// Replace a node, even a lost one, by a new node online (`ringfort up` only).
+    /// Replace a node, even a lost one, by a new node online (with `ringfort start` or `ringfort up`).
     Replace {
         /// The node's id.
         #[arg(value_name = "NODE")]
@@ -162,14 +187,17 @@ pub(crate) enum AdminCommand {
     /// Create certificates for a cluster, and the authority that signs them; contacts no node.
     ///
     /// Writes FOLDER/ca.crt and ca.key, or uses the existing ones, and folders for --tls-dir:
-    /// FOLDER/node-ID for each node and FOLDER/admin for `ringfort admin`. With ca.key anyone can
-    /// get access to the cluster: store it elsewhere.
+    /// FOLDER/HOST for a machine, FOLDER/node-ID for each node, and FOLDER/admin for `ringfort admin`. With ca.key
+    /// anyone can get access to the cluster: store it elsewhere.
     Certs {
         /// Folder to write to.
         folder: PathBuf,
-        /// The cluster's id, as in the nodes' configuration.
-        #[arg(long, value_name = "ID")]
-        cluster: String,
+        /// The cluster's id, as in the nodes' configuration [default with --machine: main].
+        #[arg(long, value_name = "ID", required_unless_present = "machine")]
+        cluster: Option<String>,
+        /// Create the certificate for `ringfort start` on the machine with this name or address.
+        #[arg(long, value_name = "HOST", conflicts_with = "nodes")]
+        machine: Option<String>,
         /// Ids of the nodes [default: one certificate for any node, in FOLDER/nodes].
         #[arg(long = "nodes", value_name = "ID,...", value_delimiter = ',')]
         nodes: Vec<u64>,
@@ -204,6 +232,42 @@ pub(crate) enum AdminCommand {
         #[arg(long)]
         lose_writes: bool,
     },
+}
+
+impl AdminArgs {
+    /// Whether a flag or the environment names a node.
+    pub fn names_node(&self) -> bool {
+        !self.node.is_empty()
+            || std::env::var_os(crate::discovery::NODE_VARIABLE)
+                .is_some_and(|list| !list.is_empty())
+    }
+}
+
+/// `ringfort admin init`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct InitArgs {
+    /// Number of shards.
+    #[arg(long, default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(cluster::topology::SHARDS_MAX)))]
+    pub(crate) shards: u32,
+    /// Replicas of each shard, each on another machine.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9))]
+    pub(crate) replicas: u32,
+    /// File with the password for clients.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Answer as a single Redis does, for programs that know no cluster. A standalone node that grows always does.
+    #[arg(long)]
+    pub(crate) single_redis: bool,
+    /// How long a machine may be dead before its replicas are rebuilt on others.
+    #[arg(long, value_name = "TIME", default_value = "5min", value_parser = humantime::parse_duration)]
+    pub(crate) rebuild_after: Duration,
+    /// Change a setting of all nodes; may be repeated. `ringfort serve --help` lists the settings.
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) set: Vec<String>,
+    /// Succeed without a change if the machine belongs to a cluster already.
+    #[arg(long)]
+    pub(crate) if_needed: bool,
 }
 
 /// `ringfort admin import`.
@@ -339,6 +403,10 @@ pub(crate) struct RestoreArgs {
     /// Also restore the settings that belong to the cluster, such as maxmemory.
     #[arg(long)]
     pub(crate) settings: bool,
+    /// With a URL: restore only the shards that the operator has formed again after all their volumes were lost, and
+    /// let them serve.
+    #[arg(long, conflicts_with_all = ["users", "settings"])]
+    pub(crate) lost_shards: bool,
     /// With a URL: the file with the backup's key.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster::admin::proto;
-use cluster::balance::{ShardLeadership, Transfer, plan};
-use cluster::survey::{Survey, Surveyed};
+use cluster::balance::{ShardLeadership, Transfer, leaderships, plan};
+use cluster::survey::Survey;
 
 use super::survey;
 use crate::args::AdminArgs;
@@ -12,9 +12,6 @@ use crate::error::Result;
 
 /// Delay between two transfers, each of which delays one shard's writes for a moment.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// Most log entries that a new leader may lag behind. More would delay the writes for longer.
-const LAG_MAX: u64 = 1_000;
 
 pub(super) async fn run(args: &AdminArgs) -> Result<()> {
     let survey = survey(args).await?;
@@ -41,23 +38,12 @@ fn led(survey: &Survey) -> Vec<ShardLeadership> {
     let replicas = || survey.topology.shards.iter().flat_map(|shard| &shard.replicas);
     let first = replicas().next().map(host);
     let one_host = replicas().all(|replica| Some(host(replica)) == first);
-    let shards = survey.topology.shards.iter().filter_map(|shard| {
-        let leader = survey.leader(shard.id)?;
-        let group = leader.group()?;
-        let can = |node: &Surveyed| {
-            let applied = node.group().map_or(0, |group| group.applied);
-            let ready = node.answer.as_ref().is_ok_and(|answer| answer.ready);
-            let lag = group.committed.saturating_sub(applied);
-            ready && group.voters.contains(&node.node_id) && lag <= LAG_MAX
-        };
-        let voters = shard.replicas.iter().enumerate().filter_map(|(position, replica)| {
-            let node = survey.nodes.iter().find(|node| node.node_id == replica.node_id)?;
-            let host = if one_host { position.to_string() } else { host(replica).to_owned() };
-            can(node).then_some((replica.node_id, host))
-        });
-        Some(ShardLeadership { shard: shard.id, leader: leader.node_id, voters: voters.collect() })
-    });
-    shards.collect()
+    leaderships(
+        survey,
+        |_, position, replica| {
+            if one_host { position.to_string() } else { host(replica).to_owned() }
+        },
+    )
 }
 
 fn host(replica: &proto::Replica) -> &str {

@@ -9,14 +9,33 @@ use crate::error::{Error, Result};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
-/// Writes a folder with a certificate for each node, and one for administrators.
+/// The id of a cluster of machines, unless it gets another.
+pub(super) const MACHINES_CLUSTER_ID: &str = "main";
+
+/// Whose certificates are made.
+#[derive(Clone, Copy)]
+pub(super) enum Holders<'a> {
+    /// These nodes'; none: one for any node.
+    Nodes(&'a [u64]),
+    /// That of the machine with this host.
+    Machine(&'a str),
+}
+
+/// Writes a folder with a certificate for each holder, and one for administrators.
 pub(super) fn make(
     folder: &Path,
     cluster: &str,
-    nodes: &[u64],
+    holders: Holders<'_>,
     hosts: &[String],
     days: u32,
 ) -> Result<()> {
+    if let Holders::Machine(host) = holders
+        && (!cluster::machine::address(host).is_ok_and(|address| address.host == host)
+            || host.starts_with('.')
+            || host == "admin")
+    {
+        return Err(Error::Usage("--machine takes one name or IP address, without a port".into()));
+    }
     let authority = Authority::of_folder(folder, cluster)?;
     let write = |name: &str, mut known_as: Vec<String>, hosts: &[String]| {
         known_as.push(names::member(cluster));
@@ -26,11 +45,14 @@ pub(super) fn make(
         println!("{}", dir.display());
         Ok::<_, Error>(())
     };
-    if nodes.is_empty() {
-        write("nodes", vec![names::any_node(cluster)], hosts)?;
-    }
-    for node in nodes {
-        write(&format!("node-{node}"), vec![names::node(cluster, *node)], hosts)?;
+    match holders {
+        Holders::Machine(host) => {
+            write(host, vec![names::any_node(cluster), host.to_owned()], hosts)?
+        }
+        Holders::Nodes([]) => write("nodes", vec![names::any_node(cluster)], hosts)?,
+        Holders::Nodes(nodes) => nodes.iter().try_for_each(|node| {
+            write(&format!("node-{node}"), vec![names::node(cluster, *node)], hosts)
+        })?,
     }
     write("admin", vec![], &[])
 }

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::{Effect, tls_hint, wire};
 
 /// The environment's defaults for `--node` and `--tls-dir`.
-const NODE_VARIABLE: &str = "RINGFORT_NODE";
+pub(crate) const NODE_VARIABLE: &str = "RINGFORT_NODE";
 const TLS_DIR_VARIABLE: &str = "RINGFORT_TLS_DIR";
 
 /// The default peer ports of the first node of `ringfort up`, and of a standalone node.
@@ -35,6 +35,8 @@ pub struct Contacts {
     pub wire: Wire,
     /// Which cluster has to answer there.
     pub identity: Identity,
+    /// If the folder is that of a `ringfort start`: its first client address.
+    pub machine: Option<Address>,
 }
 
 /// The cluster that a folder or file names. Addresses do not identify it: local clusters take turns on the same ports.
@@ -78,14 +80,29 @@ pub(crate) async fn resolve(
     location: Location,
     effect: Effect,
 ) -> Result<AdminArgs> {
-    let mut args = with_defaults(args.clone(), &location, |name| std::env::var_os(name))?;
-    if args.node.is_empty() {
+    let is_named = !args.node.is_empty();
+    let mut args = without_asking(args, &location)?;
+    if args.node.is_empty() && args.machine.is_some() {
+        return Err(Error::Unavailable(
+            "this machine belongs to no cluster yet: run `ringfort admin init`, or name a standalone node with \
+             --node".into(),
+        ));
+    } else if args.node.is_empty() {
         return find_local(args, location, effect).await;
     }
     let wire = wire(&args)?;
     let peers = args.node.iter().map(|node| peer_address(node, &wire));
-    args.node = futures::future::join_all(peers).await;
+    args.node = match args.machine.is_some() && !is_named {
+        // These are peer addresses already, and some may be those of dead machines.
+        true => args.node.clone(),
+        false => futures::future::join_all(peers).await,
+    };
     Ok(args)
+}
+
+/// Returns the arguments with what the files and the environment add.
+pub(crate) fn without_asking(args: &AdminArgs, location: &Location) -> Result<AdminArgs> {
+    with_defaults(args.clone(), location, |name| std::env::var_os(name))
 }
 
 /// Fills in what the flags leave open.
@@ -99,6 +116,7 @@ fn with_defaults(
             args.node = contacts.nodes.clone();
         }
         args.wire = Some(contacts.wire.clone());
+        args.machine = contacts.machine.clone();
         args.expected = Some(contacts.identity.clone());
         return Ok(args);
     }
@@ -126,7 +144,22 @@ async fn peer_address(given: &Address, wire: &Wire) -> Address {
             return peer;
         }
     }
-    given.clone()
+    node_known_to_machine(given, wire).await.unwrap_or_else(|| given.clone())
+}
+
+/// A node that answers, in the cluster of a machine that has no replica on its first port.
+async fn node_known_to_machine(machine: &Address, wire: &Wire) -> Option<Address> {
+    machine.port.checked_add(HTTP_PORT_OFFSET)?;
+    let described = cluster::machine::MachineClient::describe(machine, wire, 0).await.ok()?;
+    let is_it = |own: &str| own.parse::<Address>().is_ok_and(|own| own.port == machine.port);
+    is_it(&described.machine?.address).then_some(())?;
+    let topology = cluster::topology::Topology::decode(&described.topology).ok()?;
+    for (_, replica) in topology.replicas() {
+        if status(&replica.peer, wire).await.is_ok() {
+            return Some(replica.peer.clone());
+        }
+    }
+    None
 }
 
 /// Whether this is the node's port for clients or for HTTP.
@@ -157,7 +190,7 @@ async fn find_local(args: AdminArgs, location: Location, effect: Effect) -> Resu
         eprintln!("{}", fallback_notice(&standalone, effect)?);
         return Ok(AdminArgs { node: vec![standalone], ..args });
     };
-    if let Location::Nearby(Contacts { nodes, wire, identity }) = location {
+    if let Location::Nearby(Contacts { nodes, wire, identity, .. }) = location {
         let mut other_cluster = None;
         for node in &nodes {
             let Ok(status) = status(node, &wire).await else { continue };
@@ -238,7 +271,12 @@ mod tests {
     #[test]
     fn flags_override_files_and_files_override_the_environment() {
         let identity = Identity { cluster_id: "c1".into(), path: "node.toml".into() };
-        let file = Location::Named(Contacts { nodes: vec![local(5)], wire: Wire::Plain, identity });
+        let file = Location::Named(Contacts {
+            nodes: vec![local(5)],
+            wire: Wire::Plain,
+            identity,
+            machine: None,
+        });
         for (flags, location, nodes, tls_dir) in [
             ("", &Location::Unknown, "a:1,127.0.0.1:2", "env"),
             ("--node b:3 --tls-dir flag", &Location::Unknown, "b:3", "flag"),

@@ -92,6 +92,10 @@ impl Error {
         Error::Context(context.into(), Box::new(cause.into()))
     }
 
+    pub(crate) fn no_node(id: u64) -> Error {
+        Error::Usage(format!("there is no node {id}: `ringfort admin status` lists the nodes"))
+    }
+
     /// `action` is a verb: "cannot read PATH: CAUSE".
     pub(crate) fn file(action: &str, path: &Path, cause: io::Error) -> Error {
         Error::context(format!("cannot {action} {}", path.display()), cause)

@@ -16,10 +16,13 @@ mod error;
 mod evictions;
 mod import;
 mod legacy;
+mod machines;
 mod moment;
 mod names;
 mod progress;
+pub mod question;
 mod rdb_file;
+mod recover;
 mod replicas;
 mod restore;
 mod ring;
@@ -43,7 +46,6 @@ pub use crate::discovery::{Contacts, Identity, Location};
 pub use crate::error::Error;
 use crate::error::Result;
 use crate::progress::Bar;
-pub use crate::scale::is_spread;
 
 /// Why a surveyed node counts as absent although its address answers.
 const OTHER_CLUSTER: &str = "a node of another cluster answers at this address";
@@ -57,6 +59,10 @@ pub fn run(args: &AdminArgs, location: Location) -> Result<()> {
         .map_err(|error| Error::context("cannot start", error))?;
     runtime.block_on(async {
         match effect(&args.command) {
+            // There is no node to look for yet.
+            _ if matches!(args.command, AdminCommand::Init(_)) => {
+                execute(&discovery::without_asking(args, &location)?).await
+            }
             Some(effect) => execute(&discovery::resolve(args, location, effect).await?).await,
             None => execute(args).await,
         }
@@ -80,6 +86,11 @@ async fn execute(args: &AdminArgs) -> Result<()> {
     match args.command {
         AdminCommand::Ring { shards, to } => ring::print(shards, to, args.json),
         AdminCommand::Status => status(args).await,
+        AdminCommand::Init(ref init) => machines::init::run(args, init).await,
+        AdminCommand::Drain { ref which } => machines::drain::run(args, which).await,
+        AdminCommand::Recover { shard, lose_writes } => {
+            recover::run(args, shard, lose_writes).await
+        }
         AdminCommand::Top { seconds } => top::run(args, seconds).await,
         AdminCommand::TransferLeader { shard, to } => transfer_leader(args, shard, to).await,
         AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait } => {
@@ -103,8 +114,23 @@ async fn execute(args: &AdminArgs) -> Result<()> {
         AdminCommand::Announce { which, ref address } => {
             replicas::announce(args, which, address.as_ref()).await
         }
-        AdminCommand::Certs { ref folder, ref cluster, ref nodes, ref hosts, days } => {
-            certs::make(folder, cluster, nodes, hosts, days)
+        AdminCommand::Certs {
+            ref folder,
+            ref cluster,
+            ref machine,
+            ref nodes,
+            ref hosts,
+            days,
+        } => {
+            let holders =
+                machine.as_deref().map_or(certs::Holders::Nodes(nodes), certs::Holders::Machine);
+            certs::make(
+                folder,
+                cluster.as_deref().unwrap_or(certs::MACHINES_CLUSTER_ID),
+                holders,
+                hosts,
+                days,
+            )
         }
         AdminCommand::Backup(ref options) => backup::run(args, options).await,
         AdminCommand::Backups(ref options) => archive::list(args, options).await,
@@ -137,7 +163,10 @@ fn effect(command: &AdminCommand) -> Option<Effect> {
         | AdminCommand::Digest
         | AdminCommand::Checkpoint
         | AdminCommand::Upgrade { finish: false } => Some(Effect::Reads),
-        AdminCommand::TransferLeader { .. }
+        AdminCommand::Init(_)
+        | AdminCommand::Drain { .. }
+        | AdminCommand::Recover { .. }
+        | AdminCommand::TransferLeader { .. }
         | AdminCommand::Scale { .. }
         | AdminCommand::BalanceLeaders
         | AdminCommand::Replicas { .. }
@@ -153,14 +182,20 @@ fn effect(command: &AdminCommand) -> Option<Effect> {
 }
 
 async fn status(args: &AdminArgs) -> Result<()> {
-    let report = status::report(&survey(args).await?);
+    let survey = survey(args).await?;
+    let report =
+        status::Report { fleet: machines::report::of(&survey).await, ..status::report(&survey) };
     if args.json {
         print_json(&report);
     } else {
         print!("{}", status::render(&report));
     }
     match report.shards.iter().find(|shard| shard.leader.is_none()) {
-        Some(shard) => Err(Error::Unavailable(format!("shard {} has no leader", shard.id))),
+        Some(shard) => Err(Error::Unavailable(format!(
+            "shard {} has no leader: start its nodes that are down or, if their data are lost, run `ringfort admin \
+             recover`",
+            shard.id
+        ))),
         None => Ok(()),
     }
 }
@@ -203,7 +238,7 @@ async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<()>
     }
     let survey = survey(args).await?;
     let replica = survey.replicas().iter().find(|replica| replica.node_id == id);
-    let replica = replica.ok_or_else(|| Error::Usage(format!("there is no node {id}")))?;
+    let replica = replica.ok_or_else(|| Error::no_node(id))?;
     if let Err(error @ AdminError::Refused { why, .. }) = &replica.answer
         && why == OTHER_CLUSTER
     {

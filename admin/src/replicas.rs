@@ -14,6 +14,7 @@ use super::survey;
 use crate::args::AdminArgs;
 use crate::control::{self, ClusterChange};
 use crate::error::{Error, Result};
+use crate::machines;
 use crate::progress::Bar;
 
 /// Interval at which to check whether a node was started.
@@ -22,6 +23,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Passes a change to the `ringfort up` that runs the cluster. Without one, prints the commands to run instead.
 pub(super) async fn change(args: &AdminArgs, wanted: ClusterChange) -> Result<()> {
     let survey = survey(args).await?;
+    match (wanted, &survey.topology.fleet) {
+        (ClusterChange::Replicas(count), Some(_)) => {
+            return machines::set_replicas(args, survey, count).await;
+        }
+        (ClusterChange::Replaced(old), Some(_)) => {
+            return machines::replace(args, survey, old).await;
+        }
+        (ClusterChange::Replicas(2..), _)
+            if survey.topology.cluster_id == cluster::STANDALONE_CLUSTER_ID =>
+        {
+            return Err(Error::Refused(
+                "this is a standalone node: run `ringfort start` on its data folder and on the other machines, and \
+                 then `ringfort admin init`, which gives it replicas while it serves".into(),
+            ));
+        }
+        _ => {}
+    }
     let answers = survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok());
     let mut supervisors = answers.map(|answer| &answer.supervisor).filter(|path| !path.is_empty());
     if let Some(supervisor) = supervisors.next()
@@ -76,6 +94,13 @@ pub(super) async fn add(
     http: Option<&Address>,
 ) -> Result<()> {
     let survey = survey(args).await?;
+    if survey.topology.fleet.is_some() {
+        return Err(Error::Refused(
+            "the machines place this cluster's replicas: use `ringfort admin replicas`, or \
+            start another machine"
+                .into(),
+        ));
+    }
     let peer = or_derived(peer, client, PEER_PORT_OFFSET)?;
     let http = or_derived(http, client, HTTP_PORT_OFFSET)?;
     let mut admin = connect_any(&survey).await?;
@@ -117,6 +142,13 @@ pub(super) async fn add(
 
 pub(super) async fn remove(args: &AdminArgs, old: u64) -> Result<()> {
     let survey = survey(args).await?;
+    if survey.topology.fleet.is_some() {
+        return Err(Error::Refused(
+            "the machines place this cluster's replicas: use `ringfort admin replicas`, \
+            `replace` or `drain`"
+                .into(),
+        ));
+    }
     let mut others = survey.nodes.iter().filter(|node| node.node_id != old && node.answer.is_ok());
     let other =
         others.next_back().ok_or_else(|| Error::Unavailable("no other node answers".into()))?;
@@ -249,6 +281,9 @@ mod tests {
         let AdminCommand::Certs { cluster, nodes, hosts, .. } = admin.command else {
             panic!("not certs")
         };
-        assert_eq!((cluster, nodes, hosts), ("shop".into(), vec![11], vec!["10.0.0.4".into()]));
+        assert_eq!(
+            (cluster, nodes, hosts),
+            (Some("shop".into()), vec![11], vec!["10.0.0.4".into()])
+        );
     }
 }

@@ -69,9 +69,9 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
         }
         return archive::restore(args, address, options).await;
     }
-    if options.at.is_some() || options.key_file.is_some() {
+    if options.at.is_some() || options.key_file.is_some() || options.lost_shards {
         return Err(Error::Usage(
-            "--at and --key-file need an address such as s3://bucket/folder".into(),
+            "--at, --key-file and --lost-shards need an address such as s3://bucket/folder".into(),
         ));
     }
     let options = &RestoreArgs { from: rdb_files(&options.from)?, ..options.clone() };
@@ -83,6 +83,7 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
         args,
         &files,
         RestoreOptions { replace: options.replace, partial: options.partial },
+        None,
         configure,
     )
     .await
@@ -112,11 +113,12 @@ fn rdb_files(named: &[PathBuf]) -> Result<Vec<PathBuf>> {
 }
 
 /// Restores the keys of all files, on the shards that own them now. `configure` runs once the files are found to be
-/// good, and before the keys, which may need its `maxmemory`.
+/// good, and before the keys, which may need its `maxmemory`. They are sent to the node `through`, or to any ready one.
 pub(super) async fn restore(
     args: &AdminArgs,
     files: &[Part],
     options: RestoreOptions,
+    through: Option<u64>,
     configure: impl Future<Output = Result<()>>,
 ) -> Result<()> {
     // All files are checked before anything is changed.
@@ -135,7 +137,7 @@ pub(super) async fn restore(
     let node = survey
         .nodes
         .iter()
-        .find(|node| node.is_ready())
+        .find(|node| through.map_or(node.is_ready(), |id| id == node.node_id))
         .ok_or_else(|| Error::Unavailable("no node is ready".into()))?;
     let admin = survey.connect(node).await?;
     configure.await?;

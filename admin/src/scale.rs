@@ -6,13 +6,16 @@ use base::unix_ms;
 use cluster::admin::{Admin, proto};
 use cluster::load;
 use cluster::overview::progress::Progress;
+use cluster::plan::{is_spread, owned_slots};
 use cluster::ring::{SlotMap, SlotMove, Weighted};
 use cluster::survey::Survey;
+use cluster::topology::SHARDS_MAX;
 
 use super::print_json;
 use super::survey;
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
+use crate::machines;
 use crate::progress::Bar;
 
 /// Interval at which --wait checks the progress.
@@ -46,7 +49,21 @@ pub(super) async fn run(args: &AdminArgs, action: Action, options: Options) -> R
     let Options { dry_run, wait } = options;
     let survey = survey(args).await?;
     let mut admin = crate::replicas::connect_any(&survey).await?;
-
+    match (action, &survey.topology.fleet) {
+        (Action::Shards(shards), Some(_)) if !(1..=SHARDS_MAX).contains(&shards) => {
+            return Err(Error::Usage(format!("a cluster has 1 to {SHARDS_MAX} shards")));
+        }
+        (Action::Shards(shards), Some(_)) if !dry_run => {
+            return machines::scale(args, survey, shards, wait).await;
+        }
+        (Action::Cancel, Some(_)) => {
+            return Err(Error::Refused(
+                "the machines would go on moving slots: use --shards with the number that you want"
+                    .into(),
+            ));
+        }
+        _ => {}
+    }
     let target = match action {
         Action::Shards(shards) => Some(Target { shards, weights: Vec::new() }),
         Action::ByLoad => Some(by_load(&survey, args.json).await?),
@@ -85,9 +102,9 @@ struct Target {
 /// The weights with which all shards get about the same load.
 async fn by_load(survey: &Survey, json: bool) -> Result<Target> {
     let load = load_of_slots(survey).await?;
-    let shards = weighted(&survey.topology, u32::MAX, &[]);
-    let now =
-        slots(&survey.topology).ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
+    let shards = cluster::plan::weighted(&survey.topology, u32::MAX);
+    let now = owned_slots(&survey.topology)
+        .ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
     let balance = load::balance(&shards, &now, &load);
     let [before, after] = balance.busiest;
     if !json {
@@ -183,41 +200,25 @@ async fn follow(
 
 /// The first `shards` shards, with these weights if there are any.
 fn weighted(topology: &proto::Topology, shards: u32, weights: &[u32]) -> Vec<Weighted> {
-    let kept = topology.shards.iter().take(shards as usize);
-    let mut kept: Vec<Weighted> =
-        kept.map(|shard| Weighted { shard: shard.id, weight: shard.weight }).collect();
+    let mut kept = cluster::plan::weighted(topology, shards);
     kept.iter_mut().zip(weights).for_each(|(shard, weight)| shard.weight = *weight);
+    // Machines form the shards that are missing.
+    kept.extend((kept.len() as u32..shards).map(|shard| Weighted { shard, weight: 1 }));
     kept
-}
-
-/// The current slot map. Slots without an owner count as shard 0's.
-fn slots(topology: &proto::Topology) -> Option<SlotMap> {
-    let mut owners = vec![0; usize::from(cluster::ring::SLOTS)];
-    for shard in &topology.shards {
-        for range in &shard.slots {
-            owners[range.first as usize..=range.last as usize].fill(shard.id);
-        }
-    }
-    SlotMap::of_owners(owners)
-}
-
-/// Whether the slots are spread over the first `shards` shards, and over no others.
-pub fn is_spread(topology: &proto::Topology, shards: u32) -> bool {
-    slots(topology).is_some_and(|slots| slots == SlotMap::new(&weighted(topology, shards, &[])))
 }
 
 /// Prints what would move, as the meta group would plan it.
 fn plan(survey: &Survey, target: &Target, json: bool) -> Result<()> {
     let Target { shards, ref weights } = *target;
     let known = &survey.topology.shards;
-    if shards == 0 || shards as usize > known.len() {
+    if shards == 0 || (shards as usize > known.len() && survey.topology.fleet.is_none()) {
         let count = known.len();
         return Err(Error::Usage(format!(
             "there are {count} shards, not {shards}: start the nodes of the others"
         )));
     }
-    let now =
-        slots(&survey.topology).ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
+    let now = owned_slots(&survey.topology)
+        .ok_or_else(|| Error::Protocol("the answer has no slots".into()))?;
     let moves = now.moves(&SlotMap::new(&weighted(&survey.topology, shards, weights)));
     let mut pairs = std::collections::BTreeMap::new();
     for step in &moves {

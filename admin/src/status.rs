@@ -10,6 +10,7 @@ use cluster::overview::progress::Progress;
 use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
 
+use super::machines::report::FleetReport;
 use super::table::aligned;
 
 /// The cluster, as printed and as JSON.
@@ -31,6 +32,9 @@ pub(super) struct Report {
     /// The keys that transactions across shards keep locked while they wait for another shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) in_doubt: Vec<LockedKeys>,
+    /// The machines, if `ringfort start` runs the nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) fleet: Option<FleetReport>,
 }
 
 /// By name and by value: the nodes that have it.
@@ -124,6 +128,7 @@ pub(super) fn report(survey: &Survey) -> Report {
         shards: shards.collect(),
         differing_settings: differing_settings(survey),
         in_doubt: locked_keys(answers(survey)),
+        fleet: None,
     }
 }
 
@@ -310,12 +315,13 @@ pub(super) fn render(report: &Report) -> String {
     let warnings = quorum_warnings(report) + &locks(report);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
-         Ringfort {}, feature level {}\n{warnings}{moving}{differences}\n{}",
+         Ringfort {}, feature level {}\n{warnings}{moving}{differences}\n{}{}",
         report.cluster_id,
         report.epoch,
         versions.join(" and "),
         report.feature_level,
-        aligned(&rows)
+        aligned(&rows),
+        report.fleet.as_ref().map(FleetReport::render).unwrap_or_default()
     )
 }
 
@@ -362,6 +368,7 @@ mod tests {
         };
         proto::Topology {
             cluster_id: "c1".into(),
+            fleet: None,
             epoch: 1,
             shards: vec![shard(0, 0, 8191, [1, 2, 3]), shard(1, 8192, 16_383, [4, 5, 6])],
             slots_checksum: 77,

@@ -51,6 +51,16 @@ pub fn write(path: &Path, bytes: &[u8], readers: Readers) -> io::Result<()> {
 /// Moves a synced file to `path` and syncs the folder, so that the replacement survives a power failure.
 pub fn put(temporary: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temporary, path)?;
+    sync_folder_of(path)
+}
+
+/// Removes a file, so that it stays away after a power failure.
+pub fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)?;
+    sync_folder_of(path)
+}
+
+fn sync_folder_of(path: &Path) -> io::Result<()> {
     #[cfg(unix)]
     {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());

@@ -28,6 +28,14 @@ const HOST_BYTES_MAX: usize = 253;
 #[error("an address is host:port, with a port from 1 to 65535")]
 pub struct BadAddress;
 
+impl Address {
+    /// The same host with a higher port. The caller has checked that there is one.
+    #[must_use]
+    pub fn higher(&self, offset: u16) -> Address {
+        Address { host: self.host.clone(), port: self.port.saturating_add(offset) }
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.host.contains(':') {

@@ -9,7 +9,9 @@ use tls::{ExpectedPeer, Wire};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::Address;
+use crate::fleet::Fleet;
+use crate::topology::Topology;
+use crate::{Address, plan};
 use proto::admin_client::AdminClient;
 use proto::unplaced_client::UnplacedClient;
 
@@ -18,7 +20,7 @@ pub use ::proto::admin as proto;
 /// A node that does not accept a connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A status comes from memory; the rest is a margin for busy machines.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for two elections.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// A change of the topology, including an election in the meta group.
@@ -74,13 +76,7 @@ pub enum AdminError {
 impl Admin {
     /// Connects to a node's peer address.
     pub async fn connect(address: &Address, wire: &Wire) -> Result<Admin, AdminError> {
-        let unreachable = |error: tonic::transport::Error| AdminError::Unreachable {
-            address: address.clone(),
-            why: innermost_cause(&error),
-        };
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(unreachable)?;
-        let connected = wire.connect(&endpoint, ExpectedPeer::Anyone, CONNECT_TIMEOUT).await;
-        let channel = connected.map_err(unreachable)?;
+        let channel = connect(address, wire).await?;
         let client = AdminClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         Ok(Admin { client, unplaced: UnplacedClient::new(channel), address: address.clone() })
     }
@@ -297,6 +293,40 @@ impl Admin {
         self.answer(asked).map(|_| ())
     }
 
+    /// Replaces the fleet, unless it has changed since it had this version. Returns the new epoch.
+    pub async fn set_fleet(&mut self, fleet: &Fleet) -> Result<u64, AdminError> {
+        let asked = self.client.set_fleet(with_timeout(fleet.to_message(), CHANGE_TIMEOUT)).await;
+        self.answer(asked).map(|answer| answer.epoch)
+    }
+
+    /// The whole topology that the node knows.
+    pub async fn topology(&mut self) -> Result<Topology, AdminError> {
+        let request = with_timeout(proto::GetTopologyRequest {}, STATUS_TIMEOUT);
+        let asked = self.client.get_topology(request).await;
+        Topology::decode(&self.answer(asked)?.topology).map_err(|bad| AdminError::Refused {
+            address: self.address.clone(),
+            why: format!("its topology is unusable: {bad}"),
+        })
+    }
+
+    /// Continues a shard that has lost its majority.
+    pub async fn recover(&mut self, request: proto::RecoverRequest) -> Result<(), AdminError> {
+        let asked = self.client.recover(with_timeout(request, CHANGE_TIMEOUT)).await;
+        self.answer(asked).map(drop)
+    }
+
+    /// Carries out a planned change.
+    pub async fn carry_out(&mut self, change: &plan::Change) -> Result<(), AdminError> {
+        match change.clone() {
+            plan::Change::Add(id) => self.add_replica(id).await,
+            plan::Change::Remove(id) => self.remove_replica(id).await,
+            plan::Change::Scale { shards, weights, epoch } => {
+                self.scale(proto::ScaleRequest { shards, epoch, weights }).await.map(drop)
+            }
+            plan::Change::CancelScale => self.cancel_scale().await.map(drop),
+        }
+    }
+
     /// Cancels the migration: slots that have not moved yet stay. Returns the new epoch.
     pub async fn cancel_scale(&mut self) -> Result<u64, AdminError> {
         let request = with_timeout(proto::CancelScaleRequest {}, CHANGE_TIMEOUT);
@@ -305,31 +335,47 @@ impl Admin {
     }
 
     fn answer<T>(&self, asked: Result<tonic::Response<T>, Status>) -> Result<T, AdminError> {
-        let status = match asked {
-            Ok(answer) => return Ok(answer.into_inner()),
-            Err(status) => status,
-        };
-        let address = self.address.clone();
-        let why = match status.code() {
-            Code::DeadlineExceeded | Code::Cancelled => "no answer in time".into(),
-            Code::Unavailable => status.source().map_or(status.message().into(), innermost_cause),
-            // A connection that broke after the request was sent. A node's own answer has no source.
-            _ if status.source().is_some() => innermost_cause(&status),
-            Code::Unimplemented => {
-                let why = "its version does not have this command: upgrade the node".into();
-                return Err(AdminError::Refused { address, why });
-            }
-            _ => return Err(AdminError::Refused { address, why: status.message().into() }),
-        };
-        Err(AdminError::Unreachable { address, why })
+        answer(&self.address, asked)
     }
 }
 
+pub(crate) async fn connect(address: &Address, wire: &Wire) -> Result<Channel, AdminError> {
+    let unreachable = |error: tonic::transport::Error| AdminError::Unreachable {
+        address: address.clone(),
+        why: innermost_cause(&error),
+    };
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(unreachable)?;
+    wire.connect(&endpoint, ExpectedPeer::Anyone, CONNECT_TIMEOUT).await.map_err(unreachable)
+}
+
+pub(crate) fn answer<T>(
+    address: &Address,
+    asked: Result<tonic::Response<T>, Status>,
+) -> Result<T, AdminError> {
+    let status = match asked {
+        Ok(answer) => return Ok(answer.into_inner()),
+        Err(status) => status,
+    };
+    let address = address.clone();
+    let why = match status.code() {
+        Code::DeadlineExceeded | Code::Cancelled => "no answer in time".into(),
+        Code::Unavailable => status.source().map_or(status.message().into(), innermost_cause),
+        // A connection that broke after the request was sent. A node's own answer has no source.
+        _ if status.source().is_some() => innermost_cause(&status),
+        Code::Unimplemented => {
+            let why = "its version does not have this command: upgrade the node".into();
+            return Err(AdminError::Refused { address, why });
+        }
+        _ => return Err(AdminError::Refused { address, why: status.message().into() }),
+    };
+    Err(AdminError::Unreachable { address, why })
+}
+
 /// Limit of an answer's size. The largest one has the digests of all slots of 16 databases: 2 MiB.
-const ANSWER_BYTES_MAX: usize = 8 << 20;
+pub(crate) const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// The timeout is sent with the request, so that the node stops working on it too.
-fn with_timeout<T>(message: T, timeout: Duration) -> Request<T> {
+pub(crate) fn with_timeout<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(timeout);
     request

@@ -3,6 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::admin::proto;
+use crate::survey::{Survey, Surveyed};
+
+/// Most log entries that a new leader may lag behind. More would delay the writes for longer.
+const LAG_MAX: u64 = 1_000;
+
 /// A shard with its leader and the candidates for leadership.
 #[derive(Clone, Debug)]
 pub struct ShardLeadership {
@@ -23,6 +29,28 @@ pub struct Transfer {
     pub from: u64,
     /// The new leader.
     pub to: u64,
+}
+
+/// The shards with a leader, and their replicas that could lead. `host` gets a shard's number, and one of its replicas
+/// with its position.
+pub fn leaderships(
+    survey: &Survey,
+    host: impl Fn(u32, usize, &proto::Replica) -> String,
+) -> Vec<ShardLeadership> {
+    let shards = survey.topology.shards.iter().filter_map(|shard| {
+        let leader = survey.leader(shard.id)?;
+        let group = leader.group()?;
+        let can = |node: &Surveyed| {
+            let lag = group.committed.saturating_sub(node.group().map_or(0, |group| group.applied));
+            node.is_ready() && group.voters.contains(&node.node_id) && lag <= LAG_MAX
+        };
+        let replicas = shard.replicas.iter().enumerate();
+        let voters = replicas
+            .filter(|(_, replica)| survey.node(replica.node_id).is_some_and(can))
+            .map(|(position, replica)| (replica.node_id, host(shard.id, position, replica)));
+        Some(ShardLeadership { shard: shard.id, leader: leader.node_id, voters: voters.collect() })
+    });
+    shards.collect()
 }
 
 /// The transfers, in order, after which no further transfer would balance the hosts better.

@@ -1,13 +1,17 @@
-//! The slot ring, the cluster topology, slot migration between shards, and the admin protocol. No
-//! I/O except for the admin client.
+//! The slot ring, the cluster topology, slot migration between shards, the planner of changes, and the admin
+//! protocol. No I/O except for the admin client.
 
 mod address;
 pub mod admin;
 pub mod balance;
+pub mod fleet;
 pub mod load;
+pub mod machine;
 pub mod meta;
 pub mod migration;
 pub mod overview;
+pub mod plan;
+pub mod recovery;
 pub mod ring;
 pub mod survey;
 pub mod topology;

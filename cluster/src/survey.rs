@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use crate::Address;
 use crate::admin::proto::{self, StatusResponse};
 use crate::admin::{Admin, AdminError};
+use crate::{Address, plan};
 use futures::StreamExt;
 use tls::Wire;
 
@@ -72,6 +72,37 @@ impl Survey {
     /// Connects to one of the nodes.
     pub async fn connect(&self, node: &Surveyed) -> Result<Admin, AdminError> {
         Admin::connect(&node.peer, &self.wire).await
+    }
+
+    /// Sends a request to the nodes that have answered, ready ones first, until one is reached. The node `except` is
+    /// not asked. A refusal counts as the cluster's answer.
+    pub async fn ask_any<T>(
+        &self,
+        except: Option<u64>,
+        ask: impl AsyncFn(Admin) -> Result<T, AdminError>,
+    ) -> Result<T, AdminError> {
+        let mut nodes: Vec<&Surveyed> = self.nodes.iter().collect();
+        nodes.retain(|node| node.answer.is_ok() && Some(node.node_id) != except);
+        nodes.sort_by_key(|node| !node.is_ready());
+        let (address, why) = (self.nodes[0].peer.clone(), "no other node answers".into());
+        let mut outcome = Err(AdminError::Unreachable { address, why });
+        for node in nodes {
+            outcome = async { ask(self.connect(node).await?).await }.await;
+            if !matches!(outcome, Err(AdminError::Unreachable { .. })) {
+                break;
+            }
+        }
+        outcome
+    }
+
+    /// Carries out a planned change.
+    pub async fn carry_out(&self, change: &plan::Change) -> Result<(), AdminError> {
+        self.ask_any(change.leaving_node(), async |mut node| node.carry_out(change).await).await
+    }
+
+    /// The node with this id.
+    pub fn node(&self, id: u64) -> Option<&Surveyed> {
+        self.nodes.iter().find(|node| node.node_id == id)
     }
 
     /// All nodes.

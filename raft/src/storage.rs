@@ -1,7 +1,7 @@
 //! What the groups of a node share on disk: the log, the checkpoint store and the node's identity.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::checkpoint::Stores;
@@ -40,6 +40,7 @@ pub struct Storage {
     refill: Arc<Refill>,
     folder: Arc<Folder>,
     began_empty: bool,
+    is_survivor: bool,
 }
 
 impl Storage {
@@ -93,12 +94,38 @@ impl Storage {
             refill: Arc::default(),
             folder: Arc::new(Folder::placeholder()),
             began_empty,
+            is_survivor: false,
         })
     }
 
     /// Adds the recovery state of its data folder.
     pub(crate) fn with(self, refill: Refill, folder: Folder) -> Storage {
         Storage { refill: Arc::new(refill), folder: Arc::new(folder), ..self }
+    }
+
+    /// The groups that start on the result give up all their other members. What only those had is lost.
+    #[must_use]
+    pub fn of_survivor(self) -> Storage {
+        Storage { is_survivor: true, ..self }
+    }
+
+    pub(crate) fn is_survivor(&self) -> bool {
+        self.is_survivor
+    }
+
+    /// Whether a data folder has a log.
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(LOG_DIR).is_dir()
+    }
+
+    /// Whether a process has a data folder open.
+    pub fn is_in_use(dir: &Path) -> bool {
+        RealDisk::is_locked(&dir.join(LOG_DIR))
+    }
+
+    /// The folders within a data folder that have its log and its checkpoints.
+    pub fn parts(dir: &Path) -> [PathBuf; 3] {
+        [LOG_DIR, SLED_DIR, PACKS_DIR].map(|name| dir.join(name))
     }
 
     /// Whether the storage was empty when it was opened, so that no other version has data here.

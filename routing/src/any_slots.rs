@@ -70,6 +70,10 @@ impl AnySlots {
 }
 
 impl ClusterRules for AnySlots {
+    fn are_in_force(&self) -> bool {
+        self.topology.is_clustered()
+    }
+
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str> {
         Ok(self.check(&call.command.spec, call.args)?
             || (covers_all_shards(call.command) && self.is_enabled()))

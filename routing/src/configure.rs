@@ -19,7 +19,7 @@ pub async fn configure_others(
     router: &Router,
     request: ConfigureRequest,
 ) -> Result<(), Reply<'static>> {
-    if !router.clustered || !router.settings.is_single_redis() {
+    if !router.is_clustered() || !router.settings.is_single_redis() {
         return Ok(());
     }
     let topology = router.topology();

@@ -70,7 +70,7 @@ pub(crate) async fn wait_at_start(router: &Router) {
             tokio::time::sleep(START_POLL).await;
         }
     };
-    if router.clustered {
+    if router.is_clustered() {
         // In a cluster with older nodes, clients have to do with one.
         let _ = tokio::time::timeout(START_TIMEOUT, enough).await;
     }

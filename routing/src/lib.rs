@@ -28,6 +28,7 @@ mod meta_service;
 mod moves;
 pub mod multi_shard;
 mod peer_error;
+pub mod recovery;
 pub mod replicas;
 mod router;
 mod start;

@@ -72,7 +72,7 @@ pub(crate) async fn propose_configured(router: Arc<Router>) {
             return;
         }
         if router.shard.group().leader().is_some() {
-            let command = if router.clustered { CONFIGURE } else { SET };
+            let command = if router.is_clustered() { CONFIGURE } else { SET };
             let reply = write(&router, router.shard.id(), command, &wanted).await;
             if reply == Reply::OK {
                 return;

@@ -51,7 +51,7 @@ impl MetaApi for MetaService {
         let change = Change::of_message(request.get_ref()).map_err(|malformed| {
             Status::invalid_argument(format!("the topology change is malformed: {malformed}"))
         })?;
-        let answer = match &router.meta.host {
+        let answer = match router.meta.host() {
             Some(host) if host.group.leads() => {
                 let admitted = match &change {
                     Change::AddShard(shard) => {

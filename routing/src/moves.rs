@@ -49,7 +49,8 @@ impl MigrationHost for TopologyHost {
     fn plan(&self, from: u32) -> Plan {
         let topology = self.0.topology();
         // A removed shard must not carry out the moves of a later one with the same number.
-        let migration = topology.migration().filter(|_| self.0.is_in_cluster());
+        let migration =
+            topology.migration().filter(|_| self.0.is_in_cluster() && !self.0.awaits_restore());
         let Some(migration) = migration else { return Plan::default() };
         let own = migration.pending().filter(|planned| planned.from == from);
         let planned = own.map(|planned| PlannedMove {

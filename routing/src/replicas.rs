@@ -57,7 +57,7 @@ impl From<ChangeError> for ReplicaError {
 pub async fn notice_removal(router: Arc<Router>) {
     let mut changes = router.meta.topology.changes();
     loop {
-        if router.meta.topology.is_confirmed() && was_removed(&router.topology(), router.node_id) {
+        if router.meta.topology.is_confirmed() && router.topology().has_removed(router.node_id) {
             tracing::warn!(
                 "this node was removed from the cluster: stop it, and never use its id and data \
                  again"
@@ -69,12 +69,6 @@ pub async fn notice_removal(router: Arc<Router>) {
             return;
         }
     }
-}
-
-/// Whether the node was in the cluster and is no longer. A node that has yet to join has an id that was never
-/// assigned.
-fn was_removed(topology: &Topology, node_id: NodeId) -> bool {
-    node_id < topology.next_node_id() && topology.replica(node_id).is_none()
 }
 
 /// Adds a replica to the topology and returns its id: a new one if `replica` has 0.
@@ -170,8 +164,16 @@ pub async fn change_member(
             return Err(ReplicaError::Refused("the request names no change".into()));
         }
     };
+    let has_moved = || {
+        let topology = router.topology();
+        topology
+            .replica(request.node_id)
+            .is_some_and(|(_, known)| known.peer.to_string() == request.peer)
+    };
     match changed {
         Ok(()) => Ok(Ok(())),
+        // The membership keeps the address with which a replica joined, and the topology has its current one.
+        Err(MemberError::OtherAddress { .. }) if has_moved() => Ok(Ok(())),
         Err(MemberError::NotLeader { leader }) => Ok(Err(leader)),
         Err(error @ (MemberError::InProgress | MemberError::Late | MemberError::Stopped)) => {
             Err(ReplicaError::Unavailable(error.to_string()))
@@ -192,7 +194,7 @@ fn groups_of(shard: u32) -> impl Iterator<Item = GroupId> {
 
 fn local_group(router: &Router, group: GroupId) -> Option<&Group> {
     if group == META_GROUP {
-        return router.meta.host.as_ref().map(|host| &host.group);
+        return router.meta.host().map(|host| &host.group);
     }
     (group == router.shard.id()).then_some(router.shard.group())
 }
@@ -296,11 +298,11 @@ mod tests {
     fn a_removed_node_is_distinguished_from_one_that_has_yet_to_join() {
         let shard = Shard { id: 0, weight: 1, replicas: vec![replica(1), replica(2), replica(3)] };
         let before = Topology::new("c", 1, vec![shard]).unwrap();
-        assert!((1..=4).all(|id| !was_removed(&before, id)));
+        assert!((1..=4).all(|id| !before.has_removed(id)));
         let replicas = vec![replica(1), replica(3)];
         let change = Change::SetReplicas { epoch: 1, shard: 0, replicas };
         let after = Topology::after(Some(&before), &change).unwrap();
-        let removed: Vec<u64> = (1..=4).filter(|id| was_removed(&after, *id)).collect();
+        let removed: Vec<u64> = (1..=4).filter(|id| after.has_removed(*id)).collect();
         assert_eq!(removed, [2]);
     }
 }

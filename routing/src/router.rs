@@ -1,6 +1,6 @@
 //! What a node knows of the cluster: who owns a slot, and who leads a shard.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,7 +30,10 @@ pub struct Router {
     /// This node's replica.
     pub(crate) shard: Arc<Shard>,
     pub(crate) node_id: NodeId,
-    pub(crate) clustered: bool,
+    /// Set, with the node that said so, once a recovery has given this node up.
+    pub(crate) given_up_by: tokio::sync::SetOnce<NodeId>,
+    /// Set unless the shard awaits a restore.
+    pub(crate) has_data: tokio::sync::SetOnce<()>,
     pub(crate) peers: Peers,
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
@@ -44,6 +47,8 @@ pub struct Router {
     pub(crate) clients: Weak<dyn LocalClients>,
     /// The last entry with a request of a single Redis' client that the leader has answered.
     pub(crate) answered_index: AtomicU64,
+    /// The last result of [`Router::check_left_behind`].
+    pub(crate) is_left_behind: AtomicBool,
     /// By [`uptime_ms`].
     pub(crate) started_at_ms: u64,
 }
@@ -57,7 +62,7 @@ impl Router {
     /// Whether the node belongs to a cluster.
     #[inline]
     pub fn is_clustered(&self) -> bool {
-        self.clustered
+        self.meta.topology.is_clustered()
     }
 
     /// Connections to the other nodes.
@@ -87,7 +92,7 @@ impl Router {
 
     /// The Raft groups of which this node has a replica: the shard's and, on shard 0, the meta group.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
-        self.meta.host.iter().map(|host| &host.group).chain([self.shard.group()])
+        self.meta.host().into_iter().map(|host| &host.group).chain([self.shard.group()])
     }
 
     /// How long the node has run.
@@ -112,17 +117,33 @@ impl Router {
     /// How many databases clients can use. Every replica of a cluster has room for more.
     pub fn databases(&self) -> u8 {
         let room = self.shard.keyspace().databases();
-        if self.clustered { self.topology().databases().min(room) } else { room }
+        if self.is_clustered() { self.topology().databases().min(room) } else { room }
     }
 
     /// The shard that serves a slot.
     #[inline]
     pub fn owner(&self, slot: u16) -> u32 {
         // Most slots that are asked about are served here, and need no topology.
-        match self.shard.gate().serves(slot) {
+        match self.shard.gate().serves(slot) && !self.is_left_behind.load(Ordering::Relaxed) {
             true => self.shard.id(),
-            false => self.shard.owner(&self.topology(), slot),
+            false => self.find_owner(slot),
         }
+    }
+
+    fn find_owner(&self, slot: u16) -> u32 {
+        if self.is_left_behind.load(Ordering::Relaxed) && self.check_left_behind() {
+            return self.topology().owner(slot);
+        }
+        self.shard.owner(&self.topology(), slot)
+    }
+
+    /// Whether this replica gets no entries any more, as after its removal. It then misses the moves of slots, and the
+    /// topology knows better. Called when a leader says that a slot has moved.
+    pub(crate) fn check_left_behind(&self) -> bool {
+        let group = self.shard.group();
+        let is_left_behind = !group.leads() && !group.hears_leader();
+        self.is_left_behind.store(is_left_behind, Ordering::Relaxed);
+        is_left_behind
     }
 
     /// The shards that have slots, or are getting some.

@@ -1,6 +1,6 @@
 //! Puts a router together, and starts its tasks and its services for peers.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use proto::forward::forward_server::ForwardServer;
 use proto::meta::meta_server::MetaServer;
 use raft::NodeId;
 use settings::Settings;
-use shard::{ClusterRules, MESSAGE_BYTES_MAX, MigrationHost, Shard, uptime_ms};
+use shard::{ClusterRules, MESSAGE_BYTES_MAX, Shard, uptime_ms};
 use tokio::runtime::Handle;
 use tonic::service::Routes;
 
@@ -25,7 +25,7 @@ use crate::local_clients::LocalClients;
 use crate::meta::{Meta, TOPOLOGY_BYTES_MAX};
 use crate::meta_service::MetaService;
 use crate::router::Router;
-use crate::{across, databases, limits, moves, replicas, topology_tasks, upgrade};
+use crate::{across, databases, limits, moves, recovery, replicas, topology_tasks, upgrade};
 
 /// How long a starting node refuses clients until it knows every shard's leader: an election and a margin.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,20 +36,20 @@ pub struct RouterOptions {
     pub shard: Arc<Shard>,
     /// The topology.
     pub meta: Meta,
-    /// Whether the node belongs to a cluster.
-    pub clustered: bool,
     /// The node's settings.
     pub settings: Arc<Settings>,
     /// The node's measurements.
     pub metrics: Arc<Metrics>,
     /// The node's clients.
     pub clients: Weak<dyn LocalClients>,
+    /// See [`Router::awaits_restore`].
+    pub awaits_restore: bool,
 }
 
 impl Router {
     /// A router that follows the leaders of all shards.
     pub fn start(options: RouterOptions, tasks: &Supervisor) -> Arc<Router> {
-        let RouterOptions { shard, meta, clustered, settings, metrics, clients } = options;
+        let RouterOptions { shard, meta, settings, metrics, clients, awaits_restore } = options;
         let (group, leaders) = (shard.group().clone(), Leaders::default());
         let (node_id, peers) = (group.node(), group.peers().clone());
         let identity = peers.identity().clone();
@@ -61,7 +61,8 @@ impl Router {
             links: Links::new(identity, peers.clone(), (leaders.clone(), group), Handle::current()),
             shard,
             node_id,
-            clustered,
+            given_up_by: tokio::sync::SetOnce::new(),
+            has_data: tokio::sync::SetOnce::new_with((!awaits_restore).then_some(())),
             peers,
             settings,
             metrics,
@@ -71,31 +72,36 @@ impl Router {
             clients,
             coordinator: Coordinator::new(),
             lanes: Lanes::default(),
+            is_left_behind: AtomicBool::new(false),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),
         })
     }
 
-    /// The rules for the commands of scripts; `None` on a standalone node.
-    pub fn cluster_rules(&self) -> Option<Arc<dyn ClusterRules>> {
-        self.clustered.then(|| self.any_slots.clone() as _)
+    /// The rules for the commands of scripts.
+    pub fn cluster_rules(&self) -> Arc<dyn ClusterRules> {
+        self.any_slots.clone()
     }
 
-    /// Starts the tasks of the shard and of the cluster. `configured` is the topology in the node's configuration, and
-    /// `contacts` are the nodes through which its shard joins a cluster that exists.
-    pub fn start_upkeep(
+    /// Starts the tasks of the shard.
+    pub fn start_upkeep(self: &Arc<Router>, tasks: &Supervisor) {
+        self.shard.start_upkeep(tasks);
+        tasks.spawn(limits::propose_configured(self.clone()));
+        if !self.is_clustered() {
+            tasks.spawn(upgrade::run(self.clone()));
+        }
+    }
+
+    /// Starts the tasks of the cluster. `configured` is the topology in the node's configuration, and `contacts` are
+    /// the nodes through which its shard joins a cluster that exists.
+    pub fn start_cluster_upkeep(
         self: &Arc<Router>,
         configured: Topology,
         contacts: Vec<NodeId>,
         tasks: &Supervisor,
     ) {
-        let host = || Arc::new(moves::TopologyHost(self.clone())) as Arc<dyn MigrationHost>;
-        self.shard.start_upkeep(self.clustered.then(host), tasks);
-        tasks.spawn(limits::propose_configured(self.clone()));
+        self.shard.start_cluster_upkeep(Arc::new(moves::TopologyHost(self.clone())), tasks);
         tasks.spawn(upgrade::run(self.clone()));
-        if !self.clustered {
-            return;
-        }
         across::start(self, tasks);
         tasks.spawn(moves::claim(self.clone()));
         tasks.spawn(self.meta.topology.clone().persist());
@@ -104,7 +110,10 @@ impl Router {
         if !contacts.is_empty() {
             let own = configured.shard(self.shard.id()).expect("its own shard is configured");
             tasks.spawn(topology_tasks::join(self.clone(), own.clone()));
-        } else if self.meta.host.is_some() {
+        } else if self.meta.host().is_some() {
+            if !configured.given_up().is_empty() {
+                tasks.spawn(recovery::offer_topology(self.clone()));
+            }
             tasks.spawn(topology_tasks::form(self.clone(), configured));
         }
         tasks.spawn(topology_tasks::follow(self.clone(), contacts));
@@ -121,8 +130,10 @@ impl Router {
         self.shard.add_services(routes.add_service(forward).add_service(meta))
     }
 
-    /// Waits, for a few seconds at most, until the first clients find everything that they expect.
+    /// Waits until the first clients find everything that they expect: for a few seconds at most, unless the shard
+    /// awaits a restore.
     pub async fn wait_until_usable(&self) {
+        self.has_data.wait().await;
         self.wait_for_leaders().await;
         upgrade::wait_for_first_rise(self).await;
         databases::wait_at_start(self).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::meta::proto::WatchRequest;
 use cluster::meta::proto::meta_client::MetaClient;
 use cluster::topology::{Change, Shard, Topology};
-use raft::NodeId;
+use raft::{Identity, NodeId};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::meta::{META_SHARD, Meta, TOPOLOGY_BYTES_MAX};
@@ -34,17 +34,21 @@ pub(crate) async fn follow(router: Arc<Router>, others: Vec<NodeId>) {
     loop {
         let topology = changes.borrow_and_update().clone();
         // A replica of the meta group applies its own log, but the group may have replaced it unnoticed.
-        let is_up_to_date = router.meta.topology.is_confirmed() && router.meta.host.is_none();
+        let is_up_to_date = router.meta.topology.is_confirmed() && router.meta.host().is_none();
         let is_source =
             |shard: u32| !is_up_to_date || shard == META_SHARD || shard == router.shard.id();
         let replicas = topology.replicas().filter(|(shard, _)| is_source(shard.id));
         let mut sources: BTreeSet<NodeId> = replicas.map(|(_, replica)| replica.node_id).collect();
-        sources.extend(&others);
+        sources.extend(
+            others.iter().filter(|id| {
+                !(router.meta.topology.is_from_cluster() && topology.has_removed(**id))
+            }),
+        );
         sources.remove(&router.node_id);
         followers.retain(|id, _| sources.contains(id));
         for id in sources {
             followers.entry(id).or_insert_with(|| {
-                AbortOnDropHandle::new(tokio::spawn(follow_node(router.meta.clone(), id)))
+                AbortOnDropHandle::new(tokio::spawn(follow_node(router.clone(), id)))
             });
         }
         if changes.changed().await.is_err() {
@@ -53,10 +57,15 @@ pub(crate) async fn follow(router: Arc<Router>, others: Vec<NodeId>) {
     }
 }
 
-async fn follow_node(meta: Arc<Meta>, id: NodeId) {
+async fn follow_node(router: Arc<Router>, id: NodeId) {
     loop {
-        if let Err(why) = receive(&meta, id).await {
-            tracing::debug!(node = id, "cannot follow the topology: {why}");
+        match receive(&router.meta, id).await {
+            Err(PeerError::Call(refusal)) if Identity::was_given_up(&refusal) => {
+                // An error means that another node has said so first.
+                let _ = router.given_up_by.set(id);
+            }
+            Err(why) => tracing::debug!(node = id, "cannot follow the topology: {why}"),
+            Ok(()) => {}
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -90,7 +99,7 @@ async fn receive(meta: &Meta, id: NodeId) -> Result<(), PeerError> {
 pub(crate) async fn form(router: Arc<Router>, configured: Topology) {
     let change = Change::Found(Box::new(configured));
     loop {
-        let Some(host) = &router.meta.host else { return };
+        let Some(host) = router.meta.host() else { return };
         if host.machine.is_founded() {
             return;
         }

@@ -137,7 +137,7 @@ pub async fn wait_for_first_rise(router: &Router) {
     if !router.shard.group().began_empty() {
         return;
     }
-    if !router.clustered
+    if !router.is_clustered()
         && let Err(why) = finish(router).await
     {
         tracing::debug!("the feature level is not raised yet: {why}");
@@ -168,7 +168,7 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
         return Ok(());
     }
     let topology = router.topology();
-    if router.clustered && !(router.is_in_cluster() && router.meta.topology.is_confirmed()) {
+    if router.is_clustered() && !(router.is_in_cluster() && router.meta.topology.is_confirmed()) {
         return Err(UpgradeError::NoTopology);
     }
     let nodes = topology.shards().iter().flat_map(|shard| &shard.replicas);

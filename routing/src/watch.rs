@@ -15,7 +15,7 @@ impl Router {
     pub async fn watch(&self, mut watch: Watch, keys: Vec<WatchedKey>) -> Option<Watch> {
         let (is_first, link_breaks) = (watch.keys.is_empty(), self.links.breaks());
         if is_first
-            && self.clustered
+            && self.is_clustered()
             && self.settings.is_single_redis()
             && watch.shard == self.shard.id()
         {

@@ -10,7 +10,8 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use tls::Wire;
 
-use crate::config::{Config, ConfigError, ServeArgs};
+use crate::config::{Config, ConfigError, DEFAULT_DATA_DIR, ServeArgs};
+use crate::machine::{self, MachineError, StartArgs};
 use crate::up::{self, UP_DIR, UpArgs, UpError};
 
 /// Ringfort: a datastore for Redis Cluster clients that does not lose acknowledged writes.
@@ -36,6 +37,13 @@ pub(crate) enum Command {
     /// Without a [cluster] section in the configuration file the node is standalone, with 16
     /// databases. With one, it is a replica of one shard of a cluster.
     Serve(ServeArgs),
+    /// Run this machine's share of a cluster; the same command on every machine.
+    ///
+    /// The machines wait until `ringfort admin init` has run once. Each then runs its replicas as child processes, and
+    /// restarts them. A machine that is started later joins by itself, and gets its share. Clients connect to --port on
+    /// any machine that has a replica. Other machines need the ports from --port + 9999 upwards: one for the machine,
+    /// and one for each replica.
+    Start(StartArgs),
     /// Run a local cluster, with one process for each node.
     ///
     /// Replica r of shard s listens on port + s * replicas + r for clients, 10000 higher for peers
@@ -103,13 +111,15 @@ fn hint(arguments: &[OsString]) -> Option<String> {
     };
     let remedy = match first.split('=').next()? {
         "version" => "run `ringfort --version`".to_owned(),
-        "start" | "run" => {
-            "run `ringfort serve` for one node, or `ringfort up` for a cluster".into()
+        "run" => {
+            "run `ringfort serve` for one node, or `ringfort start` on each machine of a cluster"
+                .into()
         }
         "stop" | "down" => "stop `ringfort serve` or `ringfort up` with Ctrl-C or SIGTERM".into(),
         flag @ ("--config" | "--set" | "--await-place") => {
             return Some(format!("{flag} needs a command: run `ringfort serve {flag}`"));
         }
+        "--join" => return Some("--join needs a command: run `ringfort start --join`".into()),
         flag @ ("--shards" | "--replicas") => {
             return Some(format!("{flag} needs a command: run `ringfort up {flag}`"));
         }
@@ -196,10 +206,22 @@ pub(crate) fn run_admin(args: &AdminArgs) -> Result<(), CliError> {
     let location = match (&args.config, &args.dir) {
         (Some(_), Some(_)) => return Err(CliError::TwoLocations),
         (Some(file), None) => Location::Named(node_contacts(file)?),
-        (None, Some(dir)) => Location::Named(up::contacts(dir)?),
-        (None, None) => up::contacts(Path::new(UP_DIR)).map_or(Location::Unknown, Location::Nearby),
+        (None, Some(dir)) => {
+            Location::Named(machine::contacts(dir)?.map_or_else(|| up::contacts(dir), Ok)?)
+        }
+        (None, None) => match this_machine().filter(|_| !args.names_node()) {
+            Some(contacts) => Location::Named(contacts),
+            None => up::contacts(Path::new(UP_DIR)).map_or(Location::Unknown, Location::Nearby),
+        },
     };
     Ok(admin::run(args, location)?)
+}
+
+/// The machine in the default data folder, here or in the working folder of the package's unit.
+fn this_machine() -> Option<Contacts> {
+    let dirs = [".", "/var/lib/ringfort/machine", "/var/lib/ringfort"]
+        .map(|dir| Path::new(dir).join(DEFAULT_DATA_DIR));
+    dirs.iter().find_map(|dir| machine::contacts(dir).ok()?)
 }
 
 /// The node of a configuration file, followed by the other nodes that the file lists.
@@ -223,14 +245,19 @@ fn node_contacts(file: &Path) -> Result<Contacts, CliError> {
     }
     let identity = Identity { cluster_id: cluster_id(&config), path: file.to_owned() };
     let credentials = config.tls.filter(|_| config.settings.tls_cluster());
-    Ok(Contacts { nodes, wire: credentials.map_or(Wire::Plain, Wire::Tls), identity })
+    Ok(Contacts {
+        nodes,
+        wire: credentials.map_or(Wire::Plain, Wire::Tls),
+        identity,
+        machine: None,
+    })
 }
 
 /// The id of the cluster that a node with this configuration belongs to.
 fn cluster_id(config: &Config) -> String {
     let named = config.cluster.as_ref().map(|cluster| cluster.cluster_id.clone());
     named
-        .or_else(|| crate::serve::assigned_cluster_id(&config.data_dir))
+        .or_else(|| Some(crate::serve::assignment::stored(&config.data_dir).ok()??.cluster_id))
         .unwrap_or_else(|| cluster::STANDALONE_CLUSTER_ID.to_owned())
 }
 
@@ -247,6 +274,8 @@ pub(crate) enum CliError {
     Print(io::Error),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Machine(#[from] MachineError),
     #[error(transparent)]
     Up(#[from] UpError),
     #[error(transparent)]
@@ -273,12 +302,15 @@ mod tests {
             all.push_str(&format!("$ {name} --help\n{}\n", command.render_long_help()));
         };
         show(&mut root);
-        for name in ["serve", "up", "admin"] {
+        for name in ["serve", "start", "up", "admin"] {
             show(root.find_subcommand_mut(name).unwrap());
         }
         let admin = root.find_subcommand_mut("admin").unwrap();
         for name in [
             "status",
+            "init",
+            "drain",
+            "recover",
             "transfer-leader",
             "scale",
             "balance-leaders",

@@ -1,4 +1,4 @@
-//! `ringfort`: one program for the server, a local cluster and the admin tool.
+//! `ringfort`: one program for the server, a machine, a local cluster and the admin tool.
 //!
 //! A library, so that it is compiled once for the program and for the simulation (`tests/sim`), which uses the public
 //! modules.
@@ -7,12 +7,12 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `cli`, `up` | the command line |
+//! | `cli`, `up`, `machine` | the command line |
 //! | `callbacks`, `serve` | starts, runs and stops a node |
 //! | `connection`, `listener`, `admin_service`, `http` | serve the ports |
 //! | `commands`, `dispatch` | decide what a request does |
-//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `sentinel`, `data_copy` | need the whole node |
-//! | `node` | holds the state |
+//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel`, `data_copy` | need the
+//! whole node | | `node` | holds the state |
 //! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
 //! | `process`, `catalog`, `redis_conf` | import no other module |
 
@@ -36,10 +36,12 @@ mod dispatch;
 mod http;
 mod legacy;
 pub mod listener;
+mod machine;
 pub mod node;
 mod process;
 mod pubsub;
 mod readiness;
+mod recovery;
 mod redirect;
 mod redis_conf;
 mod sentinel;
@@ -77,11 +79,12 @@ pub fn main() -> ExitCode {
 
 /// Every error ends the process, so its kind no longer matters here.
 fn run(command: Command) -> Result<(), Box<dyn Error>> {
-    if matches!(command, Command::Up(_) | Command::Admin(_)) {
+    if matches!(command, Command::Up(_) | Command::Start(_) | Command::Admin(_)) {
         log::start(None, None)?;
     }
     match command {
         Command::Serve(args) => serve(&args)?,
+        Command::Start(args) => machine::run(&args)?,
         Command::Up(args) => up::run(&args)?,
         Command::Admin(args) => cli::run_admin(&args)?,
         Command::Completions { shell } => cli::print_completions(shell)?,

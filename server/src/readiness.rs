@@ -22,6 +22,8 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum NotReady {
     #[error("has a disk that hangs")]
     DiskHangs,
+    #[error("waits for its shard's data from a backup")]
+    AwaitsRestore,
     #[error("is starting")]
     Starting,
     #[error("is stopping")]
@@ -44,6 +46,9 @@ pub(crate) enum NotReady {
 pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
     if node.shard.group().disk_hangs() {
         return Err(NotReady::DiskHangs);
+    }
+    if node.router.awaits_restore() {
+        return Err(NotReady::AwaitsRestore);
     }
     if !node.is_open.load(Ordering::Relaxed) {
         return Err(NotReady::Starting);

@@ -35,6 +35,14 @@ impl Settings {
         checked.map(drop).map_err(|why| ConfigureError(format!("setting 'redirect': {why}")))
     }
 
+    /// Turns `single-redis` on while the node runs: a standalone node gets peers, and its clients are to notice
+    /// nothing.
+    pub fn become_single_redis(&self) {
+        self.store(Id::SingleRedis.row(), Value::Number(1));
+        self.configured.write().retain(|id| !matches!(id, Id::Redirect | Id::ClusterDatabases));
+        self.complete(true).expect("redirect has its default");
+    }
+
     /// The value that a setting has unless the configuration names it.
     pub(super) fn default_of(&self, row: &Row) -> String {
         match row.id {

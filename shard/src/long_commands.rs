@@ -30,6 +30,11 @@ pub(crate) struct LongWorkHost {
 }
 
 impl LongWorkHost {
+    pub(crate) fn install(keyspace: &keyspace::Keyspace) {
+        let host = LongWorkHost::default();
+        keyspace.run_long_work_by(move |kind, work| host.run(kind, work));
+    }
+
     pub(crate) fn run(&self, kind: LongWork, work: &mut dyn FnMut()) {
         match kind {
             LongWork::Read if is_raft_thread() => run(|| self.read(work)),

@@ -75,8 +75,7 @@ impl Shard {
         let keyspace = machine.keyspace.clone();
         free::start(&keyspace, metrics.clone()).map_err(StartError::Thread)?;
         if !group.standalone {
-            let host = LongWorkHost::default();
-            keyspace.run_long_work_by(move |kind, work| host.run(kind, work));
+            LongWorkHost::install(&keyspace);
         }
         let skipping = SkippingMachine::open(machine.clone(), &data_dir, settings.skip_entry());
         let skipping = skipping.map_err(|error| StartError::File(data_dir, error))?;
@@ -122,7 +121,7 @@ impl Shard {
     pub fn start_scripts(
         &self,
         server: Arc<dyn ScriptServer>,
-        cluster: Option<Arc<dyn ClusterRules>>,
+        cluster: Arc<dyn ClusterRules>,
     ) -> Result<(), StartError> {
         let data = (self.keyspace.clone(), self.slots.clone(), self.across.locks.clone());
         let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
@@ -131,16 +130,22 @@ impl Shard {
         Ok(())
     }
 
-    /// Starts expiry and the check of the clocks. In a cluster, which has a `host`, also moves of slots and the
-    /// comparison of replicas.
-    pub fn start_upkeep(
-        self: &Arc<Shard>,
-        host: Option<Arc<dyn MigrationHost>>,
-        tasks: &Supervisor,
-    ) {
+    /// Starts expiry and the check of the clocks.
+    pub fn start_upkeep(self: &Arc<Shard>, tasks: &Supervisor) {
         tasks.spawn(expiry::run(self.clone()));
         tasks.spawn(clock_check::run(self.clone()));
-        let Some(host) = host else { return };
+    }
+
+    /// Makes a standalone node's replica one that others can join.
+    pub async fn grow(&self) -> Result<(), StorageError> {
+        self.group.grow().await?;
+        self.slots.join_cluster();
+        LongWorkHost::install(&self.keyspace);
+        Ok(())
+    }
+
+    /// Starts what a shard of a cluster needs in addition: moves of slots, and the comparison of replicas.
+    pub fn start_cluster_upkeep(&self, host: Arc<dyn MigrationHost>, tasks: &Supervisor) {
         tasks.spawn(consistency::report_accesses(self.compared(), self.settings.clone()));
         tasks.spawn(moving::run(self.migrating(), host, self.moving.clone()));
         tasks.spawn(consistency::run(self.compared()));

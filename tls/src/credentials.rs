@@ -149,6 +149,13 @@ impl Credentials {
         self.current.read().ends_at_s
     }
 
+    /// The cluster in which the certificate permits acting as any node.
+    pub fn cluster_of_any_node(&self) -> Option<String> {
+        let first =
+            CertificateDer::from_pem_slice(&self.current.read().contents.certificate).ok()?;
+        crate::names::cluster_of_any_node(&first)
+    }
+
     /// A warning if the certificate expires soon.
     fn expiry_warning(&self, now_s: u64) -> Option<String> {
         let left_s = self.ends_at_s()?.saturating_sub(now_s);

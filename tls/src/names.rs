@@ -29,6 +29,13 @@ pub fn any_node(cluster: &str) -> String {
     format!("*.{cluster}.ringfort")
 }
 
+/// The cluster for whose nodes a certificate is, if it is for all of them.
+pub(crate) fn cluster_of_any_node(certificate: &CertificateDer<'_>) -> Option<String> {
+    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
+    let mut names = parsed.valid_dns_names();
+    names.find_map(|name| name.strip_prefix("*.")?.strip_suffix(".ringfort")).map(str::to_owned)
+}
+
 /// The certificate of a connection's peer, which has proved that it has the private key.
 #[derive(Clone, Debug)]
 pub struct Certificate(Arc<CertificateDer<'static>>);

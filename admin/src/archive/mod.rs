@@ -10,6 +10,7 @@ mod clock;
 mod compaction;
 mod cutoff;
 mod list;
+mod lost_shards;
 mod replay;
 mod report;
 mod restore;

@@ -17,7 +17,7 @@ use keyspace::slot::SLOTS;
 use shard::{BatchId, SlotState};
 
 use super::replay::{next, replay, write};
-use super::{OpenBackup, shown_span};
+use super::{OpenBackup, lost_shards, shown_span};
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
 use crate::moment::shown;
@@ -57,6 +57,7 @@ pub(crate) async fn restore(args: &AdminArgs, address: &str, options: &RestoreAr
     let wanted = read_configuration(&existing, &plan, options).await?;
     // Fails now rather than after an hour of replaying.
     let target = survey(args).await?;
+    let lost = if options.lost_shards { lost_shards::nodes(&target)? } else { Vec::new() };
     let spool = Spool::create(&options.spool)?;
     let mut restoring = Restore {
         existing,
@@ -66,14 +67,15 @@ pub(crate) async fn restore(args: &AdminArgs, address: &str, options: &RestoreAr
         bad: Vec::new(),
     };
     let parts = restoring.parts(at_ms).await?;
-    let configure = configuration::restore(args, wanted, options);
-    files::restore(
-        args,
-        &parts,
-        RestoreOptions { replace: options.replace, partial: false },
-        configure,
-    )
-    .await?;
+    let how = RestoreOptions { replace: options.replace || options.lost_shards, partial: false };
+    if !options.lost_shards {
+        files::restore(args, &parts, how, None, configuration::restore(args, wanted, options))
+            .await?;
+    }
+    for node in &lost {
+        let parts = lost_shards::parts_of(&parts, &target.topology, node.shard);
+        files::restore(args, &parts, how, Some(node.node_id), async { Ok(()) }).await?;
+    }
     if target.topology.cluster_id == restoring.existing.cluster {
         for founding in target
             .nodes
@@ -85,6 +87,10 @@ pub(crate) async fn restore(args: &AdminArgs, address: &str, options: &RestoreAr
                 tracing::debug!("a backup into this archive will need --take-over: {why}");
             }
         }
+    }
+    // Last, since the operator ends this command once they serve.
+    for node in lost {
+        target.connect(node).await?.accept_data().await?;
     }
     if !args.json {
         println!("restored as of {}", shown(at_ms));

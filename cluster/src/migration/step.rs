@@ -24,6 +24,7 @@ const TAG_ACTIVATE: u8 = 8;
 const TAG_ABORT: u8 = 9;
 const TAG_FORGET: u8 = 10;
 const TAG_BAR: u8 = 11;
+const TAG_RECLAIM: u8 = 12;
 
 /// One change to a group's slot state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,14 @@ pub enum Step {
     Claim {
         /// Empty for a shard that was added to a running cluster.
         slots: SlotSet,
+    },
+    /// After a recovery, whose survivor may have missed whole moves: of the slots that are not moving, the group owns
+    /// exactly those that the topology says. Only from feature level 3 on.
+    Reclaim {
+        /// The group's slots in the topology.
+        slots: SlotSet,
+        /// The slots of all pending moves, which stay as they are.
+        moving: SlotSet,
     },
     /// Source: pins the slots' data at this entry and captures later writes.
     Export {
@@ -117,6 +126,10 @@ impl Step {
         out.extend_from_slice(&[STEP_BYTE, VERSION, self.tag()]);
         match self {
             Step::Claim { slots } => slots.put(&mut out),
+            Step::Reclaim { slots, moving } => {
+                slots.put(&mut out);
+                moving.put(&mut out);
+            }
             Step::Export { id, slots, to: shard } | Step::Open { id, slots, from: shard } => {
                 id.put(&mut out);
                 put_varint(&mut out, (*shard).into());
@@ -176,6 +189,10 @@ impl Step {
     fn read(tag: u8, reader: &mut Reader<'_>) -> Result<Step, Malformed> {
         match tag {
             TAG_CLAIM => return Ok(Step::Claim { slots: SlotSet::read(reader)? }),
+            TAG_RECLAIM => {
+                let slots = SlotSet::read(reader)?;
+                return Ok(Step::Reclaim { slots, moving: SlotSet::read(reader)? });
+            }
             TAG_FORGET => return Ok(Step::Forget { upto: reader.varint()? }),
             TAG_BAR => return Ok(Step::Bar { upto: reader.varint()? }),
             _ => {}
@@ -206,6 +223,7 @@ impl Step {
     fn tag(&self) -> u8 {
         match self {
             Step::Claim { .. } => TAG_CLAIM,
+            Step::Reclaim { .. } => TAG_RECLAIM,
             Step::Export { .. } => TAG_EXPORT,
             Step::Freeze { .. } => TAG_FREEZE,
             Step::Release { .. } => TAG_RELEASE,

@@ -10,6 +10,7 @@
 
 mod change;
 mod plan;
+mod recovery;
 mod settings;
 mod users;
 mod wire;
@@ -17,11 +18,13 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::Address;
+use crate::fleet::Fleet;
 use crate::ring::{SLOTS, SlotMap, SlotMove, SlotRange, Weighted};
+use crate::{Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
 
-pub use self::change::{Change, Refused};
+pub use self::change::{Change, Refused, SHARDS_MAX};
 pub use self::plan::{MOVE_SLOTS_MAX, Migration, Move, MoveState};
+pub use self::recovery::Recovery;
 pub use self::settings::{SharedSettings, Values};
 pub use self::users::{USERS_BYTES_MAX, UserList, UserRecord};
 pub use self::wire::Malformed;
@@ -45,6 +48,8 @@ pub struct Topology {
     databases: u8,
     /// By node id: the address for clients outside.
     announced: BTreeMap<u64, Address>,
+    fleet: Option<Fleet>,
+    given_up: BTreeSet<u64>,
 }
 
 /// The network that a client connects from; decides which addresses it is redirected to.
@@ -78,6 +83,34 @@ pub struct Replica {
     pub peer: Address,
     /// The address of its HTTP server.
     pub http: Address,
+}
+
+impl Replica {
+    /// A node whose other ports are at the usual distances from its port for clients.
+    pub fn with_usual_ports(node_id: u64, client: Address) -> Replica {
+        let (peer, http) = (client.higher(PEER_PORT_OFFSET), client.higher(HTTP_PORT_OFFSET));
+        Replica { node_id, client, peer, http }
+    }
+
+    /// As the admin protocol has it.
+    pub fn to_status(&self) -> crate::admin::proto::Replica {
+        crate::admin::proto::Replica {
+            node_id: self.node_id,
+            client: self.client.to_string(),
+            peer: self.peer.to_string(),
+            http: self.http.to_string(),
+        }
+    }
+
+    /// Reads what the admin protocol has.
+    pub fn of_status(replica: &crate::admin::proto::Replica) -> Result<Replica, crate::BadAddress> {
+        Ok(Replica {
+            node_id: replica.node_id,
+            client: replica.client.parse()?,
+            peer: replica.peer.parse()?,
+            http: replica.http.parse()?,
+        })
+    }
 }
 
 /// Why shards do not form a valid topology.
@@ -129,8 +162,25 @@ impl Topology {
             settings: SharedSettings::default(),
             databases: 1,
             announced: BTreeMap::new(),
+            fleet: None,
+            given_up: BTreeSet::new(),
         }
         .checked()
+    }
+
+    /// The first topology of a fleet, with what its only node had before.
+    #[must_use]
+    pub fn for_fleet(
+        self,
+        fleet: Fleet,
+        users: &UserList,
+        values: Values,
+        databases: u8,
+    ) -> Topology {
+        // With version 0, each node would use the users of its own configuration.
+        let users = UserList { version: users.version.max(1), ..users.clone() };
+        let settings = SharedSettings { version: 1, values, files: BTreeMap::new() };
+        Topology { fleet: Some(fleet), users, settings, databases, ..self }
     }
 
     /// Checks the invariants and computes the shards' ranges.
@@ -228,6 +278,22 @@ impl Topology {
     /// The settings that belong to the cluster.
     pub fn settings(&self) -> &SharedSettings {
         &self.settings
+    }
+
+    /// The machines, if `ringfort start` runs the nodes.
+    pub fn fleet(&self) -> Option<&Fleet> {
+        self.fleet.as_ref()
+    }
+
+    /// The nodes that a recovery has given up. They may return with another history, so nobody listens to them.
+    pub fn given_up(&self) -> &BTreeSet<u64> {
+        &self.given_up
+    }
+
+    /// Whether the node was in the cluster and is no longer. A node that has yet to join has an id that was never
+    /// assigned.
+    pub fn has_removed(&self, node_id: u64) -> bool {
+        node_id < self.next_node_id && self.replica(node_id).is_none()
     }
 
     /// How many databases clients can use.

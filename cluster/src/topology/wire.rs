@@ -3,16 +3,22 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use prost::Message as _;
+
 use super::plan::{Migration, Move, MoveState};
-use super::{BadTopology, Change, Replica, Shard, SharedSettings, Topology, UserList, UserRecord};
+use super::{
+    BadTopology, Change, Recovery, Replica, Shard, SharedSettings, Topology, UserList, UserRecord,
+};
 use crate::Address;
+use crate::fleet::Fleet;
 use crate::meta::proto;
 use crate::migration::SlotSet;
 use crate::ring::{SLOTS, SlotMap};
 
 /// The newest format that this version understands. An older version would drop parts that it does
 /// not know: users were added with format 2, announced addresses with format 3, databases with
-/// format 4, settings with format 5.
+/// format 4, settings, the fleet and given-up nodes with format 5.
 const FORMAT: u32 = 5;
 const FORMAT_WITH_DATABASES: u32 = 4;
 const FORMAT_WITH_ANNOUNCED: u32 = 3;
@@ -46,7 +52,7 @@ impl Topology {
         let has_settings = self.settings != SharedSettings::default();
         // Write the oldest format that can hold the content, so that older versions can still read
         // it.
-        let format = if has_settings {
+        let format = if has_settings || self.fleet.is_some() || !self.given_up.is_empty() {
             FORMAT
         } else if self.databases > 1 {
             FORMAT_WITH_DATABASES
@@ -70,7 +76,20 @@ impl Topology {
             announced: self.announced().map(|(node, at)| announced(node, Some(at))).collect(),
             databases: if self.databases > 1 { self.databases.into() } else { 0 },
             settings: has_settings.then(|| self.settings.to_message()),
+            fleet: self.fleet.as_ref().map(fleet_bytes).unwrap_or_default(),
+            given_up: self.given_up.iter().copied().collect(),
         }
+    }
+
+    /// Its message, encoded.
+    pub fn encode(&self) -> Bytes {
+        self.to_message().encode_to_vec().into()
+    }
+
+    /// Reads an encoded message.
+    pub fn decode(bytes: &[u8]) -> Result<Topology, Malformed> {
+        let message = proto::Topology::decode(bytes);
+        Topology::of_message(&message.map_err(|error| Malformed::Bytes(error.to_string()))?)
     }
 
     /// Reads a message.
@@ -104,6 +123,8 @@ impl Topology {
             announced: announced.collect::<Result<_, Malformed>>()?,
             settings: message.settings.as_ref().map(SharedSettings::of_message).unwrap_or_default(),
             databases: databases(message.databases)?,
+            fleet: (!message.fleet.is_empty()).then(|| fleet(&message.fleet)).transpose()?,
+            given_up: message.given_up.iter().copied().collect(),
         };
         Ok(topology.checked()?)
     }
@@ -185,6 +206,13 @@ impl Change {
                 weights: weights.clone(),
             }),
             Change::SetSettings(settings) => Kind::SetSettings(settings.to_message()),
+            Change::SetFleet(fleet) => Kind::SetFleet(fleet_bytes(fleet)),
+            Change::Recover(recovery) => Kind::Recover(proto::Recover {
+                shard: recovery.shard,
+                given_up: recovery.given_up.clone(),
+                newest: recovery.newest.as_ref().map(|newest| newest.to_message()),
+                replacement: recovery.replacement.as_ref().map(replica_message),
+            }),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
                 migration: *migration,
                 number: *number,
@@ -229,6 +257,18 @@ impl Change {
             Kind::SetSettings(settings) => {
                 Change::SetSettings(SharedSettings::of_message(settings))
             }
+            Kind::SetFleet(bytes) => Change::SetFleet(fleet(bytes)?),
+            Kind::Recover(recover) => Change::Recover(Recovery {
+                shard: recover.shard,
+                given_up: recover.given_up.clone(),
+                newest: recover
+                    .newest
+                    .as_ref()
+                    .map(Topology::of_message)
+                    .transpose()?
+                    .map(Box::new),
+                replacement: recover.replacement.as_ref().map(replica).transpose()?,
+            }),
             Kind::Resolve(resolve) => Change::Resolve {
                 migration: resolve.migration,
                 number: resolve.number,
@@ -256,6 +296,14 @@ impl Change {
             },
         })
     }
+}
+
+fn fleet_bytes(fleet: &Fleet) -> Bytes {
+    fleet.to_message().encode_to_vec().into()
+}
+
+fn fleet(bytes: &[u8]) -> Result<Fleet, Malformed> {
+    Fleet::of_message(&prost::Message::decode(bytes).map_err(|_| Malformed::Part("the fleet"))?)
 }
 
 /// A number of databases, of which there is always one.

@@ -65,6 +65,34 @@ impl AdminService for Echo {
         Ok(Response::new(AcceptDataResponse { accepted: true }))
     }
 
+    async fn set_fleet(
+        &self,
+        _request: Request<cluster::admin::proto::Fleet>,
+    ) -> Result<Response<cluster::admin::proto::SetFleetResponse>, Status> {
+        Ok(Response::new(Default::default()))
+    }
+
+    async fn get_topology(
+        &self,
+        _request: Request<cluster::admin::proto::GetTopologyRequest>,
+    ) -> Result<Response<cluster::admin::proto::EncodedTopology>, Status> {
+        Ok(Response::new(Default::default()))
+    }
+
+    async fn offer_topology(
+        &self,
+        _request: Request<cluster::admin::proto::EncodedTopology>,
+    ) -> Result<Response<cluster::admin::proto::OfferTopologyResponse>, Status> {
+        Ok(Response::new(Default::default()))
+    }
+
+    async fn recover(
+        &self,
+        _request: Request<cluster::admin::proto::RecoverRequest>,
+    ) -> Result<Response<cluster::admin::proto::RecoverResponse>, Status> {
+        Ok(Response::new(Default::default()))
+    }
+
     async fn finish_upgrade(
         &self,
         _request: Request<FinishUpgradeRequest>,

@@ -4,5 +4,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod admin_client;
+mod machines;
 mod moves;
 mod transactions;

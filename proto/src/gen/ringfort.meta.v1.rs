@@ -43,6 +43,12 @@ pub struct Topology {
     pub databases: u32,
     #[prost(message, optional, tag = "13")]
     pub settings: ::core::option::Option<Settings>,
+    /// The message Fleet of fleet.proto; empty: `ringfort start` does not run the nodes.
+    #[prost(bytes = "bytes", tag = "14")]
+    pub fleet: ::prost::bytes::Bytes,
+    /// The nodes that a recovery has given up.
+    #[prost(uint64, repeated, tag = "15")]
+    pub given_up: ::prost::alloc::vec::Vec<u64>,
 }
 /// The settings that belong to the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -178,7 +184,7 @@ pub struct Span {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 11")]
+    #[prost(oneof = "change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13")]
     pub change: ::core::option::Option<change::Change>,
 }
 /// Nested message and enum types in `Change`.
@@ -207,7 +213,25 @@ pub mod change {
         /// Only from feature level 3 on.
         #[prost(message, tag = "11")]
         SetSettings(super::Settings),
+        /// The message Fleet of fleet.proto. Only in a cluster that began with one.
+        #[prost(bytes, tag = "12")]
+        SetFleet(::prost::bytes::Bytes),
+        /// Only if every running node has 0.3.0 or later.
+        #[prost(message, tag = "13")]
+        Recover(super::Recover),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Recover {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    #[prost(uint64, repeated, tag = "2")]
+    pub given_up: ::prost::alloc::vec::Vec<u64>,
+    /// If the meta group itself was recovered: the newest topology that any node knew.
+    #[prost(message, optional, tag = "3")]
+    pub newest: ::core::option::Option<Topology>,
+    #[prost(message, optional, tag = "4")]
+    pub replacement: ::core::option::Option<Replica>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetDatabases {

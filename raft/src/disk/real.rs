@@ -28,6 +28,11 @@ pub(crate) struct RealDisk {
 }
 
 impl RealDisk {
+    /// Whether a process has the directory open.
+    pub(crate) fn is_locked(directory: &Path) -> bool {
+        fs::File::open(directory.join(LOCK_NAME)).is_ok_and(|lock| lock.try_lock_shared().is_err())
+    }
+
     /// Creates the directory if it is missing, and locks it.
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         fs::create_dir_all(directory)?;

@@ -149,7 +149,7 @@ pub(super) async fn form(group: &Group, founding: Founding) -> StorageResult<()>
 /// Fixes the founding at the first commit. Then stops the replica if its group turns out to be formed anew.
 pub(super) async fn keep_founding(group: Group) {
     let inner = &group.inner;
-    let (folder, mut metrics) = (inner.storage.folder(), inner.metrics.clone());
+    let (folder, mut metrics) = (inner.storage.folder(), inner.metrics().clone());
     // Entry 0 has the first members, and is the same in every founding.
     while metrics.borrow_watched().local_committed.is_none_or(|id| id.index() == 0)
         && folder.foundings().fixed(group.id()).is_none()

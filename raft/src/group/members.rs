@@ -116,13 +116,13 @@ pub enum MemberError {
 impl Group {
     /// All members, ordered by id.
     pub fn members(&self) -> Vec<Member> {
-        members(&self.inner.metrics.borrow_watched())
+        members(&self.inner.metrics().borrow_watched())
     }
 
     /// Whether this replica is a voter, as far as it knows. It knows of its removal, since a voter becomes
     /// a learner before it is removed.
     pub fn votes(&self) -> bool {
-        is_voter(&self.inner.metrics.borrow_watched(), self.inner.options.node)
+        is_voter(&self.inner.metrics().borrow_watched(), self.inner.options.node)
     }
 
     /// Adds a replica that receives the log and does not vote; waits until that is committed.
@@ -286,14 +286,14 @@ fn member_error(
         },
         // Leadership was lost. The next leader may still commit the entry, and knows whether it did.
         RaftError::APIError(_) => {
-            MemberError::NotLeader { leader: inner.metrics.borrow_watched().current_leader }
+            MemberError::NotLeader { leader: inner.metrics().borrow_watched().current_leader }
         }
     }
 }
 
 /// The leader's metrics; an error if this node does not lead.
 fn leader_metrics(inner: &Inner) -> Result<Box<RaftMetrics<TypeConfig>>, MemberError> {
-    let metrics = inner.metrics.borrow_watched().clone();
+    let metrics = inner.metrics().borrow_watched().clone();
     if metrics.state.is_leader() && inner.leads.load(Ordering::Acquire) {
         return Ok(Box::new(metrics));
     }
@@ -345,7 +345,7 @@ fn answered_since(metrics: &RaftMetrics<TypeConfig>, node: NodeId, begun: Instan
 /// The learner must answer as well: if the log is short, even an unreachable one lacks few entries, and the
 /// change that makes it a voter might need its answer.
 async fn catch_up(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
-    let mut metrics = inner.metrics.clone();
+    let mut metrics = inner.metrics().clone();
     let begun = Instant::now();
     let mut progress = LearnerProgress::begin(begun);
     loop {
@@ -379,7 +379,7 @@ async fn catch_up(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
 /// Waits briefly until a removed voter knows of its removal, and that it is committed: it has the entry,
 /// and answered a heartbeat that was sent afterwards.
 async fn await_removal_notice(inner: &Inner, node: NodeId) {
-    let mut metrics = inner.metrics.clone();
+    let mut metrics = inner.metrics().clone();
     let removal_index =
         metrics.borrow_watched().membership_config.log_id().as_ref().map(|id| id.index());
     let deadline = Instant::now() + REMOVAL_NOTICE_TIMEOUT;
@@ -402,7 +402,7 @@ async fn check_majority(inner: &Inner, node: NodeId) -> Result<(), MemberError> 
     let begun = Instant::now();
     let deadline = begun
         + Duration::from_millis(inner.options.timing.heartbeat_ms) * UNANSWERED_HEARTBEATS_MAX;
-    let mut changed = inner.metrics.clone();
+    let mut changed = inner.metrics().clone();
     loop {
         let metrics = leader_metrics(inner)?;
         let voters = membership(&metrics).voter_ids();
@@ -427,7 +427,7 @@ async fn check_majority(inner: &Inner, node: NodeId) -> Result<(), MemberError> 
 async fn transfer_away(inner: &Inner) -> MemberError {
     let own = inner.options.node;
     let successor = {
-        let metrics = inner.metrics.borrow_watched();
+        let metrics = inner.metrics().borrow_watched();
         let others = members(&metrics).into_iter().filter(|member| member.node != own);
         others.filter(|member| remains_voter(&metrics, member.node)).min_by_key(|member| member.lag)
     };

@@ -7,6 +7,7 @@ mod barrier;
 mod condition;
 mod election_timer;
 mod forming;
+mod growth;
 mod leader_silence;
 mod learner_progress;
 mod lease;
@@ -16,6 +17,7 @@ mod quorum;
 mod sequencer;
 mod standalone;
 mod start;
+mod takeover;
 mod transfer;
 mod vote_lease;
 mod withdrawal;
@@ -94,7 +96,7 @@ pub struct GroupOptions {
     pub members: Vec<(NodeId, String)>,
     /// Whether this node may form the group when its disk is empty, and no other node knows of the group.
     pub bootstrap: bool,
-    /// Whether this is a standalone node, whose group never has another member.
+    /// Whether this is a standalone node, whose group has no other member before [`Group::grow`].
     pub standalone: bool,
     /// Timing.
     pub timing: Timing,
@@ -159,6 +161,8 @@ pub struct GroupStatus {
     pub matched: Vec<(NodeId, Option<u64>)>,
     /// Voters.
     pub voters: Vec<NodeId>,
+    /// While the voters change: the smaller of the two sets.
+    pub fewer_voters: Vec<NodeId>,
     /// Members that receive the log and do not vote.
     pub learners: Vec<NodeId>,
     /// On the leader: the other members that answered recently.
@@ -211,7 +215,8 @@ pub struct Group {
 struct Inner {
     options: GroupOptions,
     sequencer: Sequencer,
-    metrics: Metrics,
+    /// On a standalone node: what Raft needs to take over.
+    for_raft: Mutex<Option<growth::RaftParts>>,
     checkpoints: Arc<Checkpoints>,
     level: Arc<GroupLevel>,
     /// [`NO_LEADER`] if no leader is known.
@@ -376,17 +381,17 @@ impl Group {
     /// The time on which the replicas' wall clocks agree, in Unix milliseconds. `own_ms` is what this node's clock
     /// shows now. `log_ms`, the time of the last entry, helps to decide between two clocks.
     pub fn agreed_ms(&self, own_ms: u64, log_ms: u64) -> u64 {
-        if self.inner.options.standalone {
+        if self.inner.sequencer.raft().is_none() {
             return own_ms;
         }
         self.inner.clocks.agreed_ms(own_ms, log_ms, || {
-            self.inner.metrics.borrow_watched().membership_config.voter_ids().collect()
+            self.inner.metrics().borrow_watched().membership_config.voter_ids().collect()
         })
     }
 
     /// The network's share of the time that a leader needs for a commit.
     pub fn quorum_round_trip(&self) -> Duration {
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         self.inner.distances.of_quorum(metrics.membership_config.voter_ids())
     }
 
@@ -396,18 +401,18 @@ impl Group {
 
     /// Index of the last entry applied here, as far as is known: it may be higher by now.
     pub fn applied(&self) -> u64 {
-        self.inner.metrics.borrow_watched().last_applied.as_ref().map_or(0, LogId::index)
+        self.inner.metrics().borrow_watched().last_applied.as_ref().map_or(0, LogId::index)
     }
 
     /// Term of the last entry applied here. Every entry of an earlier term that will ever be committed is applied.
     pub fn applied_term(&self) -> u64 {
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         metrics.last_applied.as_ref().map_or(0, |id| id.committed_leader_id().term)
     }
 
     /// How many entries the group has committed, as far as this node knows, that this node has not applied.
     pub fn lag(&self) -> u64 {
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, LogId::index);
         let committed = index(&metrics.cluster_committed).max(index(&metrics.local_committed));
         committed.saturating_sub(index(&metrics.last_applied))
@@ -430,7 +435,7 @@ impl Group {
 
     /// The group's state, for people and metrics. Takes locks, so it is not for every request.
     pub fn status(&self) -> GroupStatus {
-        let metrics = self.inner.metrics.borrow_watched().clone();
+        let metrics = self.inner.metrics().borrow_watched().clone();
         let index = |id: &Option<LogId>| id.as_ref().map_or(0, LogId::index);
         let replication = metrics.replication.unwrap_or_default();
         let others = replication.into_iter().filter(|(node, _)| *node != metrics.id);
@@ -455,9 +460,20 @@ impl Group {
             purged: index(&metrics.purged),
             matched: others.map(|(node, id)| (node, id.map(|id| id.index()))).collect(),
             voters: metrics.membership_config.membership().voter_ids().collect(),
+            fewer_voters: match &metrics.membership_config.membership().get_joint_config()[..] {
+                [old, new] => {
+                    std::cmp::min_by_key(old, new, |set| set.len()).iter().copied().collect()
+                }
+                _ => Vec::new(),
+            },
             learners: metrics.membership_config.membership().learner_ids().collect(),
             answering: answering.collect(),
         }
+    }
+
+    /// The term of the last entry in this node's log.
+    pub fn last_log_term(&self) -> u64 {
+        self.last_entry().map_or(0, |id| id.committed_leader_id().term)
     }
 
     /// Changes of term and leader.
@@ -478,7 +494,7 @@ impl Group {
     /// Waits until this node has applied the entry at `index`.
     pub fn wait_applied(&self, index: u64) -> BoxFuture<'_, StorageResult<()>> {
         Box::pin(async move {
-            let mut metrics = self.inner.metrics.clone();
+            let mut metrics = self.inner.metrics().clone();
             while self.applied() < index {
                 if metrics.borrow_watched().running_state.is_err()
                     || metrics.changed().await.is_err()
@@ -497,13 +513,16 @@ impl Group {
 
     async fn checkpoint(&self) -> StorageResult<()> {
         let checkpoints = &self.inner.checkpoints;
-        let Some(applied) = self.inner.metrics.borrow_watched().last_applied else {
+        let Some(applied) = self.inner.metrics().borrow_watched().last_applied else {
             return Ok(());
         };
         // An operator may have freed disk space.
         checkpoints.allow_retry();
-        let mut metrics = self.inner.metrics.clone();
-        while metrics.borrow_watched().snapshot < Some(applied) {
+        while self.inner.metrics().borrow_watched().snapshot < Some(applied) {
+            let mut metrics = self.inner.metrics().clone();
+            if metrics.borrow_and_update().snapshot >= Some(applied) {
+                break;
+            }
             // Requested again until it is there: openraft makes one checkpoint at a time, and the one in
             // progress may have been pinned before the last applied entry.
             self.begin_checkpoint().await?;
@@ -580,13 +599,19 @@ impl Group {
         self.inner.kept_for_archive.lock()
     }
 
-    pub(crate) fn storage(&self) -> &Storage {
+    /// The options with which it was started.
+    pub fn options(&self) -> &GroupOptions {
+        &self.inner.options
+    }
+
+    /// The storage that it shares with the node's other group.
+    pub fn storage(&self) -> &Storage {
         &self.inner.storage
     }
 
     /// Changes with every entry.
     pub(crate) fn metrics(&self) -> &Metrics {
-        &self.inner.metrics
+        self.inner.metrics()
     }
 
     /// The runtime of the group's tasks.
@@ -657,6 +682,10 @@ impl From<Refusal> for Status {
 }
 
 impl Inner {
+    fn metrics(&self) -> &Metrics {
+        self.sequencer.metrics()
+    }
+
     /// The replica's condition. The data folder is checked each time, and not by a task: the call that reveals a lost
     /// folder may be a request for a vote.
     fn condition(&self) -> MutexGuard<'_, Condition> {
@@ -693,7 +722,7 @@ impl Inner {
         let mut lease = self.lease.lock();
         let now = self.clock.now();
         let until = {
-            let metrics = self.metrics.borrow_watched();
+            let metrics = self.metrics().borrow_watched();
             let term = metrics.current_term;
             let applied = metrics.last_applied.as_ref();
             let own = applied.is_some_and(|id| id.committed_leader_id().term == term);

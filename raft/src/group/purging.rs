@@ -34,7 +34,7 @@ pub(super) async fn purge_after_checkpoints(
     loop {
         let Some(inner) = group.upgrade() else { return };
         let made = inner.checkpoints.current().and_then(|current| current.manifest().last);
-        let mut metrics = inner.metrics.clone();
+        let mut metrics = inner.metrics().clone();
         drop(inner);
         // openraft purges only up to a checkpoint that it knows of, which it does a moment after the
         // checkpoint was made.

@@ -18,19 +18,19 @@ impl Group {
         if self.is_alone() {
             return Some(Duration::ZERO);
         }
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         metrics.last_quorum_acked.as_ref().map(|sent| sent.elapsed())
     }
 
     /// How long ago this leader sent the last heartbeat that a member has answered.
     pub fn member_answered_ago(&self, node: NodeId) -> Option<Duration> {
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         Some(metrics.heartbeat.as_ref()?.get(&node)?.as_ref()?.elapsed())
     }
 
     /// Whether this node is the group's only voter.
     pub fn is_alone(&self) -> bool {
-        let metrics = self.inner.metrics.borrow_watched();
+        let metrics = self.inner.metrics().borrow_watched();
         metrics.membership_config.membership().voter_ids().eq([self.node()])
     }
 

@@ -1,7 +1,9 @@
-//! What puts a group's entries in order, and decides when they are applied: Raft, or a node that never has
-//! other replicas.
+//! What puts a group's entries in order, and decides when they are applied: Raft, or a node without other replicas.
+//!
+//! A standalone node can change over to Raft, once (`growth`).
 
 use std::future::Future;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::Either;
 use openraft::errors::ClientWriteError;
@@ -15,11 +17,18 @@ use crate::types::Payload;
 
 /// Orders and commits entries; cheap to clone.
 #[derive(Clone)]
-pub(crate) enum Sequencer {
-    /// A quorum of the group's replicas.
-    Raft(GroupRaft),
-    /// This node alone.
-    Standalone(Standalone),
+pub(crate) struct Sequencer(Arc<Stages>);
+
+/// At least one of them is there. Raft counts if it is.
+struct Stages {
+    standalone: Option<(Standalone, Metrics)>,
+    raft: OnceLock<(GroupRaft, Metrics)>,
+}
+
+/// The stage in force.
+enum Stage<'a> {
+    Raft(&'a GroupRaft),
+    Standalone(&'a Standalone),
 }
 
 /// The group has stopped.
@@ -27,11 +36,41 @@ pub(crate) enum Sequencer {
 pub(crate) struct Stopped;
 
 impl Sequencer {
+    pub(super) fn of_raft(raft: GroupRaft) -> Sequencer {
+        let sequencer = Sequencer(Arc::new(Stages { standalone: None, raft: OnceLock::new() }));
+        sequencer.continue_with(raft);
+        sequencer
+    }
+
+    pub(super) fn of_standalone(standalone: Standalone) -> Sequencer {
+        let metrics = standalone.metrics();
+        Sequencer(Arc::new(Stages {
+            standalone: Some((standalone, metrics)),
+            raft: OnceLock::new(),
+        }))
+    }
+
+    /// Raft takes over, after [`Standalone::hand_over`].
+    pub(super) fn continue_with(&self, raft: GroupRaft) {
+        let metrics = raft.metrics();
+        assert!(self.0.raft.set((raft, metrics)).is_ok(), "a node hands over once");
+    }
+
     /// `None` on a standalone node.
     pub(crate) fn raft(&self) -> Option<&GroupRaft> {
-        match self {
-            Sequencer::Raft(raft) => Some(raft),
-            Sequencer::Standalone(_) => None,
+        self.0.raft.get().map(|(raft, _)| raft)
+    }
+
+    /// `None` once Raft has taken over.
+    pub(super) fn standalone(&self) -> Option<&Standalone> {
+        if let Stage::Standalone(standalone) = self.stage() { Some(standalone) } else { None }
+    }
+
+    fn stage(&self) -> Stage<'_> {
+        match (self.0.raft.get(), &self.0.standalone) {
+            (Some((raft, _)), _) => Stage::Raft(raft),
+            (None, Some((standalone, _))) => Stage::Standalone(standalone),
+            (None, None) => unreachable!("it begins with one of them"),
         }
     }
 
@@ -40,8 +79,8 @@ impl Sequencer {
         &self,
         payload: Payload,
     ) -> Result<impl Future<Output = Result<(), ProposeError>> + Send + use<>, ProposeError> {
-        match self {
-            Sequencer::Raft(raft) => {
+        match self.stage() {
+            Stage::Raft(raft) => {
                 let (responder, outcome) = ProgressResponder::complete_only();
                 let sent = raft.client_write_ff(payload, Some(responder)).await;
                 sent.map_err(|_| ProposeError::Stopped)?;
@@ -57,7 +96,7 @@ impl Sequencer {
                     }
                 }))
             }
-            Sequencer::Standalone(standalone) => {
+            Stage::Standalone(standalone) => {
                 let outcome = standalone.submit(payload).await?;
                 Ok(Either::Right(async {
                     match outcome {
@@ -69,44 +108,43 @@ impl Sequencer {
         }
     }
 
-    /// Changes with every entry.
-    pub(super) fn metrics(&self) -> Metrics {
-        match self {
-            Sequencer::Raft(raft) => raft.metrics(),
-            Sequencer::Standalone(standalone) => standalone.metrics(),
-        }
+    /// Changes with every entry. A clone does not follow the change to Raft.
+    pub(super) fn metrics(&self) -> &Metrics {
+        let of_raft = self.0.raft.get().map(|(_, metrics)| metrics);
+        let metrics = of_raft.or(self.0.standalone.as_ref().map(|(_, metrics)| metrics));
+        metrics.expect("it begins with one of them")
     }
 
     /// Changes with leader and members, and ends when the group has stopped.
     pub(super) fn server_metrics(&self) -> ServerMetrics {
-        match self {
-            Sequencer::Raft(raft) => raft.server_metrics(),
-            Sequencer::Standalone(standalone) => standalone.server_metrics(),
+        match self.stage() {
+            Stage::Raft(raft) => raft.server_metrics(),
+            Stage::Standalone(standalone) => standalone.server_metrics(),
         }
     }
 
     /// Begins a checkpoint of what is applied, unless one is being made.
     pub(super) async fn begin_checkpoint(&self) -> Result<(), Stopped> {
-        match self {
-            Sequencer::Raft(raft) => raft.trigger().snapshot().await.map_err(|_| Stopped),
-            Sequencer::Standalone(standalone) => standalone.begin_checkpoint().await,
+        match self.stage() {
+            Stage::Raft(raft) => raft.trigger().snapshot().await.map_err(|_| Stopped),
+            Stage::Standalone(standalone) => standalone.begin_checkpoint().await,
         }
     }
 
     /// Deletes the log's entries up to this one, which is in a checkpoint.
     pub(super) async fn purge(&self, upto: u64) -> Result<(), Stopped> {
-        match self {
-            Sequencer::Raft(raft) => raft.trigger().purge_log(upto).await.map_err(|_| Stopped),
-            Sequencer::Standalone(standalone) => standalone.purge(upto).await,
+        match self.stage() {
+            Stage::Raft(raft) => raft.trigger().purge_log(upto).await.map_err(|_| Stopped),
+            Stage::Standalone(standalone) => standalone.purge(upto).await,
         }
     }
 
     /// Returns when nothing more is applied.
     pub(super) async fn shutdown(&self) {
-        match self {
+        match self.stage() {
             // The only error is that the task panicked, and then it has ended too.
-            Sequencer::Raft(raft) => drop(raft.shutdown().await),
-            Sequencer::Standalone(standalone) => standalone.shutdown().await,
+            Stage::Raft(raft) => drop(raft.shutdown().await),
+            Stage::Standalone(standalone) => standalone.shutdown().await,
         }
     }
 }

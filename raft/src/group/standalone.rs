@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchSender;
 use openraft::errors::Fatal;
@@ -29,10 +30,13 @@ use crate::state_machine::StateMachine;
 use crate::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, TypeConfig, Vote,
 };
-use crate::{ProposeError, StorageError, StorageResult};
+use crate::{NodeId, ProposeError, StorageError, StorageResult};
 
 /// Entries that wait to be applied; the log limits their bytes.
 const WAITING_MAX: usize = 1024;
+
+/// Interval between checks whether a checkpoint has ended, before Raft takes over.
+const CHECKPOINT_POLL: Duration = Duration::from_millis(10);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -46,11 +50,15 @@ struct Shared {
     tasks: mpsc::Sender<Task>,
     applied: Arc<Applied>,
     server_metrics: ServerMetrics,
+    /// Held while the log is purged, a checkpoint is requested, or the machine is handed over.
+    upkeep: tokio::sync::Mutex<()>,
 }
 
 /// The state machine, and what others know of it.
 struct Applied {
-    machine: tokio::sync::Mutex<StateMachine>,
+    /// `None` after it was handed over.
+    machine: tokio::sync::Mutex<Option<StateMachine>>,
+    is_making_checkpoint: AtomicBool,
     metrics: alias::WatchSenderOf<TypeConfig, RaftMetrics<TypeConfig>>,
 }
 
@@ -60,6 +68,8 @@ struct End {
     /// The first entry of this term.
     first: LogId,
     next: u64,
+    /// Raft is about to take over.
+    is_closed: bool,
 }
 
 impl End {
@@ -109,12 +119,15 @@ impl Standalone {
         let (metrics, _) = TypeConfig::watch_channel(metrics(vote, first, purged, &machine));
         let (ending, server_metrics) = TypeConfig::watch_channel(server_metrics(vote, &machine));
         let (tasks, received) = mpsc::channel(WAITING_MAX);
-        let applied = Arc::new(Applied { machine: tokio::sync::Mutex::new(machine), metrics });
+        let applied = Arc::new(Applied {
+            machine: tokio::sync::Mutex::new(Some(machine)),
+            is_making_checkpoint: AtomicBool::new(false),
+            metrics,
+        });
         let applier = Applier {
             applied: Arc::clone(&applied),
             reader: log.reader(),
             tasks: tasks.downgrade(),
-            is_making_checkpoint: Arc::default(),
         };
         tokio::spawn(async move {
             if let Err(error) = applier.run(received).await {
@@ -122,8 +135,16 @@ impl Standalone {
             }
             drop(ending);
         });
-        let end = Mutex::new(End { log, first, next: first.index + 1 });
-        Ok(Standalone { shared: Arc::new(Shared { end, tasks, applied, server_metrics }) })
+        let end = Mutex::new(End { log, first, next: first.index + 1, is_closed: false });
+        Ok(Standalone {
+            shared: Arc::new(Shared {
+                end,
+                tasks,
+                applied,
+                server_metrics,
+                upkeep: tokio::sync::Mutex::default(),
+            }),
+        })
     }
 
     /// Appends an entry. The result resolves when it is applied; `None`: it is. An error: the group had
@@ -132,9 +153,13 @@ impl Standalone {
         &self,
         payload: Payload,
     ) -> Result<Option<oneshot::Receiver<()>>, ProposeError> {
-        let permit = self.shared.tasks.reserve().await.map_err(|_| ProposeError::Stopped)?;
+        let permit = self.shared.tasks.reserve().await;
         let (applied, outcome) = oneshot::channel();
         let mut end = self.shared.end.lock();
+        if end.is_closed {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        let permit = permit.map_err(|_| ProposeError::Stopped)?;
         let log_id = end.id(end.next);
         let entry = Entry { log_id, payload: EntryPayload::Normal(payload) };
         let mut written = match append(&end.log, entry.clone()) {
@@ -146,11 +171,12 @@ impl Standalone {
         };
         end.next += 1;
         if let Ok(mut machine) = self.shared.applied.machine.try_lock()
-            && is_next(&machine, &entry)
+            && let Some(machine) = machine.as_mut()
+            && is_next(machine, &entry)
             && let Ok(written) = written.try_recv()
         {
             drop(end);
-            match written.and_then(|()| self.shared.applied.apply_now(&mut machine, entry)) {
+            match written.and_then(|()| self.shared.applied.apply_now(machine, entry)) {
                 Ok(()) => return Ok(None),
                 Err(error) => permit.send(Task::Fail(error)),
             }
@@ -169,10 +195,12 @@ impl Standalone {
     }
 
     pub(super) async fn begin_checkpoint(&self) -> Result<(), Stopped> {
+        let Some(_upkeep) = self.upkeep().await else { return Ok(()) };
         self.shared.tasks.send(Task::BeginCheckpoint).await.map_err(|_| Stopped)
     }
 
     pub(super) async fn purge(&self, upto: u64) -> Result<(), Stopped> {
+        let Some(_upkeep) = self.upkeep().await else { return Ok(()) };
         match self.delete_upto(upto).await {
             // It is deleted already.
             Ok(None) => Ok(()),
@@ -203,6 +231,41 @@ impl Standalone {
         Ok(last)
     }
 
+    /// `None`: Raft has taken over, and the caller asks it next time.
+    async fn upkeep(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let guard = self.shared.upkeep.lock().await;
+        (!self.is_closed()).then_some(guard)
+    }
+
+    /// Whether it takes no more entries, since Raft does.
+    pub(super) fn is_closed(&self) -> bool {
+        self.shared.end.lock().is_closed
+    }
+
+    /// Stops, and returns the state machine with every entry of the log applied. It takes entries until a running
+    /// checkpoint has ended, and calls `closed` after the last one. `None`: it has failed or stopped.
+    pub(super) async fn hand_over(&self, closed: impl FnOnce()) -> Option<StateMachine> {
+        let _upkeep = self.upkeep().await?;
+        self.wait_for_checkpoint().await;
+        let next = {
+            let mut end = self.shared.end.lock();
+            end.is_closed = true;
+            end.next
+        };
+        self.shutdown().await;
+        closed();
+        // One may have been requested just before.
+        self.wait_for_checkpoint().await;
+        let machine = self.shared.applied.machine.lock().await.take();
+        machine.filter(|machine| machine.applied().is_some_and(|last| last.index + 1 == next))
+    }
+
+    async fn wait_for_checkpoint(&self) {
+        while self.shared.applied.is_making_checkpoint.load(Ordering::Acquire) {
+            tokio::time::sleep(CHECKPOINT_POLL).await;
+        }
+    }
+
     pub(super) async fn shutdown(&self) {
         // An error: it has stopped already.
         let _ = self.shared.tasks.send(Task::Stop).await;
@@ -216,13 +279,7 @@ async fn begin_term(
     log: &mut GroupLog,
     machine: &StateMachine,
 ) -> io::Result<(Vote, LogId)> {
-    if let Some(applied) = machine.applied()
-        && log.reader().last().is_none_or(|last| last.index < applied.index)
-    {
-        // A power cut took entries that were not synced, but are in the checkpoint.
-        log.delete_upto(applied)?;
-    }
-    let last = match log.reader().last() {
+    let last = match last_entry(log, machine)? {
         Some(last) => last,
         None => {
             let first = LogId::new(CommittedLeaderId::new(0), 0);
@@ -230,17 +287,38 @@ async fn begin_term(
             first
         }
     };
+    commit_alone(options.node, log, (last, 1), EntryPayload::Blank).await
+}
+
+/// The last entry of the log, or of the checkpoint if that is later.
+pub(super) fn last_entry(log: &GroupLog, machine: &StateMachine) -> io::Result<Option<LogId>> {
+    if let Some(applied) = machine.applied()
+        && log.reader().last().is_none_or(|last| last.index < applied.index)
+    {
+        // A power cut took entries that were not synced, but are in the checkpoint.
+        log.delete_upto(applied)?;
+    }
+    Ok(log.reader().last())
+}
+
+/// Commits an entry after `last`, as the first of a term that is higher by `terms` than any before.
+pub(super) async fn commit_alone(
+    node: NodeId,
+    log: &mut GroupLog,
+    (last, terms): (LogId, u64),
+    payload: alias::EntryPayloadOf<TypeConfig>,
+) -> io::Result<(Vote, LogId)> {
     let voted = log.reader().read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-    let term = voted.max(last.committed_leader_id().term) + 1;
-    let vote = Vote::from_leader_id(LeaderId::new(term, options.node), true);
+    let term = voted.max(last.committed_leader_id().term) + terms;
+    let vote = Vote::from_leader_id(LeaderId::new(term, node), true);
     log.save_vote(&vote).await?;
     let first = LogId::new(CommittedLeaderId::new(term), last.index + 1);
-    write(log, first, EntryPayload::Blank).await?;
+    write(log, first, payload).await?;
     log.save_committed(Some(first)).await?;
     Ok((vote, first))
 }
 
-fn membership(options: &GroupOptions) -> Membership {
+pub(super) fn membership(options: &GroupOptions) -> Membership {
     let members = options.members.iter();
     let members: BTreeMap<u64, BasicNode> =
         members.map(|(node, address)| (*node, BasicNode::new(address))).collect();
@@ -336,7 +414,6 @@ struct Applier {
     applied: Arc<Applied>,
     reader: GroupReader,
     tasks: mpsc::WeakSender<Task>,
-    is_making_checkpoint: Arc<AtomicBool>,
 }
 
 impl Applier {
@@ -371,6 +448,7 @@ impl Applier {
     async fn apply(&self, index: u64, written: Written) -> io::Result<()> {
         received(written.await)?;
         let mut machine = self.applied.machine.lock().await;
+        let machine = machine.as_mut().expect("it is handed over after this task has ended");
         for entry in self.reader.read_to_apply(index, index + 1).await? {
             let id = entry.log_id;
             machine.apply_one(entry).await?;
@@ -381,19 +459,19 @@ impl Applier {
 
     /// Pins the state now, and writes it while further entries are applied.
     async fn begin_checkpoint(&self) {
-        if self.is_making_checkpoint.swap(true, Ordering::Relaxed) {
+        if self.applied.is_making_checkpoint.swap(true, Ordering::Relaxed) {
             return;
         }
-        let is_making = Arc::clone(&self.is_making_checkpoint);
-        let builder = self.applied.machine.lock().await.try_create_snapshot_builder(false).await;
-        let Some(mut builder) = builder else {
-            return is_making.store(false, Ordering::Relaxed);
+        let mut machine = self.applied.machine.lock().await;
+        let machine = machine.as_mut().expect("it is handed over after this task has ended");
+        let Some(mut builder) = machine.try_create_snapshot_builder(false).await else {
+            return self.applied.is_making_checkpoint.store(false, Ordering::Relaxed);
         };
         let (applied, tasks) = (Arc::clone(&self.applied), self.tasks.clone());
         tokio::spawn(async move {
             let built = builder.build_snapshot().await;
-            is_making.store(false, Ordering::Relaxed);
             drop(builder);
+            applied.is_making_checkpoint.store(false, Ordering::Release);
             match built {
                 Ok(snapshot) => {
                     applied.metrics.send_if_modified(|metrics| {

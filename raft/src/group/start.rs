@@ -15,10 +15,12 @@ use tokio::time::Instant;
 use super::barrier::Barrier;
 use super::election_timer::{ElectionTimer, run_election_timer};
 use super::forming::{form, form_unless_formed, keep_founding};
+use super::growth::RaftParts;
 use super::lease::{Clock, Lease};
 use super::purging::purge_after_checkpoints;
 use super::sequencer::Sequencer;
 use super::standalone::Standalone;
+use super::takeover::take_over;
 use super::vote_lease;
 use super::withdrawal::withdraw_while_disk_hangs;
 use super::{Condition, Group, GroupLease, GroupOptions, Inner, Leadership, NO_LEADER, Timing};
@@ -26,7 +28,7 @@ use crate::archive::kept_at_start;
 use crate::checkpoint::{self, Checkpoints};
 use crate::clocks::Clocks;
 use crate::legacy::move_to_packs;
-use crate::log::{GroupLog, GroupReader};
+use crate::log::GroupLog;
 use crate::network::{Network, SnapshotTransfers, introduce};
 use crate::recovery::await_refill;
 use crate::recovery::refill::LostState;
@@ -67,7 +69,6 @@ impl Timing {
 }
 
 fn config(options: &GroupOptions) -> StorageResult<Config> {
-    options.timing.check()?;
     let config = Config {
         cluster_name: format!("group {}", options.group),
         heartbeat_interval: options.timing.heartbeat_ms,
@@ -104,7 +105,7 @@ pub(super) async fn start(
     machine: Arc<dyn Machine>,
     peers: &Peers,
 ) -> StorageResult<Group> {
-    let config = Arc::new(config(&options)?);
+    options.timing.check()?;
     for (node, address) in options.members.iter().filter(|(node, _)| *node != options.node) {
         peers.set(*node, address)?;
     }
@@ -115,7 +116,10 @@ pub(super) async fn start(
     let clock = Clock::new();
     let lost_state = storage.refill().lost_state(options.group);
     let mut log = with_old_vote(storage.group_log(options.group), lost_state).await?;
-    let caught_up = state_machine.catch_up(&mut log).await;
+    let mut caught_up = state_machine.catch_up(&mut log).await;
+    if caught_up.is_ok() && storage.is_survivor() {
+        caught_up = take_over(&options, &mut log, &mut state_machine).await;
+    }
     caught_up.map_err(|error| StorageError::Stopped(stop_reason(&failure, &error)))?;
     let has_commits = state_machine.applied().is_some_and(|id| id.index() > 0);
     if options.standalone {
@@ -137,20 +141,16 @@ pub(super) async fn start(
     let stopped = |fatal| StorageError::Stopped(stop_reason(&failure, &fatal));
     let (sequencer, pristine, may_have_voted) = if options.standalone {
         let started = Standalone::start(&options, log, state_machine, Arc::clone(&failure));
-        (Sequencer::Standalone(started.await?), false, false)
+        (Sequencer::of_standalone(started.await?), false, false)
     } else {
-        let built = Raft::build(options.node, config, network.clone(), log, state_machine).await;
-        let raft = built.map_err(stopped)?;
-        // `run_election_timer` triggers elections.
-        raft.runtime_config().elect(false);
-        raft.run();
+        let raft = build_raft(&options, network.clone(), log, state_machine, &failure).await?;
         let pristine = !raft.is_initialized().await.map_err(stopped)?;
         let may_have_voted = !pristine && !raft.voter_ids().eq([options.node]);
-        (Sequencer::Raft(raft), pristine, may_have_voted)
+        (Sequencer::of_raft(raft), pristine, may_have_voted)
     };
     let no_vote_until = no_vote_until(&options, storage, may_have_voted).await?;
     let group = assemble(options, storage, sequencer, &network, checkpoints, clock, no_vote_until);
-    spawn_tasks(&group, network.log, growth, failure);
+    spawn_tasks(&group, network, growth, failure);
     if let Some(lost_state) = lost_state {
         tokio::spawn(await_refill(group.clone(), lost_state));
     } else if pristine && group.inner.options.bootstrap {
@@ -161,6 +161,21 @@ pub(super) async fn start(
         }
     }
     Ok(group)
+}
+
+pub(super) async fn build_raft(
+    options: &GroupOptions,
+    network: Network,
+    log: GroupLog,
+    machine: StateMachine,
+    failure: &OnceLock<String>,
+) -> StorageResult<GroupRaft> {
+    let built = Raft::build(options.node, Arc::new(config(options)?), network, log, machine).await;
+    let raft = built.map_err(|fatal| StorageError::Stopped(stop_reason(failure, &fatal)))?;
+    // `run_election_timer` triggers elections.
+    raft.runtime_config().elect(false);
+    raft.run();
+    Ok(raft)
 }
 
 fn assemble(
@@ -184,7 +199,7 @@ fn assemble(
         membership_lock: tokio::sync::Mutex::new(()),
         peers: network.peers.clone(),
         clock,
-        metrics: sequencer.metrics(),
+        for_raft: Mutex::default(),
         barrier: Barrier::default(),
         leadership: watch::Sender::new(Leadership::default()),
         failed: watch::Sender::new(None),
@@ -217,26 +232,35 @@ async fn found_standalone(storage: &Storage, group: crate::GroupId) -> StorageRe
 /// Starts the group's tasks. They end with it.
 fn spawn_tasks(
     group: &Group,
-    log: GroupReader,
+    network: Network,
     growth: Arc<LogGrowth>,
     failure: Arc<OnceLock<String>>,
 ) {
-    tokio::spawn(publish_leadership(group.clone(), failure));
+    let log = network.log.clone();
+    match group.inner.sequencer.raft() {
+        Some(raft) => spawn_raft_tasks(group, raft.clone(), failure),
+        None => {
+            tokio::spawn(publish_leadership(group.clone(), Arc::clone(&failure)));
+            *group.inner.for_raft.lock() = Some(RaftParts { network, failure });
+        }
+    }
     let (sequencer, leadership) = (group.inner.sequencer.clone(), group.watch_leader());
     let (weak, purging) = (Arc::downgrade(&group.inner), Arc::clone(&growth));
     tokio::spawn(purge_after_checkpoints(weak, log, purging, group.watch_leader()));
     let transfers = Arc::clone(&group.inner.snapshot_transfers);
     tokio::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
-    if let Some(raft) = group.inner.sequencer.raft() {
-        tokio::spawn(run_election_timer(group.clone(), raft.clone()));
-        tokio::spawn(keep_founding(group.clone()));
-    }
     tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
     if group.stores().has_records() {
         let weak = Arc::downgrade(&group.inner);
         tokio::spawn(move_to_packs(move || weak.upgrade().map(|inner| Group { inner })));
     }
+}
+
+pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<OnceLock<String>>) {
+    tokio::spawn(publish_leadership(group.clone(), failure));
+    tokio::spawn(run_election_timer(group.clone(), raft));
+    tokio::spawn(keep_founding(group.clone()));
 }
 
 /// Until when a restarted replica does not vote: another node may still rely on the vote lease that this one granted.
@@ -302,6 +326,7 @@ fn stop_reason(failure: &OnceLock<String>, otherwise: &dyn std::fmt::Display) ->
 
 /// Publishes term and leader, and reports the group's end.
 async fn publish_leadership(group: Group, failure: Arc<OnceLock<String>>) {
+    let standalone = group.inner.sequencer.standalone();
     let mut server = group.inner.sequencer.server_metrics();
     loop {
         let (term, leader) = {
@@ -313,13 +338,16 @@ async fn publish_leadership(group: Group, failure: Arc<OnceLock<String>>) {
             break;
         }
     }
+    if standalone.is_some_and(Standalone::is_closed) {
+        return;
+    }
     let inner = &group.inner;
     let term = inner.leadership.borrow().term;
     inner.publish(Leadership { term, leader: None });
     if group.condition().is_stopped() {
         return;
     }
-    let ended = match &inner.metrics.borrow_watched().running_state {
+    let ended = match &inner.metrics().borrow_watched().running_state {
         Err(fatal) => stop_reason(&failure, fatal),
         Ok(()) => stop_reason(&failure, &"its task ended"),
     };

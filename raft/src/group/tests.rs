@@ -140,7 +140,7 @@ async fn a_log_of_large_values_stays_below_its_limit() {
             group.propose(vec![7; 10 << 20].into()).await.unwrap();
         }
         group.checkpoint_now().await.unwrap();
-        let mut metrics = group.inner.metrics.clone();
+        let mut metrics = group.inner.metrics().clone();
         let entries = || group.status().last_log - group.status().purged;
         // A quarter of the setting has room for two.
         while entries() > 2 {

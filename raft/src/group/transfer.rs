@@ -61,7 +61,7 @@ impl Inner {
     /// (`Group::has_voted`) left no trace while leases were revoked in all terms.
     fn revoke_lease(&self, upto: u64) {
         let mut lease = self.lease.lock();
-        lease.revoked_upto = upto.max(self.metrics.borrow_watched().current_term);
+        lease.revoked_upto = upto.max(self.metrics().borrow_watched().current_term);
         self.set_lease_until(&mut lease, 0);
     }
 }
@@ -69,7 +69,7 @@ impl Inner {
 /// Waits until the successor's log is nearly as long as ours.
 async fn await_caught_up(inner: &Inner, to: NodeId) -> Result<(), TransferError> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    let mut metrics = inner.metrics.clone();
+    let mut metrics = inner.metrics().clone();
     loop {
         {
             let now = metrics.borrow_watched();

@@ -113,7 +113,7 @@ pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
         } else if !hangs && group.transition(Event::DiskAnswered) {
             tracing::info!(group = group.id(), "the disk answers again");
             let now = {
-                let metrics = inner.metrics.borrow_watched();
+                let metrics = inner.metrics().borrow_watched();
                 Leadership { term: metrics.current_term, leader: metrics.current_leader }
             };
             inner.publish_from_raft(now);

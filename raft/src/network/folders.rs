@@ -131,8 +131,9 @@ pub(crate) async fn introduce(
     loop {
         checks.tick().await;
         let Some(folder) = folder.upgrade() else { break };
-        let own = peers.identity().node();
-        for node in peers.nodes().into_iter().filter(|node| *node != own) {
+        let (own, nodes) = (peers.identity().node(), peers.nodes());
+        tasks.extract_if(.., |node, _| !nodes.contains(node)).for_each(|(_, task)| task.abort());
+        for node in nodes.into_iter().filter(|node| *node != own) {
             let (folder, peers) = (Arc::downgrade(&folder), peers.clone());
             tasks.entry(node).or_insert_with(|| tokio::spawn(introduce_to(node, folder, peers)));
         }

@@ -10,10 +10,11 @@
 //!
 //! A call also returns the last mark that its sender received from the receiver; see `marks`.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tls::Certificate;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
@@ -35,6 +36,9 @@ const HEARD_FOUNDING_KEY: &str = "ringfort-heard-founding";
 /// The founding of the group that the call is about.
 const FOUNDING_KEY: &str = "ringfort-founding";
 
+/// The refusal of a node that was given up. It stops when it gets this.
+const GIVEN_UP: &str = "the caller was given up by a recovery";
+
 /// A stranger that retries must not fill the disk with log lines.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -45,12 +49,29 @@ pub struct Identity {
 }
 
 struct Shared {
-    cluster: String,
-    cluster_value: AsciiMetadataValue,
+    first_cluster: ClusterName,
+    /// That of a standalone node which has grown.
+    later_cluster: OnceLock<ClusterName>,
+    /// See [`Identity::give_up`].
+    given_up: RwLock<BTreeSet<NodeId>>,
     node: NodeId,
     node_value: AsciiMetadataValue,
     refusals: Mutex<Refusals>,
     folder: OnceLock<Weak<Folder>>,
+}
+
+struct ClusterName {
+    text: String,
+    value: AsciiMetadataValue,
+}
+
+impl ClusterName {
+    fn of(cluster: &str) -> StorageResult<ClusterName> {
+        let value = sensitive(cluster).ok_or_else(|| {
+            StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
+        })?;
+        Ok(ClusterName { text: cluster.to_owned(), value })
+    }
 }
 
 #[derive(Default)]
@@ -94,12 +115,10 @@ enum BadCaller {
 impl Identity {
     /// The node `node` of `cluster`, whose name must be printable ASCII.
     pub fn new(cluster: &str, node: NodeId) -> StorageResult<Identity> {
-        let cluster_value = sensitive(cluster).ok_or_else(|| {
-            StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
-        })?;
         let shared = Shared {
-            cluster: cluster.to_string(),
-            cluster_value,
+            first_cluster: ClusterName::of(cluster)?,
+            later_cluster: OnceLock::new(),
+            given_up: RwLock::default(),
             node,
             node_value: number(node),
             refusals: Mutex::default(),
@@ -110,7 +129,27 @@ impl Identity {
 
     /// The cluster's id.
     pub fn cluster(&self) -> &str {
-        &self.shared.cluster
+        &self.cluster_name().text
+    }
+
+    fn cluster_name(&self) -> &ClusterName {
+        self.shared.later_cluster.get().unwrap_or(&self.shared.first_cluster)
+    }
+
+    pub(super) fn rename_cluster(&self, cluster: &str) -> StorageResult<()> {
+        let renamed = self.shared.later_cluster.set(ClusterName::of(cluster)?);
+        renamed.map_err(|_| StorageError::Refused("this node has a cluster already".into()))
+    }
+
+    /// Refuses all calls of these nodes from now on: a recovery has given them up, and they may return with another
+    /// history.
+    pub fn give_up(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        self.shared.given_up.write().extend(nodes);
+    }
+
+    /// Whether a call was refused because its sender was given up.
+    pub fn was_given_up(refusal: &Status) -> bool {
+        refusal.code() == tonic::Code::PermissionDenied && refusal.message() == GIVEN_UP
     }
 
     /// This node.
@@ -129,7 +168,7 @@ impl Identity {
 
     /// Adds this node's identity to a call to the node `to`, and the group if the call is about one.
     pub fn stamp(&self, metadata: &mut MetadataMap, to: NodeId, group: Option<GroupId>) {
-        metadata.insert(CLUSTER_KEY, self.shared.cluster_value.clone());
+        metadata.insert(CLUSTER_KEY, self.cluster_name().value.clone());
         metadata.insert(FROM_KEY, self.shared.node_value.clone());
         metadata.insert(TO_KEY, number(to));
         if let Some(group) = group {
@@ -158,6 +197,10 @@ impl Identity {
 
     /// Admits a call of this cluster that is meant for this node; refuses and logs any other.
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        if self.is_from_given_up(request.metadata()) {
+            // The connection stays, so that the caller learns why.
+            return Err(Status::permission_denied(GIVEN_UP));
+        }
         let peer = request.extensions().get::<tls::Peer>();
         let certificate = peer.and_then(|peer| peer.certificate.as_ref());
         let caller = self.check(request.metadata(), certificate).map_err(|refused| {
@@ -177,6 +220,17 @@ impl Identity {
             }
         }
         Ok(caller)
+    }
+
+    /// Whichever node it meant to call: a new one may have the address of its old peer.
+    fn is_from_given_up(&self, metadata: &MetadataMap) -> bool {
+        let given_up = self.shared.given_up.read();
+        let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
+        !given_up.is_empty()
+            && text(CLUSTER_KEY) == Some(self.cluster())
+            && text(FROM_KEY)
+                .and_then(|from| from.parse().ok())
+                .is_some_and(|from| given_up.contains(&from))
     }
 
     fn check(

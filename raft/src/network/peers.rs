@@ -15,13 +15,15 @@ use crate::{NodeId, StorageError, StorageResult};
 #[derive(Clone)]
 pub struct Peers {
     identity: Identity,
-    wire: Wire,
+    wire: Arc<RwLock<Wire>>,
     book: Arc<RwLock<HashMap<NodeId, Peer>>>,
 }
 
 /// A peer with its connections. None of them waits behind what another one has in its socket's buffer.
 struct Peer {
     address: String,
+    /// It has left the cluster. Calls to it may still be under way.
+    has_left: bool,
     /// Heartbeats, votes and transfers of leadership, which are late after a fraction of a second.
     urgent: Channel,
     /// Entries and snapshots.
@@ -33,7 +35,7 @@ struct Peer {
 impl Peers {
     /// An empty book; connections will be made over `wire`.
     pub fn new(identity: Identity, wire: Wire) -> Peers {
-        Peers { identity, wire, book: Arc::default() }
+        Peers { identity, wire: Arc::new(RwLock::new(wire)), book: Arc::default() }
     }
 
     /// This node's identity: stamp requests on [`Peers::channel`] with it.
@@ -41,19 +43,35 @@ impl Peers {
         &self.identity
     }
 
+    /// Whether connections use TLS.
+    pub fn wire(&self) -> Wire {
+        self.wire.read().clone()
+    }
+
+    /// A standalone node becomes the first node of a cluster, whose nodes connect over `wire`.
+    pub fn begin_cluster(&self, cluster: &str, wire: Wire) -> StorageResult<()> {
+        self.identity.rename_cluster(cluster)?;
+        *self.wire.write() = wire;
+        self.book.write().clear();
+        Ok(())
+    }
+
     /// Sets or changes a peer's address, `host:port`. Calls in flight on an old address continue.
     ///
     /// Must be called on a tokio runtime, which then carries the connections.
     pub fn set(&self, node: NodeId, address: &str) -> StorageResult<()> {
         let mut book = self.book.write();
-        if book.get(&node).is_some_and(|peer| peer.address == address) {
+        if let Some(peer) = book.get_mut(&node).filter(|peer| peer.address == address) {
+            peer.has_left = false;
             return Ok(());
         }
         let endpoint = endpoint(address)?;
         let whom = ExpectedPeer::Node { cluster: self.identity.cluster().into(), id: node };
-        let channel = || self.wire.channel(&endpoint, whom.clone(), limits::CONNECT_TIMEOUT);
+        let wire = self.wire();
+        let channel = || wire.channel(&endpoint, whom.clone(), limits::CONNECT_TIMEOUT);
         let peer = Peer {
             address: address.to_string(),
+            has_left: false,
             urgent: channel(),
             bulk: channel(),
             other: channel(),
@@ -62,14 +80,21 @@ impl Peers {
         Ok(())
     }
 
+    /// Notes that a peer has left the cluster, so that it is no longer called without a reason.
+    pub fn set_left(&self, node: NodeId) {
+        self.book.write().entry(node).and_modify(|peer| peer.has_left = true);
+    }
+
     /// A peer's address.
     pub fn address(&self, node: NodeId) -> Option<String> {
         self.book.read().get(&node).map(|peer| peer.address.clone())
     }
 
-    /// All nodes in the book, ascending.
+    /// The nodes that have not left, ascending.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = self.book.read().keys().copied().collect();
+        let book = self.book.read();
+        let mut nodes: Vec<NodeId> =
+            book.iter().filter(|(_, peer)| !peer.has_left).map(|(node, _)| *node).collect();
         nodes.sort_unstable();
         nodes
     }

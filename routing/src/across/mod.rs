@@ -144,6 +144,7 @@ impl Router {
             let since = *troubled_since.get_or_insert_with(Instant::now);
             while status != Status::Done {
                 let (poll, extra) = if status == Status::Moved {
+                    self.check_left_behind();
                     (MOVED_POLL, MOVING_MAX)
                 } else {
                     (LEADER_POLL, Duration::ZERO)

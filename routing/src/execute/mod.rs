@@ -161,6 +161,9 @@ impl Router {
                 None => segment = self.attempt(sink, shard, segment, *deadline).await,
             }
             let outcome = segment.response.outcome;
+            if outcome == Outcome::Moved {
+                self.check_left_behind();
+            }
             match outcome {
                 Outcome::Done => {
                     self.redirect_if_stopping(&mut segment);

@@ -54,6 +54,7 @@ impl Forward for ForwardService {
     ) -> Result<Response<Self::ExecuteStream>, Status> {
         let router = &self.0;
         let caller = router.identity().admit(&request)?;
+        expect_data(router)?;
         let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
         tokio::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
@@ -68,6 +69,7 @@ impl Forward for ForwardService {
         if request.get_ref().shard != router.shard.id() {
             return Err(Status::invalid_argument("this node has no replica of that shard"));
         }
+        expect_data(router)?;
         let mut leaders = router.shard.group().watch_leader();
         let mut zone = router.settings.availability_zone();
         let (sender, outgoing) = mpsc::channel(1);
@@ -141,6 +143,14 @@ impl Forward for ForwardService {
             Err(_) => unreachable!("a refusal is an error"),
         };
         Ok(Response::new(proto::ConfigureResponse { error }))
+    }
+}
+
+/// To other nodes, a shard that awaits a restore has no leader.
+fn expect_data(router: &Router) -> Result<(), Status> {
+    match router.awaits_restore() {
+        true => Err(Status::unavailable("the shard is being restored")),
+        false => Ok(()),
     }
 }
 

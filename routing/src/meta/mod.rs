@@ -10,7 +10,7 @@
 mod machine;
 mod topology_cache;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cluster::meta::proto;
@@ -47,8 +47,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub struct Meta {
     /// The newest topology that this node has received.
     pub topology: Arc<TopologyCache>,
-    /// On the replicas of shard 0: this node's part of the meta group.
-    pub host: Option<MetaHost>,
+    host: OnceLock<MetaHost>,
     pub(crate) peers: Peers,
     /// The last known leader of the meta group; 0: unknown.
     leader: Mutex<NodeId>,
@@ -120,7 +119,18 @@ impl MetaHost {
 impl Meta {
     /// Access to the topology, with changes sent through `peers`.
     pub fn new(topology: Arc<TopologyCache>, host: Option<MetaHost>, peers: Peers) -> Meta {
+        let host = host.map_or_else(OnceLock::new, OnceLock::from);
         Meta { topology, host, peers, leader: Mutex::new(0) }
+    }
+
+    /// On the replicas of shard 0: this node's part of the meta group.
+    pub fn host(&self) -> Option<&MetaHost> {
+        self.host.get()
+    }
+
+    /// A standalone node begins a cluster, and has formed its meta group.
+    pub fn set_host(&self, host: MetaHost) {
+        assert!(self.host.set(host).is_ok(), "a node has one replica of the meta group");
     }
 
     /// Makes a change through the meta group's leader and returns the resulting epoch.
@@ -158,7 +168,7 @@ impl Meta {
 
     /// Asks this node if it leads, else the last known leader, else each replica of the meta group in turn.
     async fn ask(&self, change: &Change, attempt: usize) -> ChangeAnswer {
-        if let Some(host) = self.host.as_ref().filter(|host| host.group.leads()) {
+        if let Some(host) = self.host().filter(|host| host.group.leads()) {
             return host.change(change).await;
         }
         let own = self.peers.identity().node();

@@ -5,14 +5,12 @@
 //! start, since this version must not run on that data.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use cluster::meta::proto;
 use cluster::topology::{Malformed, Topology};
 use parking_lot::Mutex;
-use prost::Message;
 use raft::{Peers, StorageError};
 use tokio::sync::watch;
 
@@ -31,7 +29,8 @@ pub struct TopologyCache {
     /// Whether the data folder had one.
     was_stored: bool,
     peers: Peers,
-    file: Option<PathBuf>,
+    /// Not set on a standalone node.
+    file: OnceLock<PathBuf>,
 }
 
 impl TopologyCache {
@@ -77,8 +76,26 @@ impl TopologyCache {
             confirmed: AtomicBool::new(false),
             was_stored: false,
             peers,
-            file,
+            file: file.map_or_else(OnceLock::new, OnceLock::from),
         }
+    }
+
+    /// Whether the node belongs to a cluster.
+    #[inline]
+    pub fn is_clustered(&self) -> bool {
+        self.file.get().is_some()
+    }
+
+    /// A standalone node takes the first topology of its cluster. It is clustered only after
+    /// [`TopologyCache::keep_in`].
+    pub fn begin_cluster(&self, topology: Topology) {
+        self.now.send_replace(Arc::new(topology));
+        self.register_peers();
+    }
+
+    /// From now on the node belongs to a cluster, whose topology it keeps in this data folder.
+    pub fn keep_in(&self, data_dir: &Path) {
+        self.file.get_or_init(|| data_dir.join(FILE));
     }
 
     /// The topology.
@@ -108,6 +125,7 @@ impl TopologyCache {
 
     /// Takes a topology from the meta group; older ones are ignored.
     pub fn update(&self, topology: Topology) {
+        let before = self.now();
         self.now.send_if_modified(|now| {
             let first = !self.confirmed.swap(true, Ordering::AcqRel);
             let news = topology.epoch() > now.epoch();
@@ -120,10 +138,15 @@ impl TopologyCache {
             first || news
         });
         self.register_peers();
+        let known = before.replicas().map(|(_, replica)| replica.node_id);
+        known
+            .filter(|node| self.now().has_removed(*node))
+            .for_each(|node| self.peers.set_left(node));
     }
 
-    /// Registers the addresses of all nodes in the topology.
+    /// Registers the addresses of all nodes in the topology, and the nodes that were given up.
     fn register_peers(&self) {
+        self.peers.identity().give_up(self.now().given_up().iter().copied());
         for (_, replica) in self.now().replicas() {
             if let Err(why) = self.peers.set(replica.node_id, &replica.peer.to_string()) {
                 tracing::error!(
@@ -136,7 +159,7 @@ impl TopologyCache {
 
     /// Writes every change into the file.
     pub async fn persist(self: Arc<TopologyCache>) {
-        let Some(file) = self.file.clone() else { return };
+        let Some(file) = self.file.get().cloned() else { return };
         let mut changes = self.changes();
         loop {
             let topology = changes.borrow_and_update().clone();
@@ -160,19 +183,19 @@ fn read(file: &Path) -> Result<Option<Topology>, Malformed> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Malformed::Bytes(error.to_string())),
     };
-    let message = proto::Topology::decode(&*bytes);
-    let message = message.map_err(|error| Malformed::Bytes(error.to_string()))?;
-    Topology::of_message(&message).map(Some)
+    Topology::decode(&bytes).map(Some)
 }
 
 /// Only the owner may read the file, since it holds password hashes.
 fn write(file: &Path, topology: &Topology) -> std::io::Result<()> {
-    atomic_file::write(file, &topology.to_message().encode_to_vec(), Readers::Owner)
+    atomic_file::write(file, &topology.encode(), Readers::Owner)
 }
 
 #[cfg(test)]
 mod tests {
+    use cluster::meta::proto;
     use cluster::topology::{Change, Replica, Shard};
+    use prost::Message;
     use raft::Identity;
 
     use super::*;

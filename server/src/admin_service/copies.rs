@@ -116,7 +116,11 @@ pub(super) async fn restore(
     }
     if !request.libraries.is_empty() {
         let topology = node.router.topology();
-        for shard in topology.shards() {
+        // The other shards have later ones than the backup.
+        let is_meant = |shard: &&cluster::topology::Shard| {
+            !node.router.awaits_restore() || shard.id == node.shard.id()
+        };
+        for shard in topology.shards().iter().filter(is_meant) {
             let segment = segments.entry(shard.id).or_default();
             request.libraries.iter().for_each(|text| put_library(segment, text, request.replace));
         }

@@ -6,6 +6,7 @@ mod copies;
 mod import;
 mod in_doubt;
 mod measurements;
+mod status;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,25 +16,31 @@ use base::unix_ms;
 use cluster::Address;
 use cluster::admin::proto;
 use cluster::admin::proto::admin_server::{Admin, AdminServer};
+use cluster::fleet::Fleet;
 use cluster::load;
 use cluster::ring::Weighted;
 use cluster::survey::{Survey, Surveyed};
-use cluster::topology::{Change, Migration, MoveState, Replica};
+use cluster::topology::{Change, Recovery, Replica, Topology};
 use keyspace::Keyspace;
 use keyspace::slot::SLOTS;
 use routing::ChangeError;
-use routing::DatabaseNeed;
 use routing::replicas::{self, ReplicaError};
-use routing::upgrade::{self, UpgradeStatus};
+use routing::upgrade;
 use shard::MESSAGE_BYTES_MAX;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::measurements::{CELL_SLOTS, history, measurements};
+use self::status::keys;
+pub(crate) use self::status::{status, topology};
 use crate::node::Node;
-use crate::{legacy, readiness};
+use crate::{legacy, recovery};
 
 /// The environment variable in which `ringfort up` tells a node the path of its control socket.
 pub(crate) const SUPERVISOR: &str = "RINGFORT_UP";
+
+/// The refusal of what only a cluster can do.
+const STANDALONE: &str = "this is a standalone node, not part of a cluster: `ringfort start` and `ringfort admin init` \
+    grow it into one";
 
 /// Longest wait for an entry to be applied before the data are read.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -149,12 +156,7 @@ impl Admin for AdminService {
         let proto::ReserveReplicaRequest { shard, replica } = request.into_inner();
         let replica =
             replica.ok_or_else(|| Status::invalid_argument("the request names no replica"))?;
-        let replica = Replica {
-            node_id: replica.node_id,
-            client: parsed(&replica.client)?,
-            peer: parsed(&replica.peer)?,
-            http: parsed(&replica.http)?,
-        };
+        let replica = Replica::of_status(&replica).map_err(invalid)?;
         let reserved = replicas::reserve(&node.router, shard, replica).await;
         let node_id = reserved.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::ReserveReplicaResponse { node_id }))
@@ -164,7 +166,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::AddReplicaRequest>,
     ) -> Result<Response<proto::AddReplicaResponse>, Status> {
-        let node = self.clustered()?;
+        let node = self.recovered()?;
         let added = replicas::add(&node.router, request.into_inner().node_id).await;
         added.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::AddReplicaResponse {}))
@@ -178,6 +180,61 @@ impl Admin for AdminService {
         let removed = replicas::remove(&node.router, request.into_inner().node_id).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::RemoveReplicaResponse {}))
+    }
+
+    async fn set_fleet(
+        &self,
+        request: Request<proto::Fleet>,
+    ) -> Result<Response<proto::SetFleetResponse>, Status> {
+        let node = self.clustered()?;
+        // Checked here too, since older nodes could not read the change.
+        if node.router.topology().fleet().is_none() {
+            return Err(Status::failed_precondition(
+                cluster::topology::Refused::OtherFleet.to_string(),
+            ));
+        }
+        let fleet = Fleet::of_message(request.get_ref()).map_err(invalid)?;
+        let epoch = change_topology(node, &Change::SetFleet(fleet)).await?;
+        Ok(Response::new(proto::SetFleetResponse { epoch }))
+    }
+
+    async fn get_topology(
+        &self,
+        _request: Request<proto::GetTopologyRequest>,
+    ) -> Result<Response<proto::EncodedTopology>, Status> {
+        Ok(Response::new(proto::EncodedTopology { topology: self.node.router.topology().encode() }))
+    }
+
+    async fn offer_topology(
+        &self,
+        request: Request<proto::EncodedTopology>,
+    ) -> Result<Response<proto::OfferTopologyResponse>, Status> {
+        let router = &self.clustered()?.router;
+        router.identity().admit(&request)?;
+        router
+            .meta()
+            .topology
+            .update(Topology::decode(&request.get_ref().topology).map_err(invalid)?);
+        Ok(Response::new(proto::OfferTopologyResponse {}))
+    }
+
+    async fn recover(
+        &self,
+        request: Request<proto::RecoverRequest>,
+    ) -> Result<Response<proto::RecoverResponse>, Status> {
+        let (node, request) = (self.clustered()?, request.into_inner());
+        if let Some(replacement) = &request.replacement {
+            let replacement = Some(Replica::of_status(replacement).map_err(invalid)?);
+            let (shard, given_up) = (request.shard, request.given_up);
+            change_topology(
+                node,
+                &Change::Recover(Recovery { shard, given_up, newest: None, replacement }),
+            )
+            .await?;
+        } else {
+            recovery::accept(node, request).await.map_err(Status::failed_precondition)?;
+        }
+        Ok(Response::new(proto::RecoverResponse {}))
     }
 
     async fn announce(
@@ -223,7 +280,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ChangeMemberRequest>,
     ) -> Result<Response<proto::ChangeMemberResponse>, Status> {
-        let node = self.clustered()?;
+        let node = self.recovered()?;
         let changed = replicas::change_member(&node.router, request.get_ref()).await;
         let changed = changed.map_err(|error| refused(&error))?;
         let leader = changed.err().flatten();
@@ -236,7 +293,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::BackupRequest>,
     ) -> Result<Response<copies::Pieces>, Status> {
-        let node = &self.node;
+        let node = self.with_data()?;
         wait_applied(node, request.get_ref().applied_min).await?;
         copies::backup(node, &request.get_ref().target).map(Response::new)
     }
@@ -256,7 +313,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ArchiveLogRequest>,
     ) -> Result<Response<archive::Pieces>, Status> {
-        archive::log(&self.node, request.into_inner()).await.map(Response::new)
+        archive::log(self.with_data()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn keep_log(
@@ -274,7 +331,7 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::ArchiveCheckpointRequest>,
     ) -> Result<Response<archive::Pieces>, Status> {
-        archive::checkpoint(&self.node, request.into_inner()).await.map(Response::new)
+        archive::checkpoint(self.with_data()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn get_configuration(
@@ -323,71 +380,35 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::AcceptDataResponse>, Status> {
         let accepted = self.clustered()?.shard.group().accept_data().await;
         let accepted = accepted.map_err(|error| Status::unavailable(error.to_string()))?;
-        Ok(Response::new(proto::AcceptDataResponse { accepted }))
+        let was_closed = recovery::end_restore(&self.node).await?;
+        Ok(Response::new(proto::AcceptDataResponse { accepted: accepted || was_closed }))
     }
 }
 
 impl AdminService {
     fn clustered(&self) -> Result<&Node, Status> {
-        match self.node.router.is_clustered() {
-            true => Ok(&self.node),
-            false => {
-                Err(Status::failed_precondition("this is a standalone node, not part of a cluster"))
-            }
+        let node = &self.node;
+        node.router
+            .is_clustered()
+            .then_some(&**node)
+            .ok_or_else(|| Status::failed_precondition(STANDALONE))
+    }
+
+    /// A copy of a lost shard would be empty, and would count as newer than the backup that it is to be restored from.
+    fn with_data(&self) -> Result<&Arc<Node>, Status> {
+        match self.node.router.awaits_restore() {
+            true => Err(Status::unavailable("it has lost its data, and awaits a restore")),
+            false => Ok(&self.node),
         }
     }
-}
 
-/// The node's own answer to [`Admin::status`].
-pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
-    let not_ready = readiness::check(node).await.err();
-    // A leader may be ready without a lease: then a quorum has just confirmed it.
-    let is_led = not_ready.is_none() || readiness::has_working_leader(node.shard.group());
-    let (upgrade, need) = (UpgradeStatus::of(&node.router), DatabaseNeed::of(&node.router));
-    proto::StatusResponse {
-        version: env!("CARGO_PKG_VERSION").into(),
-        node_id: node.router.node_id(),
-        shard: node.shard.id(),
-        topology: Some(topology(node)),
-        group: Some(group(node, is_led)),
-        keys: keys(node),
-        memory_bytes: node.shard.keyspace().memory_bytes() as u64,
-        clients: node.clients.len() as u64,
-        uptime_ms: node.router.uptime_ms(),
-        founding: Some(node.shard.group().founding()),
-        now_ms: node.shard.now_ms(),
-        evicted_keys: node.metrics.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
-        ready: not_ready.is_none(),
-        not_ready: not_ready.map(|why| why.to_string()).unwrap_or_default(),
-        supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),
-        difference: node.shard.status().difference,
-        level_max: upgrade.level_max,
-        level: upgrade.level,
-        stays: upgrade.stays,
-        databases: need.setting.into(),
-        databases_in_use: need.in_use.into(),
-        archives: node.archives().into_iter().map(archive).collect(),
-        single_redis: node.config.settings.is_single_redis(),
-        problem: node.problem().unwrap_or_default(),
-        settings: settings(node),
-        needs_login: !node.acl.users().default.is_open(),
-        in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
+    /// Members change only after a recovery is complete: until then, each start removes them again.
+    fn recovered(&self) -> Result<&Node, Status> {
+        match recovery::is_pending(&self.node.config.data_dir) {
+            true => Err(Status::deadline_exceeded("its recovery is not complete yet")),
+            false => self.clustered(),
+        }
     }
-}
-
-fn settings(node: &Node) -> Vec<proto::NodeSetting> {
-    let comparable = node.config.settings.comparable().into_iter();
-    comparable
-        .map(|(name, value, is_default)| proto::NodeSetting {
-            name: name.into(),
-            value,
-            is_default,
-        })
-        .collect()
-}
-
-fn archive((address, until_ms): (String, u64)) -> proto::ArchiveProgress {
-    proto::ArchiveProgress { address, until_ms }
 }
 
 async fn wait_applied(node: &Node, index: u64) -> Result<(), Status> {
@@ -429,7 +450,7 @@ async fn shard_without_leader(node: &Node, shards: u32, weights: &[u32]) -> Opti
         return None;
     }
     let concerned: BTreeSet<u32> = moves.iter().flat_map(|step| [step.from, step.to]).collect();
-    let survey = Survey::of(topology(node), &node.config.wire()).await?;
+    let survey = Survey::of(topology(node), &node.router.peers().wire()).await?;
     let is_led = |shard| survey.leader(shard).is_some_and(Surveyed::is_ready);
     concerned.into_iter().find(|&shard| !is_led(shard))
 }
@@ -437,9 +458,7 @@ async fn shard_without_leader(node: &Node, shards: u32, weights: &[u32]) -> Opti
 /// Changes the topology, through the meta group's leader.
 async fn change_topology(node: &Node, change: &Change) -> Result<u64, Status> {
     if !node.router.is_clustered() {
-        return Err(Status::failed_precondition(
-            "this is a standalone node, not part of a cluster",
-        ));
+        return Err(Status::failed_precondition(STANDALONE));
     }
     node.router.meta().change(change).await.map_err(|error| match error {
         ChangeError::Refused(why) => Status::failed_precondition(why),
@@ -447,81 +466,12 @@ async fn change_topology(node: &Node, change: &Change) -> Result<u64, Status> {
     })
 }
 
+fn invalid(why: impl ToString) -> Status {
+    Status::invalid_argument(why.to_string())
+}
+
 fn parsed(text: &str) -> Result<Address, Status> {
     text.parse().map_err(|bad| Status::invalid_argument(format!("{text:?}: {bad}")))
-}
-
-fn migration(migration: &Migration) -> proto::Migration {
-    let (slots, slots_done) = migration.progress();
-    let done = migration.moves.iter().filter(|planned| planned.state != MoveState::Pending);
-    let count = |number: usize| u32::try_from(number).expect("there are 16,384 slots");
-    proto::Migration {
-        id: migration.id,
-        shards: migration.shards,
-        cancelled: migration.cancelled,
-        started_ms: migration.started_ms,
-        moves: count(migration.moves.len()),
-        moves_done: count(done.count()),
-        slots: count(slots),
-        slots_done: count(slots_done),
-    }
-}
-
-pub(crate) fn topology(node: &Node) -> proto::Topology {
-    let topology = node.router.topology();
-    let shards = topology.shards().iter().map(|shard| proto::Shard {
-        id: shard.id,
-        weight: shard.weight,
-        replicas: shard
-            .replicas
-            .iter()
-            .map(|replica| proto::Replica {
-                node_id: replica.node_id,
-                client: replica.client.to_string(),
-                peer: replica.peer.to_string(),
-                http: replica.http.to_string(),
-            })
-            .collect(),
-        slots: topology
-            .ranges(shard.id)
-            .iter()
-            .map(|range| proto::SlotRange { first: range.first.into(), last: range.last.into() })
-            .collect(),
-    });
-    proto::Topology {
-        cluster_id: topology.cluster_id().into(),
-        epoch: topology.epoch(),
-        shards: shards.collect(),
-        slots_checksum: topology.slots().checksum(),
-        migration: topology.migration().map(migration),
-        next_node_id: topology.next_node_id(),
-        confirmed: node.router.meta().topology.is_confirmed(),
-        announced: topology
-            .announced()
-            .map(|(node_id, at)| proto::Announced { node_id, address: at.to_string() })
-            .collect(),
-        migrations_over: topology.migrations_over(),
-        databases: node.router.databases().into(),
-    }
-}
-
-fn group(node: &Node, is_led: bool) -> proto::Group {
-    let status = node.shard.group().status();
-    proto::Group {
-        term: status.term,
-        leader: status.leader.filter(|_| is_led),
-        last_log: status.last_log,
-        committed: status.committed,
-        applied: status.applied,
-        checkpoint: status.checkpoint,
-        purged: status.purged,
-        matched: status
-            .matched
-            .into_iter()
-            .map(|(node_id, index)| proto::Matched { node_id, index })
-            .collect(),
-        voters: status.voters,
-    }
 }
 
 /// The follower whose log is known to be the longest.
@@ -532,11 +482,6 @@ fn least_lagging(node: &Node) -> Option<u64> {
         .filter(|(id, _)| *id != node.router.node_id())
         .max_by_key(|(_, index)| *index)
         .map(|(id, _)| *id)
-}
-
-/// Keys in all databases.
-fn keys(node: &Node) -> u64 {
-    (0..node.shard.keyspace().databases()).map(|db| node.shard.keyspace().len(db) as u64).sum()
 }
 
 /// Without the last databases if they are empty, since replicas of an older version do not have them.

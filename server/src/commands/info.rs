@@ -265,7 +265,7 @@ fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "cluster_epoch", topology.epoch());
     field(lines, "cluster_shards", topology.shards().len());
     field(lines, "cluster_databases", topology.databases());
-    if let Some(leader) = node.router.meta().host.as_ref().and_then(|host| host.group.leader()) {
+    if let Some(leader) = node.router.meta().host().and_then(|host| host.group.leader()) {
         field(lines, "cluster_meta_leader", leader);
     }
     let migration = topology.migration();

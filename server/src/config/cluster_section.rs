@@ -6,7 +6,7 @@ use cluster::Address;
 use serde::Deserialize;
 
 use super::{
-    ClusterConfig, Mistake, REPLICAS_MAX, ReplicaConfig, SHARDS_MAX, SeedNode, ShardConfig,
+    ClusterConfig, Mistake, Origin, REPLICAS_MAX, ReplicaConfig, SHARDS_MAX, SeedNode, ShardConfig,
 };
 
 /// Longest cluster id, in bytes.
@@ -100,7 +100,14 @@ pub(crate) fn validate_cluster(file: FileCluster) -> Result<ClusterConfig, Mista
             peer.parse().map_err(|bad| Mistake(format!("cluster.join, node {node_id}: {bad}")))?;
         seed_nodes.push(SeedNode { node_id, peer });
     }
-    Ok(ClusterConfig { cluster_id, node_id, bootstrap, shards, join: seed_nodes })
+    Ok(ClusterConfig {
+        cluster_id,
+        node_id,
+        bootstrap,
+        shards,
+        join: seed_nodes,
+        origin: Origin::default(),
+    })
 }
 
 fn checked_shard(file: FileShard) -> Result<ShardConfig, Mistake> {

@@ -99,6 +99,19 @@ pub struct ClusterConfig {
     /// Seed nodes of an existing cluster that this node's shard joins; empty: the shard is part of
     /// the cluster from the start.
     pub join: Vec<SeedNode>,
+    /// What only an assignment can say.
+    pub origin: Origin,
+}
+
+/// What a node with an assignment brings to the cluster that it forms.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The first topology, encoded; empty: it follows from the shards.
+    pub topology: bytes::Bytes,
+    /// The data folder began as that of a standalone node, which its files go on saying.
+    pub was_standalone: bool,
+    /// The node forms a shard again whose data were all lost.
+    pub awaits_restore: bool,
 }
 
 impl ClusterConfig {
@@ -341,6 +354,9 @@ impl Config {
     /// shard with one replica, at the addresses it actually listens on.
     pub(crate) fn topology(&self, bound: Bound) -> Topology {
         let (cluster_id, shards) = match &self.cluster {
+            Some(ClusterConfig { origin, .. }) if !origin.topology.is_empty() => {
+                return Topology::decode(&origin.topology).expect("the assignment was checked");
+            }
             Some(cluster) => {
                 (cluster.cluster_id.as_str(), cluster.shards.iter().map(Shard::from).collect())
             }
@@ -351,7 +367,7 @@ impl Config {
 }
 
 /// The epoch of a topology that comes from the configuration.
-const FIRST_EPOCH: u64 = 1;
+pub(crate) const FIRST_EPOCH: u64 = 1;
 
 fn standalone_shard(bound: Bound) -> Shard {
     let address =

@@ -41,8 +41,7 @@ const SEVERAL_WORDS: [&str; 9] = [
 const MODULES: [&str; 5] = ["bf-", "cf-", "search-", "ts-", "json-"];
 
 const NO_CLUSTER: &str = "a Ringfort cluster is not formed by nodes with this line: `ringfort up` runs \
-     one on this machine, and a TOML file with a [cluster] section for each node, as in docs/operate/cluster.md, forms \
-     one of several machines";
+     one on this machine, and `ringfort start` one of several machines, as in docs/operate/cluster.md";
 const NOT_A_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
 const NOT_TEXT: &str = "argument must be UTF-8 text";
 const WRONG_NUMBER: &str = "wrong number of arguments";

@@ -264,7 +264,7 @@ fn topology(node: &Node) -> Vec<Metric> {
     let topology = node.router.topology();
     let (slots, resolved) = topology.migration().map_or((0, 0), Migration::progress);
     let is_confirmed = f64::from(u8::from(node.router.meta().topology.is_confirmed()));
-    let leads = node.router.meta().host.as_ref().is_some_and(|host| host.group.leads());
+    let leads = node.router.meta().host().is_some_and(|host| host.group.leads());
     let leads = f64::from(u8::from(leads));
     let gauge = |name, help, value: f64| Metric { name, kind: Kind::Gauge, help, value };
     vec![

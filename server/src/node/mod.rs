@@ -79,6 +79,8 @@ pub struct Node {
     pub archives: ArchiveTimes,
     /// What it has measured over the last two weeks.
     pub history: History,
+    /// Set when the node has to restart as the survivor of its shard.
+    pub recovery_requested: tokio::sync::SetOnce<()>,
     /// 40 hexadecimal digits drawn when the process started (INFO `run_id`).
     pub run_id: String,
 }

@@ -3,6 +3,7 @@
 //! Knows nothing of clients or data.
 
 pub mod allocator;
+pub mod child;
 pub mod daemon;
 pub mod log;
 pub mod resident;

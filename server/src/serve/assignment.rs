@@ -12,6 +12,7 @@
 //! Invariant: a volume never gets a second assignment.
 
 use std::future::Future;
+use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
@@ -20,13 +21,14 @@ use base::atomic_file::{self, Readers};
 use base::random::random_id;
 use cluster::admin::proto;
 use cluster::admin::proto::unplaced_server::{Unplaced, UnplacedServer};
+use cluster::topology::Topology;
 use prost::Message;
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status};
 
 use super::ServeError;
 use crate::config::{
-    ClusterConfig, Config, FileCluster, FileReplica, FileSeedNode, FileShard, Mistake,
+    ClusterConfig, Config, FileCluster, FileReplica, FileSeedNode, FileShard, Mistake, Origin,
     validate_cluster,
 };
 
@@ -47,16 +49,23 @@ pub(crate) async fn load_or_wait(
     stop: impl Future<Output = &'static str>,
 ) -> Result<Option<Config>, ServeError> {
     if !config.awaits_assignment {
-        return Ok(Some(config));
+        return match stored(&config.data_dir)? {
+            Some(assignment) if assignment.origin.was_standalone => {
+                Err(ServeError::Assignment(format!(
+                    "the node in {0} has grown into a cluster: run `ringfort start --data-dir {0}` instead",
+                    config.data_dir.display()
+                )))
+            }
+            _ => Ok(Some(config)),
+        };
     }
     let dir = config.data_dir.as_path();
     let cannot =
         |error: std::io::Error| ServeError::System(format!("cannot use {}", dir.display()), error);
     std::fs::create_dir_all(dir).map_err(cannot)?;
-    let assignment = match std::fs::read(dir.join(ASSIGNMENT)) {
-        Ok(bytes) => decode(&bytes, &dir.join(ASSIGNMENT))?,
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(cannot(error)),
-        Err(_) => match wait(&config, peers, stop).await? {
+    let assignment = match stored(dir)? {
+        Some(assignment) => assignment,
+        None => match wait(&config, peers, stop).await? {
             Some(assignment) => assignment,
             None => return Ok(None),
         },
@@ -64,10 +73,41 @@ pub(crate) async fn load_or_wait(
     Ok(Some(Config { cluster: Some(assignment), ..config }))
 }
 
-/// The id of the cluster to which the node with this data folder was assigned, if any.
-pub(crate) fn assigned_cluster_id(dir: &Path) -> Option<String> {
+/// The assignment in a data folder.
+pub(crate) fn stored(dir: &Path) -> Result<Option<ClusterConfig>, ServeError> {
     let file = dir.join(ASSIGNMENT);
-    Some(decode(&std::fs::read(&file).ok()?, &file).ok()?.cluster_id)
+    match std::fs::read(&file) {
+        Ok(bytes) => decode(&bytes, &file).map(Some),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        Err(error) => Err(ServeError::System(format!("cannot read {}", file.display()), error)),
+    }
+}
+
+/// Assigns a data folder to the only node of a new cluster.
+pub(crate) fn store_first(
+    dir: &Path,
+    first: &Topology,
+    was_standalone: bool,
+) -> std::io::Result<()> {
+    let (shard, replica) = first.replicas().next().expect("a topology has a replica");
+    let replicas = vec![replica.to_status()];
+    let assignment = proto::PlaceRequest {
+        cluster_id: first.cluster_id().to_owned(),
+        node_id: replica.node_id,
+        bootstrap: true,
+        shards: vec![proto::Shard {
+            id: shard.id,
+            weight: shard.weight,
+            replicas,
+            slots: Vec::new(),
+        }],
+        topology: first.encode(),
+        was_standalone,
+        ..proto::PlaceRequest::default()
+    };
+    atomic_file::write(&dir.join(ASSIGNMENT), &assignment.encode_to_vec(), Readers::Owner)
 }
 
 fn decode(bytes: &[u8], file: &Path) -> Result<ClusterConfig, ServeError> {
@@ -90,13 +130,19 @@ fn checked(assignment: proto::PlaceRequest) -> Result<ClusterConfig, Mistake> {
         replicas: shard.replicas.into_iter().map(replica).collect(),
     };
     let seed_node = |seed: proto::Replica| FileSeedNode { node_id: seed.node_id, peer: seed.peer };
-    validate_cluster(FileCluster {
+    let proto::PlaceRequest { topology, was_standalone, awaits_restore, .. } = assignment;
+    let origin = Origin { topology, was_standalone, awaits_restore };
+    if !origin.topology.is_empty() && Topology::decode(&origin.topology).is_err() {
+        return Err("its topology cannot be read".into());
+    }
+    let cluster = validate_cluster(FileCluster {
         cluster_id: assignment.cluster_id,
         node_id: assignment.node_id,
         bootstrap: assignment.bootstrap,
         join: assignment.join.into_iter().map(seed_node).collect(),
         shards: assignment.shards.into_iter().map(shard).collect(),
-    })
+    })?;
+    Ok(ClusterConfig { origin, ..cluster })
 }
 
 /// Serves only requests that assign the node, until one succeeds.
@@ -204,9 +250,7 @@ impl Unplaced for Waiting {
         let Some(sender) = assigned.take() else {
             return Err(Status::failed_precondition("this node already has a place"));
         };
-        if let Err(error) =
-            atomic_file::write(&self.dir.join(ASSIGNMENT), &bytes, Readers::AsBefore)
-        {
+        if let Err(error) = atomic_file::write(&self.dir.join(ASSIGNMENT), &bytes, Readers::Owner) {
             *assigned = Some(sender);
             return Err(Status::unavailable(format!("cannot store the place: {error}")));
         }
@@ -236,7 +280,7 @@ mod tests {
             node_id,
             bootstrap: true,
             shards: vec![proto::Shard { id: 0, weight: 1, replicas: vec![replica], slots: vec![] }],
-            join: vec![],
+            ..proto::PlaceRequest::default()
         }
     }
 

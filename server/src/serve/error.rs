@@ -35,6 +35,9 @@ pub enum ServeError {
     /// A Raft group or a listener of the running node has stopped.
     #[error("{0}")]
     Stopped(String),
+    /// The node has to restart, as the only member of its groups.
+    #[error("this node is to continue its shard alone")]
+    Recovers,
     /// The node has to restart for the first reason, and could not do so itself.
     #[error("{0}; start the node again: {1}")]
     NotRestarted(Box<ServeError>, io::Error),

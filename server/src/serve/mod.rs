@@ -1,8 +1,9 @@
 //! `ringfort serve`: starts a node's components, runs them, and shuts them down in order.
 
-mod assignment;
+pub(crate) mod assignment;
 mod drain;
 mod error;
+pub(crate) mod growth;
 mod start;
 mod unready;
 mod upkeep;
@@ -16,7 +17,6 @@ use base::long_work;
 use raft::{Group, Groups, Storage};
 use settings::files;
 
-pub(crate) use self::assignment::assigned_cluster_id;
 pub use self::error::ServeError;
 pub use self::start::{start, storage_options};
 use crate::config::{Bound, Config};
@@ -26,7 +26,7 @@ use crate::node::Node;
 use crate::process::daemon::{self, RunFile};
 use crate::process::restart::restart;
 use crate::process::{Signals, systemd};
-use crate::{admin_service, http, shared_config};
+use crate::{admin_service, http, recovery, shared_config};
 
 /// Threads for Raft, gRPC and apply. A single one handles all steps of an entry without waking another. During long
 /// work another replaces it: `long_work`.
@@ -61,7 +61,7 @@ pub fn run(config: Config) -> Result<(), ServeError> {
     // The process ends now. Skip the runtime's shutdown, which would wait for the disk.
     std::mem::forget(runtime);
     match result {
-        Err(cause) if raft::starts_over(&data_dir) => {
+        Err(cause) if raft::starts_over(&data_dir) || matches!(cause, ServeError::Recovers) => {
             tracing::warn!("restarting: {cause}");
             Err(ServeError::NotRestarted(Box::new(cause), restart()))
         }
@@ -116,6 +116,8 @@ async fn load(
     let databases = config.cluster.is_none().then(|| config.settings.databases());
     let opened = tokio::task::spawn_blocking(move || {
         let storage = Storage::open(&options)?;
+        let storage =
+            if recovery::is_pending(&options.dir) { storage.of_survivor() } else { storage };
         databases.map_or(Ok(()), |count| settings::databases::provide(&options.dir, count))?;
         Ok::<_, ServeError>(storage)
     });
@@ -136,17 +138,20 @@ pub async fn run_node(
     let peers = serve_peers(node, groups, sockets.peer);
     let http = http::serve(node.clone(), sockets.http);
     let clients = serve_clients(node, sockets.clients, threads);
+    let stopped = |sentence| Err(ServeError::Stopped(sentence));
     let ended = tokio::select! {
-        sentence = failed(node.shard.group()) => Err(sentence),
-        sentence = meta_failed(node) => Err(sentence),
-        ended = clients => Err(ended_with("the client listener", ended)),
-        ended = peers => Err(ended_with("the peer listener", ended)),
-        ended = http => Err(ended_with("the HTTP listener", ended)),
+        sentence = failed(node.shard.group()) => stopped(sentence),
+        sentence = meta_failed(node) => stopped(sentence),
+        sentence = routing::recovery::given_up(&node.router) => stopped(sentence),
+        ended = recovery::run(node) => ended.map_or_else(stopped, |()| Err(ServeError::Recovers)),
+        ended = clients => stopped(ended_with("the client listener", ended)),
+        ended = peers => stopped(ended_with("the peer listener", ended)),
+        ended = http => stopped(ended_with("the HTTP listener", ended)),
         // The node keeps serving while it drains, since the branches above are still polled.
         () = stop_on_request(node, asked) => Ok(()),
     };
     node.tasks.stop().await;
-    ended.map_err(ServeError::Stopped)
+    ended
 }
 
 /// Accepts clients once the node can serve them, and has the cluster's users and settings.
@@ -187,7 +192,10 @@ async fn failed(group: &Group) -> String {
 }
 
 async fn meta_failed(node: &Node) -> String {
-    match &node.router.meta().host {
+    // A standalone node that grows has a meta group before that group's first topology.
+    let mut changes = node.router.meta().topology.changes();
+    let _ = changes.wait_for(|_| node.router.meta().host().is_some()).await;
+    match node.router.meta().host() {
         Some(host) => failed(&host.group).await,
         None => std::future::pending().await,
     }
@@ -200,8 +208,24 @@ fn ended_with(what: &str, result: io::Result<()>) -> String {
     }
 }
 
-/// Serves Raft, forwarding and administration to peers.
+/// Serves peers. A standalone node gets another socket for them if it grows.
 async fn serve_peers(
+    node: &Arc<Node>,
+    groups: Groups,
+    mut socket: Option<std::net::TcpListener>,
+) -> io::Result<()> {
+    while !node.router.is_clustered() {
+        let request = tokio::select! {
+            ended = serve_peers_on(node, groups.clone(), socket.take()) => return ended,
+            request = growth::requested(node) => request,
+        };
+        socket = growth::grow(node, &groups, request).await.map_err(io::Error::other)?;
+    }
+    serve_peers_on(node, groups, socket).await
+}
+
+/// Serves Raft, forwarding and administration.
+async fn serve_peers_on(
     node: &Arc<Node>,
     groups: Groups,
     socket: Option<std::net::TcpListener>,
@@ -210,7 +234,7 @@ async fn serve_peers(
     let socket = tokio::net::TcpListener::from_std(socket)?;
     let routes =
         node.router.add_services(raft::service(groups)).add_service(admin_service::service(node));
-    let (wire, cluster) = (node.config.wire(), node.router.identity().cluster().to_owned());
+    let (wire, cluster) = (node.router.peers().wire(), node.router.identity().cluster().to_owned());
     let incoming = wire.incoming(socket, Some(&cluster));
     raft::peer_server()
         .add_routes(routes)
@@ -221,7 +245,10 @@ async fn serve_peers(
 
 /// Waits for a stop request and drains the node. A second request stops it at once.
 async fn stop_on_request(node: &Arc<Node>, mut asked: impl AsyncFnMut() -> &'static str) {
-    let signal = asked().await;
+    let signal = tokio::select! {
+        signal = asked() => signal,
+        () = growth::removed(node) => "removed from the cluster",
+    };
     tracing::info!("{signal}: stopping");
     systemd::notify(systemd::STOPPING);
     tokio::select! {

@@ -26,7 +26,7 @@ use crate::node::{LastCheckpoint, Node};
 use crate::process::Tasks;
 use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
 use crate::tracking::{self, Tracking};
-use crate::{commands, shared_config};
+use crate::{commands, recovery, shared_config};
 
 /// The data folder, its fsync policy, and the cluster and node that own it.
 pub fn storage_options(config: &Config) -> StorageOptions {
@@ -36,8 +36,10 @@ pub fn storage_options(config: &Config) -> StorageOptions {
         settings::Fsync::No => Fsync::No,
     };
     let (cluster, node) = match &config.cluster {
-        Some(cluster) => (cluster.cluster_id.clone(), cluster.node_id),
-        None => (STANDALONE_CLUSTER_ID.into(), STANDALONE_NODE_ID),
+        Some(cluster) if !cluster.origin.was_standalone => {
+            (cluster.cluster_id.clone(), cluster.node_id)
+        }
+        _ => (STANDALONE_CLUSTER_ID.into(), STANDALONE_NODE_ID),
     };
     StorageOptions { dir: config.data_dir.clone(), fsync, cluster, node }
 }
@@ -51,6 +53,10 @@ pub async fn start(
 ) -> Result<(Arc<Node>, Groups), ServeError> {
     let assignment = NodeAssignment::of(&config, bound);
     let (tasks, peers) = (Tasks::on_current_runtime(), peers(&config, &assignment)?);
+    // Before any of them can call.
+    peers
+        .identity()
+        .give_up(recovery::pending(&config.data_dir)?.into_iter().flat_map(|it| it.given_up));
     let Messaging { pubsub, cluster_broadcast, notifications, tracking } =
         Messaging::new(&config, &peers, &tasks);
     let options = ShardOptions {
@@ -74,10 +80,10 @@ pub async fn start(
         let options = RouterOptions {
             shard: shard.clone(),
             meta,
-            clustered,
             settings,
             metrics: metrics.clone(),
             clients,
+            awaits_restore: recovery::awaits_restore(&config),
         };
         Node {
             router: Router::start(options, tasks.supervisor()),
@@ -105,6 +111,7 @@ pub async fn start(
             backup: Default::default(),
             archives: Default::default(),
             history: Default::default(),
+            recovery_requested: Default::default(),
         }
     });
     let groups = connect(&node)?;
@@ -125,9 +132,6 @@ fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
         node.shard.clone(),
         node.router.clone(),
     ));
-    if node.router.is_clustered() {
-        node.tasks.spawn(tracking::follow_other_shards(node.tracking.clone(), node.router.clone()));
-    }
     node.shard.start_scripts(Arc::new(NodeScriptServer::new(node)), node.router.cluster_rules())?;
     let groups = Groups::new(node.router.identity().clone());
     node.router.groups().for_each(|group| groups.insert(group));
@@ -181,12 +185,23 @@ async fn start_meta(
     });
     let mut host = None;
     if clustered && assignment.shard == META_SHARD {
-        let machine = Arc::new(MetaMachine::new(known.clone(), random_u64()));
-        let options = GroupOptions { group: META_GROUP, ..group_options(config, assignment) };
-        let group = Group::start(options, storage, machine.clone(), peers).await?;
-        host = Some(MetaHost::new(group, machine));
+        host = Some(
+            start_meta_group(group_options(config, assignment), &known, storage, peers).await?,
+        );
     }
     Ok(Meta::new(known, host, peers.clone()))
+}
+
+/// Starts a replica of the meta group with the options of shard 0's.
+pub(super) async fn start_meta_group(
+    of_shard: GroupOptions,
+    known: &Arc<TopologyCache>,
+    storage: &Storage,
+    peers: &Peers,
+) -> raft::StorageResult<MetaHost> {
+    let machine = Arc::new(MetaMachine::new(known.clone(), random_u64()));
+    let options = GroupOptions { group: META_GROUP, ..of_shard };
+    Ok(MetaHost::new(Group::start(options, storage, machine.clone(), peers).await?, machine))
 }
 
 /// A node's id, shard and peers.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::unix_ms;
+use cluster::topology::Topology;
 use metrics::stats::Stats;
 use tls::Credentials;
 use tokio::task::spawn_blocking;
@@ -12,23 +13,29 @@ use tokio::time::interval;
 
 use crate::node::history::{self, PendingWrite, Record};
 use crate::node::{Node, Throughput};
-use crate::{sentinel, shared_config};
+use crate::{sentinel, shared_config, tracking};
 
 /// Starts the tasks that every node needs.
 pub(super) fn start(node: &Arc<Node>) {
-    let joins = node.config.cluster.iter().flat_map(|cluster| &cluster.join);
-    let contacts = joins.map(|contact| contact.node_id).collect();
-    node.router.start_upkeep(node.config.topology(node.bound), contacts, node.tasks.supervisor());
-    if node.router.is_clustered() {
-        node.tasks.spawn(shared_config::follow(node.clone()));
-        node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));
-        node.tasks.spawn(sentinel::announce(node.clone()));
+    node.router.start_upkeep(node.tasks.supervisor());
+    if let Some(cluster) = &node.config.cluster {
+        let contacts = cluster.join.iter().map(|contact| contact.node_id).collect();
+        start_for_cluster(node, node.config.topology(node.bound), contacts);
     }
     node.tasks.spawn(close_idle(node.clone()));
     if let Some(credentials) = &node.config.tls {
         node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));
     }
     node.tasks.spawn(sample_throughput(node.clone()));
+}
+
+/// Starts those of a cluster's node. See [`routing::Router::start_cluster_upkeep`].
+pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts: Vec<u64>) {
+    node.router.start_cluster_upkeep(configured, contacts, node.tasks.supervisor());
+    node.tasks.spawn(shared_config::follow(node.clone()));
+    node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));
+    node.tasks.spawn(sentinel::announce(node.clone()));
+    node.tasks.spawn(tracking::follow_other_shards(node.tracking.clone(), node.router.clone()));
 }
 
 /// Starts the tasks that only feed the dashboard. The simulation runs without them.

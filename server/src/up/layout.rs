@@ -332,29 +332,24 @@ impl Layout {
         Ok(())
     }
 
-    /// Creates new nodes of one shard, and records them. With `forms`, the shard is new and they form its
-    /// group. Otherwise they wait until they are added to the existing group.
-    pub(super) fn add(&mut self, shard: u32, ids: &[u64], forms: bool) -> Result<Vec<NodeLayout>> {
+    /// Creates a node, and records it. With `forms`, the shard is new and the node forms its group. Otherwise it waits
+    /// until it is added to the existing group.
+    pub(super) fn add(&mut self, shard: u32, id: u64, forms: bool) -> Result<NodeLayout> {
         let others: Vec<NodeLayout> = self.nodes().collect();
-        let settings = match others.first() {
-            Some(node) => node_settings(&node.config())?,
-            None => toml::Table::new(),
-        };
-        let added: Vec<NodeLayout> =
-            ids.iter().map(|id| self.node(*id, shard)).collect::<Result<_, _>>()?;
-        for node in &added {
-            ports::check(node, "")?;
-            let own = std::slice::from_ref(node);
-            let (bootstrap, members) = match forms {
-                true => (node.node_id == added[0].node_id, &added[..]),
-                false => (false, own),
-            };
-            self.write_node(node, &settings, bootstrap, members, &others)?;
-        }
+        let settings = others.first().map(|node| node_settings(&node.config())).transpose()?;
+        let node = self.node(id, shard)?;
+        ports::check(&node, "")?;
+        self.write_node(
+            &node,
+            &settings.unwrap_or_default(),
+            forms,
+            std::slice::from_ref(&node),
+            &others,
+        )?;
         let mut nodes = self.shape.nodes();
-        nodes.extend(ids.iter().map(|id| (*id, shard)));
+        nodes.insert(id, shard);
         self.set_nodes(&nodes)?;
-        Ok(added)
+        Ok(node)
     }
 
     /// Removes a node from the record; its folder stays.
@@ -620,15 +615,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut layout = Layout::open(&args(dir.path())).unwrap();
         let before: Vec<NodeLayout> = layout.nodes().collect();
-        let replica = layout.add(1, &[7], false).unwrap().remove(0);
+        let replica = layout.add(1, 7, false).unwrap();
         assert_eq!((replica.port, replica.shard), (7006, 1));
         let cluster = load(&replica).cluster.unwrap();
         assert_eq!((cluster.shards.len(), cluster.shards[0].replicas.len()), (1, 1));
         assert_eq!((cluster.join.len(), cluster.bootstrap), (6, false));
-        let shard = layout.add(2, &[8, 9], true).unwrap();
-        let forming: Vec<_> = shard.iter().map(|p| load(p).cluster.unwrap()).collect();
-        assert_eq!(forming.iter().map(|c| c.bootstrap).collect::<Vec<_>>(), [true, false]);
-        assert_eq!((forming[1].shards[0].replicas.len(), forming[1].join.len()), (2, 7));
+        let forming = load(&layout.add(2, 8, true).unwrap()).cluster.unwrap();
+        assert_eq!((forming.bootstrap, forming.shards[0].id, forming.join.len()), (true, 2, 7));
+        layout.add(2, 9, false).unwrap();
         layout.remove(2).unwrap();
         layout.resize(3, 3).unwrap();
         let again = Layout::open(&args(dir.path())).unwrap();

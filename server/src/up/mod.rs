@@ -6,7 +6,6 @@
 
 mod args;
 mod change;
-mod child;
 mod error;
 mod layout;
 mod ports;
@@ -28,10 +27,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
+use crate::admin_service::SUPERVISOR;
 use crate::process::Signals;
+use crate::process::child::{self, TargetState};
 pub(crate) use args::{UP_DIR, UpArgs};
 use change::Changer;
-use child::{Exit, TargetState};
 use error::Result;
 pub(crate) use error::UpError;
 use layout::{Layout, NodeLayout};
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &UpArgs) -> Result<()> {
         .build()
         .map_err(|error| UpError::system("start", error))?;
     let planned = Layout::planned(args)?;
-    let resize = resize::decide(planned.size(), &planned.node_counts(), args, resize::ask);
+    let resize = resize::decide(planned.size(), &planned.node_counts(), args, admin::question::ask);
     if runtime.block_on(control::is_listening(&planned.control())) {
         return runtime.block_on(forward_to_running(&planned, resize));
     }
@@ -81,7 +81,7 @@ pub(crate) fn contacts(dir: &Path) -> Result<Contacts> {
         UpError::Usage(format!("there is no cluster in {dir}: name the --dir of `ringfort up`"))
     })?;
     let nodes = layout.nodes().map(|node| node.peer()).collect();
-    Ok(Contacts { nodes, wire: layout.wire().clone(), identity: layout.identity() })
+    Ok(Contacts { nodes, wire: layout.wire().clone(), identity: layout.identity(), machine: None })
 }
 
 /// Asks the `ringfort up` that runs the cluster to resize it, or else to restart its dead nodes.
@@ -125,6 +125,12 @@ struct Supervisor {
     exits: mpsc::Sender<Exit>,
 }
 
+/// A node's exit.
+struct Exit {
+    node_id: u64,
+    how: String,
+}
+
 struct RunningNode {
     node: NodeLayout,
     target: watch::Sender<TargetState>,
@@ -160,7 +166,12 @@ async fn supervise(layout: Layout, changes: Vec<ClusterChange>) -> Result<()> {
 impl Supervisor {
     fn spawn(&self, node: &NodeLayout) -> Result<()> {
         let control = self.layout.borrow().control();
-        let process = child::spawn(node, &control).map_err(|error| {
+        let log = std::fs::File::options().create(true).append(true).open(node.log());
+        let process = log.and_then(|log| {
+            let mut command = child::node_command(&node.config());
+            command.stdout(log.try_clone()?).stderr(log).env(SUPERVISOR, control).spawn()
+        });
+        let process = process.map_err(|error| {
             UpError::system(format!("start node {} in {}", node.node_id, node.dir.display()), error)
         })?;
         if let Some(pid) = process.id() {
@@ -169,27 +180,22 @@ impl Supervisor {
         }
         self.dead.borrow_mut().remove(&node.node_id);
         let (target, received) = watch::channel(TargetState::Run);
-        tokio::spawn(child::supervise(node.node_id, process, received, self.exits.clone()));
+        let (node_id, exits) = (node.node_id, self.exits.clone());
+        // The receiver is gone only if this process is exiting.
+        tokio::spawn(async move {
+            exits.send(Exit { node_id, how: child::supervise(process, received).await }).await
+        });
         let running_node = RunningNode { node: node.clone(), target, is_removed: false };
         self.running.borrow_mut().insert(node.node_id, running_node);
         Ok(())
     }
 
-    async fn connect(&self, peer: &cluster::Address) -> Result<Admin, AdminError> {
-        let wire = self.layout.borrow().wire().clone();
-        Admin::connect(peer, &wire).await
-    }
-
-    async fn status(&self, node: &NodeLayout) -> Result<StatusResponse, AdminError> {
-        self.status_at(&node.peer()).await
-    }
-
     /// Fails if another cluster has taken the port, as it can while a node is down.
-    async fn status_at(&self, peer: &cluster::Address) -> Result<StatusResponse, AdminError> {
-        let status = self.connect(peer).await?.status().await?;
-        let checked = self.layout.borrow().identity().check(peer, status.topology.as_ref());
-        checked
-            .map_err(|why| AdminError::Refused { address: peer.clone(), why: why.to_string() })?;
+    async fn status(&self, node: &NodeLayout) -> Result<StatusResponse, AdminError> {
+        let (address, wire) = (node.peer(), self.layout.borrow().wire().clone());
+        let status = Admin::connect(&address, &wire).await?.status().await?;
+        let checked = self.layout.borrow().identity().check(&address, status.topology.as_ref());
+        checked.map_err(|why| AdminError::Refused { address, why: why.to_string() })?;
         Ok(status)
     }
 
@@ -208,10 +214,6 @@ impl Supervisor {
 
     fn running_nodes(&self) -> Vec<NodeLayout> {
         self.running.borrow().values().map(|running_node| running_node.node.clone()).collect()
-    }
-
-    fn node(&self, node_id: u64) -> Option<NodeLayout> {
-        self.layout.borrow().nodes().find(|node| node.node_id == node_id)
     }
 
     /// Stops a node that was removed from the cluster, and waits until it has exited.

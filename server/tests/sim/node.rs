@@ -105,6 +105,7 @@ impl Plan {
             tls: None,
             settings: Arc::new(settings),
             cluster: Some(ClusterConfig {
+                origin: Default::default(),
                 cluster_id: "simulated".into(),
                 node_id: host as u64 + 1,
                 bootstrap: self.all_bootstrap || host.is_multiple_of(self.replicas),

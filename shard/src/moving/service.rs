@@ -150,6 +150,7 @@ fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), BadStep> {
         Step::Open { id, .. } => Ok((id, true)),
         Step::Import { id, .. } | Step::Activate { id, .. } | Step::Abort { id } => Ok((id, false)),
         Step::Claim { .. }
+        | Step::Reclaim { .. }
         | Step::Export { .. }
         | Step::Freeze { .. }
         | Step::Release { .. }

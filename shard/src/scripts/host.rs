@@ -41,6 +41,9 @@ pub trait ScriptServer: Send + Sync {
 
 /// The rules of a cluster for the commands of scripts.
 pub trait ClusterRules: Send + Sync {
+    /// Whether they apply: not on a standalone node.
+    fn are_in_force(&self) -> bool;
+
     /// Whether a call reaches keys that it does not name. Fails with the error if the cluster refuses it.
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str>;
 
@@ -57,8 +60,7 @@ pub(crate) struct ShardScriptHost {
     pub(super) keyspace: Arc<Keyspace>,
     settings: Arc<Settings>,
     slots: Arc<Slots>,
-    /// `None` on a standalone node.
-    cluster: Option<Arc<dyn ClusterRules>>,
+    cluster: Arc<dyn ClusterRules>,
     /// The batch of the scripts that run.
     batch: AtomicU64,
     /// The user that the script runs as; `None`: without restrictions.
@@ -75,7 +77,7 @@ impl ShardScriptHost {
         (keyspace, slots, locks): (Arc<Keyspace>, Arc<Slots>, Arc<Locks>),
         settings: Arc<Settings>,
         server: Arc<dyn ScriptServer>,
-        cluster: Option<Arc<dyn ClusterRules>>,
+        cluster: Arc<dyn ClusterRules>,
     ) -> ShardScriptHost {
         let (batch, user) = (AtomicU64::new(0), Mutex::default());
         let (interruption, shards) = (Mutex::default(), None);
@@ -110,6 +112,11 @@ impl ShardScriptHost {
         self.interruption.lock().take()
     }
 
+    /// `None` on a standalone node.
+    fn cluster(&self) -> Option<&dyn ClusterRules> {
+        self.cluster.are_in_force().then_some(&*self.cluster)
+    }
+
     /// Whether this shard serves all that a call reaches. Fails with the error if the cluster refuses the call.
     fn serves(&self, cluster: &dyn ClusterRules, call: &Call<'_>) -> Result<bool, &'static str> {
         let (gate, batch) = (self.slots.gate(), self.batch.load(Ordering::Relaxed));
@@ -126,7 +133,7 @@ impl ShardScriptHost {
     #[cfg(test)]
     pub(super) fn without_server(keyspace: Arc<Keyspace>) -> ShardScriptHost {
         let data = (keyspace, Arc::new(Slots::standalone()), Arc::default());
-        ShardScriptHost::new(data, Arc::default(), Arc::new(NoServer), None)
+        ShardScriptHost::new(data, Arc::default(), Arc::new(NoServer), Arc::new(NoServer))
     }
 
     /// Sets the batch of the next scripts.
@@ -145,7 +152,7 @@ impl ScriptHost for ShardScriptHost {
         if !report::divert(|report| report.note_script_call(call.db, call.args)) {
             self.server.monitor(call.db, call.args);
         }
-        match self.serves(&**self.cluster.as_ref()?, call) {
+        match self.serves(self.cluster()?, call) {
             Err(refusal) => return Some(refusal.into()),
             Ok(_) if self.shards.is_some() => return None,
             Ok(true) => {}
@@ -160,7 +167,7 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn interrupts(&self, call: &Call<'_>) -> bool {
-        let Some(cluster) = self.cluster.as_ref().filter(|_| self.shards.is_none()) else {
+        let Some(cluster) = self.cluster().filter(|_| self.shards.is_none()) else {
             return false;
         };
         let reach = || {
@@ -169,7 +176,7 @@ impl ScriptHost for ShardScriptHost {
             reach
         };
         let leaves =
-            self.serves(&**cluster, call) == Ok(false) || self.slots.spans_outgoing_slots(call);
+            self.serves(cluster, call) == Ok(false) || self.slots.spans_outgoing_slots(call);
         let outcome = if leaves && cluster.admits_any_slot() {
             Outcome::SpansShards
         } else if self.locks.blocks(Mode::Write, || reach().into()) {
@@ -202,7 +209,7 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn is_cluster(&self) -> bool {
-        self.cluster.is_some()
+        self.cluster.are_in_force()
     }
 
     fn is_single_redis(&self) -> bool {
@@ -210,11 +217,11 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn admits_any_slot(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|cluster| cluster.admits_any_slot())
+        self.cluster().is_some_and(|cluster| cluster.admits_any_slot())
     }
 
     fn databases(&self) -> u8 {
-        self.cluster.as_ref().map_or(DATABASES_MAX, |cluster| cluster.databases())
+        self.cluster().map_or(DATABASES_MAX, |cluster| cluster.databases())
     }
 
     fn answer(&self, args: Args<'_>) -> Option<Reply<'static>> {
@@ -269,4 +276,23 @@ impl ScriptServer for NoServer {
         false
     }
     fn publish(&self, _: &Published) {}
+}
+
+#[cfg(test)]
+impl ClusterRules for NoServer {
+    fn are_in_force(&self) -> bool {
+        false
+    }
+
+    fn needs_all_slots(&self, _: &Call<'_>) -> Result<bool, &'static str> {
+        Ok(false)
+    }
+
+    fn admits_any_slot(&self) -> bool {
+        false
+    }
+
+    fn databases(&self) -> u8 {
+        1
+    }
 }

@@ -44,7 +44,7 @@ const NOT_OWNED: Reply<'static> = Reply::error("TRYAGAIN the slot is moving to a
 pub(crate) struct Slots {
     gate: SlotGate,
     /// A standalone node: no slot is ever claimed or moved.
-    alone: bool,
+    alone: AtomicBool,
     /// Slots move or have moved recently, so every write is checked.
     moving: AtomicBool,
     /// A snapshot is replacing all data.
@@ -95,7 +95,7 @@ impl Slots {
     fn of(gate: SlotGate, alone: bool) -> Slots {
         Slots {
             gate,
-            alone,
+            alone: AtomicBool::new(alone),
             moving: AtomicBool::new(false),
             restoring: AtomicBool::new(false),
             inner: Mutex::default(),
@@ -106,7 +106,12 @@ impl Slots {
 
     /// Whether these are the slots of a standalone node.
     pub(crate) fn is_standalone(&self) -> bool {
-        self.alone
+        self.alone.load(Ordering::Relaxed)
+    }
+
+    /// A standalone node becomes the first shard of a cluster. It goes on serving all slots, and will claim them.
+    pub(crate) fn join_cluster(&self) {
+        self.alone.store(false, Ordering::Relaxed);
     }
 
     /// Whether commands may run on these slots.
@@ -209,6 +214,11 @@ impl Slots {
         match &effect {
             Effect::Nothing | Effect::Imported(_) => {}
             Effect::Claimed(slots) => self.gate.set(slots, SlotState::Served),
+            Effect::Reclaimed(lost) => {
+                self.gate.set_all(&inner.group);
+                keyspace.drop_slots(&lost.iter().collect::<Vec<u16>>());
+                inner.staging.retain(|id, _| inner.group.incoming().contains_key(id));
+            }
             Effect::Exporting(id, slots) => {
                 let list: Vec<u16> = slots.iter().collect();
                 if let Some(export) = self.export(*id) {

@@ -92,7 +92,7 @@ impl Slots {
     /// with the shard's.
     pub(crate) fn pin(&self) -> PinnedSlots {
         let mut pinned = PinnedSlots { ready: Vec::new(), pins: Vec::new() };
-        if self.alone {
+        if self.is_standalone() {
             return pinned;
         }
         let mut inner = self.inner.lock();
@@ -145,7 +145,7 @@ impl Slots {
 
     /// Replaces the slot state with the restored one. Called once all data are loaded.
     pub(crate) fn restored(&self, restoring: Restoring) -> Result<(), Unreadable> {
-        if !self.alone {
+        if !self.is_standalone() {
             self.replace(restoring)?;
         }
         self.restoring.store(false, Ordering::SeqCst);

@@ -114,6 +114,8 @@ pub enum Effect {
     Nothing,
     /// The group owns the slots; their data stay as they are.
     Claimed(SlotSet),
+    /// Delete the data of these slots, and of the incoming moves that are gone. Serve the slots that are owned now.
+    Reclaimed(SlotSet),
     /// The leader has to pin the slots' data and capture later writes.
     Exporting(MoveId, SlotSet),
     /// Stop serving the slots.
@@ -252,6 +254,7 @@ impl GroupSlots {
         }
         match step {
             Step::Claim { .. } => unreachable!("handled above"),
+            Step::Reclaim { slots, moving } => Ok(self.reclaim(slots, moving)),
             Step::Export { id, slots, to } => self.export(*id, slots, *to),
             Step::Freeze { id } => self.freeze(*id),
             Step::Release { id } => self.release(*id),
@@ -275,6 +278,18 @@ impl GroupSlots {
         self.claimed = true;
         self.owned = slots.clone();
         Effect::Claimed(slots.clone())
+    }
+
+    fn reclaim(&mut self, slots: &SlotSet, moving: &SlotSet) -> Effect {
+        let (mut gained, mut lost) = (slots.clone(), self.owned.clone());
+        gained.remove(moving);
+        lost.remove(moving);
+        lost.remove(slots);
+        self.outgoing.retain(|_, outgoing| moving.contains_all(&outgoing.slots));
+        self.incoming.retain(|_, incoming| moving.contains_all(&incoming.slots));
+        self.owned.add(&gained);
+        self.owned.remove(&lost);
+        Effect::Reclaimed(lost)
     }
 
     fn export(&mut self, id: MoveId, slots: &SlotSet, to: u32) -> Result<Effect, Refused> {

@@ -142,3 +142,20 @@ fn decoding_refuses_states_that_break_the_invariants() {
     assert!(GroupSlots::decode(&bytes[..bytes.len() - 1]).is_err());
     assert!(GroupSlots::decode(&[]).is_err());
 }
+
+#[test]
+fn a_survivor_that_missed_moves_takes_the_slots_of_the_topology() {
+    let mut group = GroupSlots::default();
+    apply(&mut group, Step::Claim { slots: slots([1, 2, 3]) });
+    let id = |number| MoveId { migration: 1, number, attempt: 1 };
+    apply(&mut group, Step::Export { id: id(0), slots: slots([1]), to: 1 });
+    apply(&mut group, Step::Export { id: id(1), slots: slots([2]), to: 1 });
+    apply(&mut group, Step::Open { id: id(2), slots: slots([4]), from: 1 });
+    // Slot 1 has left, slot 4 has arrived, and slot 2 is still moving.
+    let reclaim = Step::Reclaim { slots: slots([2, 3, 4]), moving: slots([2]) };
+    assert_eq!(Step::decode(&reclaim.encode()), Ok(reclaim.clone()));
+    assert_eq!(group.apply(&reclaim), Ok(Effect::Reclaimed(slots([1]))));
+    assert_eq!(group.owned(), &slots([2, 3, 4]));
+    assert!(group.outgoing().keys().eq([&id(1)]) && group.incoming().is_empty());
+    assert_eq!(GroupSlots::decode(&group.encode()), Ok(group));
+}

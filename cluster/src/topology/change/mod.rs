@@ -7,14 +7,16 @@
 
 use super::plan::{Migration, MoveState};
 use super::{
-    BadTopology, Replica, Shard, SharedSettings, Topology, USERS_BYTES_MAX, UserList, ring,
+    BadTopology, Recovery, Replica, Shard, SharedSettings, Topology, USERS_BYTES_MAX, UserList,
+    ring,
 };
 use crate::Address;
+use crate::fleet::Fleet;
 use crate::ring::WEIGHT_MAX;
 
 /// Maximum number of shards. With more, every client would have to read tens of thousands of
 /// ranges.
-const SHARDS_MAX: u32 = 256;
+pub const SHARDS_MAX: u32 = 256;
 
 /// A requested change.
 #[derive(Clone, Debug)]
@@ -73,6 +75,11 @@ pub enum Change {
     /// Replaces the settings; their `version` is the one that the caller saw. Older versions stop at it, so it needs
     /// feature level 3.
     SetSettings(SharedSettings),
+    /// Replaces the fleet; its `version` is the one that the caller saw. The replica of a seat whose address changes
+    /// gets the new one.
+    SetFleet(Fleet),
+    /// Continues a shard that has lost its majority.
+    Recover(Recovery),
     /// Replaces the users.
     SetUsers {
         /// The version of the list that the caller saw.
@@ -170,6 +177,15 @@ pub enum Refused {
     /// The settings have changed since the caller read them.
     #[error("the settings have changed meanwhile")]
     Settings,
+    /// The fleet has changed since the caller read it.
+    #[error("the machines have changed meanwhile")]
+    Fleet,
+    /// The cluster has no fleet, or another one.
+    #[error("`ringfort start` does not run this cluster for these machines")]
+    OtherFleet,
+    /// An empty node was to replace a shard that keeps replicas.
+    #[error("shard {0} has replicas that were not given up")]
+    HasReplicas(u32),
     /// The users exceed [`USERS_BYTES_MAX`].
     #[error("the users take {0} bytes, and {USERS_BYTES_MAX} is the limit")]
     UsersTooLarge(usize),
@@ -208,6 +224,8 @@ impl Topology {
             Change::Announce { node_id, address } => next.announce(*node_id, address.as_ref())?,
             Change::SetDatabases { epoch, databases } => next.set_databases(*epoch, *databases)?,
             Change::SetSettings(settings) => next.set_settings(settings)?,
+            Change::SetFleet(fleet) => next.set_fleet(fleet)?,
+            Change::Recover(recovery) => next.recover(recovery)?,
             Change::SetUsers { version, users } => next.set_users(*version, users)?,
         };
         if !changed {
@@ -250,7 +268,7 @@ impl Topology {
     }
 
     /// Checks that the node ids are new, and raises `next_node_id` above them.
-    fn claim_node_ids(&mut self, replicas: &[Replica]) -> Result<(), Refused> {
+    pub(super) fn claim_node_ids(&mut self, replicas: &[Replica]) -> Result<(), Refused> {
         let free = self.next_node_id;
         if let Some(replica) = replicas.iter().find(|replica| replica.node_id < free) {
             return Err(Refused::NodeId { next: free, given: replica.node_id });
@@ -399,6 +417,27 @@ impl Topology {
             return Err(Refused::Settings);
         }
         self.settings = SharedSettings { version: settings.version + 1, ..settings.clone() };
+        Ok(true)
+    }
+
+    fn set_fleet(&mut self, fleet: &Fleet) -> Result<bool, Refused> {
+        let before = self.fleet.as_ref().filter(|before| before.id == fleet.id);
+        let before = before.ok_or(Refused::OtherFleet)?;
+        if *before == (Fleet { version: before.version, ..fleet.clone() }) {
+            return Ok(false);
+        }
+        if fleet.version != before.version {
+            return Err(Refused::Fleet);
+        }
+        let moved = before.addresses_moved_by(fleet);
+        for shard in &mut self.shards {
+            for replica in &mut shard.replicas {
+                if let Some(client) = moved.get(&(shard.id, replica.client.clone())) {
+                    *replica = Replica::with_usual_ports(replica.node_id, client.clone());
+                }
+            }
+        }
+        self.fleet = Some(Fleet { version: fleet.version + 1, ..fleet.clone() });
         Ok(true)
     }
 

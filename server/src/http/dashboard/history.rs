@@ -58,7 +58,7 @@ pub(super) async fn json(
     // Steps begin at multiples of their length, so that a value does not change from one request to the next.
     let from_ms = (view.at_ms / step_ms + 1).saturating_sub(STEPS.into()) * step_ms;
     let request = HistoryRequest { from_ms, step_ms, steps: STEPS };
-    let wire = node.config.wire();
+    let wire = node.router.peers().wire();
     // A node that has just not answered would only delay the others; the page shows that it is down.
     let answering = view.nodes.iter().filter(|seen| seen.status.is_ok());
     let nodes: Vec<(u32, u64, String)> =

@@ -83,7 +83,7 @@ impl Dashboard {
         let dashboard = self.clone();
         let ask = async move {
             let Dashboard { node, nodes, .. } = &*dashboard;
-            let (topology, wire) = (admin_service::topology(node), node.config.wire());
+            let (topology, wire) = (admin_service::topology(node), node.router.peers().wire());
             let own = (admin_service::status(node).await, admin_service::measurements(node, false));
             Arc::new(ClusterView::of(topology, nodes, &wire, Some(&own), unix_ms).await)
         };

@@ -143,5 +143,5 @@ pub fn judge(history: &History) -> Result<(), String> {
 }
 
 fn groups(node: &Node) -> impl Iterator<Item = &Group> {
-    node.router.meta().host.iter().map(|host| &host.group).chain([node.shard.group()])
+    node.router.meta().host().into_iter().map(|host| &host.group).chain([node.shard.group()])
 }

@@ -11,10 +11,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, watch};
-
-use super::layout::NodeLayout;
-use crate::admin_service::SUPERVISOR;
+use tokio::sync::watch;
 
 /// Limits of what is shown of a dead node's log.
 const TAIL_BYTES_MAX: u64 = 8 * 1024;
@@ -22,7 +19,7 @@ const TAIL_LINES_MAX: usize = 8;
 
 /// The state that a child is to reach, from weak to strong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
-pub(super) enum TargetState {
+pub enum TargetState {
     /// Keep running.
     Run,
     /// Shut down in order.
@@ -31,34 +28,24 @@ pub(super) enum TargetState {
     Kill,
 }
 
-/// A child's exit.
-#[derive(Debug)]
-pub(super) struct Exit {
-    pub(super) node_id: u64,
-    /// As part of a sentence: `ended with exit code 1`.
-    pub(super) how: String,
-}
-
-/// Starts a node with this program, and passes it the path of the control socket.
-pub(super) fn spawn(node: &NodeLayout, control: &Path) -> io::Result<Child> {
-    let log = File::options().create(true).append(true).open(node.log())?;
-    let mut command = Command::new(std::env::current_exe()?);
+/// The command that runs a node with this program and a configuration file.
+pub fn node_command(config: &Path) -> Command {
+    let mut command = Command::new(super::restart::own_program());
     command
         .arg("serve")
         .arg("--config")
-        .arg(node.config())
+        .arg(config)
         .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        // The log is a file, where colours are noise.
+        // Its output goes to a file or a pipe, where colours are noise.
         .env("NO_COLOR", "1")
-        .env(SUPERVISOR, control)
+        // systemd waits for the parent.
+        .env_remove("NOTIFY_SOCKET")
         .kill_on_drop(true);
     #[cfg(unix)]
     command.process_group(0);
     #[cfg(target_os = "linux")]
     die_with_parent(&mut command);
-    command.spawn()
+    command
 }
 
 #[cfg(target_os = "linux")]
@@ -78,17 +65,11 @@ fn die_with_parent(command: &mut Command) {
     unsafe { command.pre_exec(ask) };
 }
 
-/// Brings the child to its target state until it has exited.
-pub(super) async fn supervise(
-    node_id: u64,
-    mut child: Child,
-    mut targets: watch::Receiver<TargetState>,
-    exits: mpsc::Sender<Exit>,
-) {
+/// Brings the child to its target state until it has exited. Returns how, as part of a sentence: `ended with exit code
+/// 1`.
+pub async fn supervise(mut child: Child, mut targets: watch::Receiver<TargetState>) -> String {
     let status = follow(&mut child, &mut targets).await;
-    let how = status.map_or_else(|error| format!("was lost: {error}"), in_words);
-    // The receiver is gone only if the parent itself is exiting.
-    let _ = exits.send(Exit { node_id, how }).await;
+    status.map_or_else(|error| format!("was lost: {error}"), in_words)
 }
 
 async fn follow(
@@ -150,7 +131,7 @@ fn in_words(status: ExitStatus) -> String {
 }
 
 /// The last lines of a log.
-pub(super) fn log_tail(path: &Path) -> Vec<String> {
+pub fn log_tail(path: &Path) -> Vec<String> {
     let read = || -> io::Result<String> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
@@ -189,11 +170,7 @@ mod tests {
     async fn ended(script: &str, target: TargetState) -> String {
         let child = Command::new("sh").args(["-c", script]).kill_on_drop(true).spawn().unwrap();
         let (_targets, received) = watch::channel(target);
-        let (sender, mut exits) = mpsc::channel(1);
-        supervise(5, child, received, sender).await;
-        let exit = exits.recv().await.unwrap();
-        assert_eq!(exit.node_id, 5);
-        exit.how
+        supervise(child, received).await
     }
 
     #[cfg(unix)]

@@ -1,0 +1,229 @@
+//! The commands for a cluster that `ringfort start` runs. They change what the fleet wants, and watch the machines get
+//! there. A change continues if its command is interrupted.
+
+pub(crate) mod drain;
+pub(crate) mod init;
+pub(crate) mod report;
+
+use std::time::{Duration, Instant};
+
+use cluster::admin::AdminError;
+use cluster::fleet::{Fleet, Health, Machine, Observation};
+use cluster::plan::{Change, Occupant};
+use cluster::survey::Survey;
+
+use crate::args::AdminArgs;
+use crate::error::{Error, Result};
+use crate::progress::Bar;
+
+/// Interval at which the progress is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Attempts to change the fleet. The planner changes it too.
+const ATTEMPTS_MAX: usize = 20;
+
+/// How long a command waits while a shard has no leader, or a machine that it needs is dead.
+const TROUBLE_MAX: Duration = Duration::from_secs(60);
+
+/// `ringfort admin scale --shards`.
+pub(crate) async fn scale(
+    args: &AdminArgs,
+    survey: Survey,
+    shards: u32,
+    waits: bool,
+) -> Result<()> {
+    let survey = change(survey, |seen| Ok(Fleet { shards, ..seen.fleet.clone() })).await?;
+    if waits {
+        wait(args, survey, is_as_wanted).await?;
+    }
+    match (args.json, waits) {
+        (true, _) => crate::print_json(&serde_json::json!({ "shards": shards, "done": waits })),
+        (false, true) => println!("done"),
+        (false, false) => println!(
+            "the machines change to {}; `ringfort admin status` shows the progress",
+            counted(shards, "shard")
+        ),
+    }
+    Ok(())
+}
+
+/// `ringfort admin replicas`.
+pub(crate) async fn set_replicas(args: &AdminArgs, survey: Survey, replicas: u32) -> Result<()> {
+    let survey = change(survey, |seen| {
+        let alive = seen.fleet.active().filter(|machine| seen.alive.contains(&machine.id)).count();
+        if replicas > seen.fleet.replicas && replicas as usize > alive {
+            return Err(too_few_machines(replicas, alive));
+        }
+        Ok(Fleet { replicas, ..seen.fleet.clone() })
+    });
+    wait(args, survey.await?, is_as_wanted).await?;
+    done(args, &format!("every shard has {}", counted(replicas, "replica")));
+    Ok(())
+}
+
+/// `ringfort admin replace`: the node leaves, and its seat gets an empty one.
+pub(crate) async fn replace(args: &AdminArgs, survey: Survey, old: u64) -> Result<()> {
+    survey.node(old).ok_or_else(|| Error::no_node(old))?;
+    survey.carry_out(&Change::Remove(old)).await?;
+    let has_left = |seen: &Observation| {
+        seen.situation
+            .cluster
+            .shards
+            .iter()
+            .flat_map(|shard| &shard.replicas)
+            .all(|one| one.id != old)
+    };
+    wait(args, survey, |seen| has_left(seen) && is_as_wanted(seen)).await?;
+    done(args, &format!("node {old} was replaced"));
+    Ok(())
+}
+
+fn too_few_machines(replicas: u32, machines: usize) -> Error {
+    Error::Refused(format!(
+        "{replicas} replicas need as many machines, but only {machines} could have one: run `ringfort start` on \
+         another machine, or use fewer replicas"
+    ))
+}
+
+fn counted(count: u32, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn done(args: &AdminArgs, text: &str) {
+    if args.json {
+        crate::print_json(&serde_json::json!({ "done": true }))
+    } else {
+        println!("{text}")
+    }
+}
+
+async fn observe(survey: &Survey) -> Result<Observation> {
+    let why = "`ringfort start` does not run this cluster: use `ringfort admin add-replica` and `remove-replica`";
+    Observation::of(survey).await.ok_or_else(|| Error::Refused(why.into()))
+}
+
+/// Asks the nodes of the newest topology that a node of this survey has reported.
+pub(crate) async fn survey_again(survey: &Survey) -> Survey {
+    let answers =
+        survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok()?.topology.as_ref());
+    let ours = answers.filter(|topology| topology.cluster_id == survey.topology.cluster_id);
+    let newest = ours.chain([&survey.topology]).max_by_key(|topology| topology.epoch);
+    let again = Survey::of(newest.expect("there is the survey's own").clone(), &survey.wire).await;
+    again.expect("nodes send valid addresses")
+}
+
+/// Changes the fleet. Returns a survey that has the change.
+async fn change(
+    mut survey: Survey,
+    edit: impl Fn(&Observation) -> Result<Fleet>,
+) -> Result<Survey> {
+    let mut attempts = 0;
+    let epoch = loop {
+        let next = edit(&observe(&survey).await?)?;
+        let error = match survey.leader(0) {
+            Some(_) => {
+                match survey.ask_any(None, async |mut node| node.set_fleet(&next).await).await {
+                    Ok(epoch) => break epoch,
+                    Err(refused @ AdminError::Refused { .. }) => refused.into(),
+                    Err(unknown) => return Err(unknown.into()),
+                }
+            }
+            None => Error::Unavailable(no_leader(0)),
+        };
+        attempts += 1;
+        if attempts == ATTEMPTS_MAX {
+            return Err(error);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        survey = survey_again(&survey).await;
+    };
+    let begun = Instant::now();
+    while survey.topology.epoch < epoch {
+        if begun.elapsed() > TROUBLE_MAX {
+            return Err(Error::Unavailable(
+                "the change was made, but no node reports it: see `ringfort admin status`".into(),
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        survey = survey_again(&survey).await;
+    }
+    Ok(survey)
+}
+
+fn no_leader(shard: u32) -> String {
+    format!(
+        "shard {shard} has no leader: start its machines again or, if their data are lost, run `ringfort admin recover`"
+    )
+}
+
+/// Whether the cluster has its wanted size, and no replica is about to move.
+fn is_as_wanted(seen: &Observation) -> bool {
+    let health = |machine: &Machine| {
+        if seen.alive.contains(&machine.id) { Health::Up } else { Health::Down }
+    };
+    seen.situation.unfinished().is_none()
+        && seen.fleet.placed(&seen.situation, &health) == seen.fleet
+}
+
+/// Prints the progress until the cluster `is_done`. Fails if it stands still for a reason that needs a person.
+async fn wait(
+    args: &AdminArgs,
+    mut survey: Survey,
+    is_done: impl Fn(&Observation) -> bool,
+) -> Result<()> {
+    let bar = Bar::new(args.json, "changing the cluster");
+    let (mut last_line, mut calm) = (String::new(), (0, Instant::now()));
+    loop {
+        let seen = observe(&survey).await?;
+        if is_done(&seen) {
+            return Ok(());
+        }
+        if let Some(moving) = &survey.topology.migration {
+            bar.set(moving.slots_done.into(), moving.slots.into());
+        }
+        // Elections are part of a change. One that does not end is reported below.
+        let is_led = seen.situation.cluster.shards.iter().all(|shard| shard.leader.is_some());
+        if let Some(line) =
+            seen.situation.unfinished().filter(|line| *line != last_line && is_led && !args.json)
+        {
+            bar.suspend(|| println!("{line}"));
+            last_line = line;
+        }
+        match trouble(&seen).filter(|_| calm.0 == survey.topology.epoch) {
+            Some(why) if calm.1.elapsed() > TROUBLE_MAX => {
+                return Err(Error::Unavailable(format!(
+                    "{why}; the change then continues by itself"
+                )));
+            }
+            Some(_) => {}
+            None => calm = (survey.topology.epoch, Instant::now()),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        survey = survey_again(&survey).await;
+    }
+}
+
+/// What keeps the cluster from becoming as wanted, with the remedy.
+fn trouble(Observation { fleet, situation, alive }: &Observation) -> Option<String> {
+    if let Some(shard) =
+        (0..).zip(&situation.cluster.shards).find(|(_, shard)| shard.leader.is_none())
+    {
+        return Some(no_leader(shard.0));
+    }
+    let mut seats = situation.seats.iter();
+    if let Some((seat, _)) =
+        seats.find(|(_, seat)| seat.is_wanted && seat.occupant == Occupant::Silent)
+    {
+        let machine =
+            fleet.machines.iter().find(|machine| machine.seat_id(seat.0).as_ref() == Some(seat))?;
+        let (address, shard) = (&machine.address, seat.0);
+        return Some(match alive.contains(&machine.id) {
+            true => format!(
+                "the replica of shard {shard} on {address} does not answer: see that machine's log"
+            ),
+            false => format!("machine {address} does not answer: start it again, or drain it"),
+        });
+    }
+    let usable = fleet.active().filter(|machine| alive.contains(&machine.id)).count();
+    (usable < fleet.replicas as usize).then(|| too_few_machines(fleet.replicas, usable).to_string())
+}

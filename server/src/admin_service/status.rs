@@ -1,0 +1,141 @@
+//! What a node says about itself, its groups and the topology.
+
+use cluster::admin::proto;
+use cluster::fleet::Fleet;
+use cluster::topology::{Migration, MoveState, Replica};
+use raft::Group;
+use routing::DatabaseNeed;
+use routing::upgrade::UpgradeStatus;
+
+use super::{SUPERVISOR, in_doubt};
+use crate::node::Node;
+use crate::readiness;
+
+/// The node's own answer to a request for its status.
+pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
+    let not_ready = readiness::check(node).await.err();
+    // A leader may be ready without a lease: then a quorum has just confirmed it.
+    let is_led = not_ready.is_none() || readiness::has_working_leader(node.shard.group());
+    let (upgrade, need) = (UpgradeStatus::of(&node.router), DatabaseNeed::of(&node.router));
+    let meta_group = node.router.meta().host().map(|host| &host.group);
+    proto::StatusResponse {
+        version: env!("CARGO_PKG_VERSION").into(),
+        node_id: node.router.node_id(),
+        shard: node.shard.id(),
+        topology: Some(topology(node)),
+        group: Some(group(node.shard.group(), is_led)),
+        meta_group: meta_group.map(|meta| group(meta, readiness::has_working_leader(meta))),
+        lacks_data: !node.router.groups().all(Group::is_filled),
+        last_entry_ms: node.shard.keyspace().last_now_ms(),
+        awaits_restore: node.router.awaits_restore(),
+        keys: keys(node),
+        memory_bytes: node.shard.keyspace().memory_bytes() as u64,
+        clients: node.clients.len() as u64,
+        uptime_ms: node.router.uptime_ms(),
+        founding: Some(node.shard.group().founding()),
+        now_ms: node.shard.now_ms(),
+        evicted_keys: node.metrics.stats.evicted.load(std::sync::atomic::Ordering::Relaxed),
+        ready: not_ready.is_none(),
+        not_ready: not_ready.map(|why| why.to_string()).unwrap_or_default(),
+        supervisor: std::env::var(SUPERVISOR).unwrap_or_default(),
+        difference: node.shard.status().difference,
+        level_max: upgrade.level_max,
+        level: upgrade.level,
+        stays: upgrade.stays,
+        databases: need.setting.into(),
+        databases_in_use: need.in_use.into(),
+        archives: node.archives().into_iter().map(archive).collect(),
+        single_redis: node.config.settings.is_single_redis(),
+        problem: node.problem().unwrap_or_default(),
+        settings: settings(node),
+        needs_login: !node.acl.users().default.is_open(),
+        in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
+    }
+}
+
+fn settings(node: &Node) -> Vec<proto::NodeSetting> {
+    let comparable = node.config.settings.comparable().into_iter();
+    comparable
+        .map(|(name, value, is_default)| proto::NodeSetting {
+            name: name.into(),
+            value,
+            is_default,
+        })
+        .collect()
+}
+
+fn archive((address, until_ms): (String, u64)) -> proto::ArchiveProgress {
+    proto::ArchiveProgress { address, until_ms }
+}
+
+fn migration(migration: &Migration) -> proto::Migration {
+    let (slots, slots_done) = migration.progress();
+    let done = migration.moves.iter().filter(|planned| planned.state != MoveState::Pending);
+    let count = |number: usize| u32::try_from(number).expect("there are 16,384 slots");
+    proto::Migration {
+        id: migration.id,
+        shards: migration.shards,
+        cancelled: migration.cancelled,
+        started_ms: migration.started_ms,
+        moves: count(migration.moves.len()),
+        moves_done: count(done.count()),
+        slots: count(slots),
+        slots_done: count(slots_done),
+    }
+}
+
+pub(crate) fn topology(node: &Node) -> proto::Topology {
+    let topology = node.router.topology();
+    let shards = topology.shards().iter().map(|shard| proto::Shard {
+        id: shard.id,
+        weight: shard.weight,
+        replicas: shard.replicas.iter().map(Replica::to_status).collect(),
+        slots: topology
+            .ranges(shard.id)
+            .iter()
+            .map(|range| proto::SlotRange { first: range.first.into(), last: range.last.into() })
+            .collect(),
+    });
+    proto::Topology {
+        cluster_id: topology.cluster_id().into(),
+        epoch: topology.epoch(),
+        shards: shards.collect(),
+        slots_checksum: topology.slots().checksum(),
+        migration: topology.migration().map(migration),
+        next_node_id: topology.next_node_id(),
+        confirmed: node.router.meta().topology.is_confirmed(),
+        announced: topology
+            .announced()
+            .map(|(node_id, at)| proto::Announced { node_id, address: at.to_string() })
+            .collect(),
+        migrations_over: topology.migrations_over(),
+        databases: node.router.databases().into(),
+        fleet: topology.fleet().map(Fleet::to_message),
+    }
+}
+
+fn group(group: &Group, is_led: bool) -> proto::Group {
+    let status = group.status();
+    proto::Group {
+        term: status.term,
+        leader: status.leader.filter(|_| is_led),
+        last_log: status.last_log,
+        committed: status.committed,
+        applied: status.applied,
+        checkpoint: status.checkpoint,
+        purged: status.purged,
+        matched: status
+            .matched
+            .into_iter()
+            .map(|(node_id, index)| proto::Matched { node_id, index })
+            .collect(),
+        voters: status.voters,
+        fewer_voters: status.fewer_voters,
+        last_log_term: group.last_log_term(),
+    }
+}
+
+/// Keys in all databases.
+pub(super) fn keys(node: &Node) -> u64 {
+    (0..node.shard.keyspace().databases()).map(|db| node.shard.keyspace().len(db) as u64).sum()
+}

@@ -1,0 +1,164 @@
+//! Answers other machines, and begins a cluster for `ringfort admin init`.
+//!
+//! `init` first claims a majority of the machines, so of two that run at once only one founds a cluster. It begins as
+//! one node, which the planner then grows like any other cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::admin::proto;
+use cluster::admin::proto::machine_service_server::MachineService;
+use cluster::fleet::{Fleet, Seat};
+use cluster::topology::{Replica, Shard, Topology, Values};
+use routing::META_SHARD;
+use settings::{Id, Settings};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+use super::Machine;
+use crate::acl::Configured;
+use crate::config::{FIRST_EPOCH, STANDALONE_NODE_ID};
+use crate::serve::{assignment, growth};
+
+/// How long a claim lasts. By then the machine has found the new cluster, or `init` has died.
+const CLAIM_LIFE: Duration = Duration::from_secs(30);
+
+/// The gRPC service of a machine.
+pub(super) struct Service {
+    machine: Arc<Machine>,
+    /// The fleet for which the machine is claimed, and since when. Locked while a cluster is founded.
+    claim: tokio::sync::Mutex<Option<(String, Instant)>>,
+}
+
+impl Service {
+    pub(super) fn new(machine: Arc<Machine>) -> Service {
+        Service { machine, claim: tokio::sync::Mutex::default() }
+    }
+
+    fn expect_no_cluster(&self) -> Result<(), Status> {
+        match self.machine.topology() {
+            Some(_) => {
+                Err(refused("it belongs to a cluster already; `ringfort admin status` shows it"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+const OTHER_INIT: &str = "another `ringfort admin init` is under way: wait half a minute, and see `ringfort admin \
+    status`";
+
+#[tonic::async_trait]
+impl MachineService for Service {
+    async fn describe(
+        &self,
+        request: Request<proto::DescribeRequest>,
+    ) -> Result<Response<proto::DescribeResponse>, Status> {
+        let machine = Some(self.machine.description().to_message());
+        let folder = self.machine.folder.lock();
+        let newer = folder.topology().filter(|known| known.epoch() > request.get_ref().known_epoch);
+        Ok(Response::new(proto::DescribeResponse {
+            machine,
+            fleet_id: folder
+                .topology()
+                .and_then(Topology::fleet)
+                .map(|fleet| fleet.id.clone())
+                .unwrap_or_default(),
+            topology: newer.map(Topology::encode).unwrap_or_default(),
+            join: self.machine.identity.join.iter().map(ToString::to_string).collect(),
+            has_standalone_data: folder.has_standalone_data(),
+        }))
+    }
+
+    async fn claim(
+        &self,
+        request: Request<proto::ClaimRequest>,
+    ) -> Result<Response<proto::ClaimResponse>, Status> {
+        let proto::ClaimRequest { fleet_id, releases } = request.into_inner();
+        let mut claim = self.claim.try_lock().map_err(|_| refused(OTHER_INIT))?;
+        self.expect_no_cluster()?;
+        if claim
+            .as_ref()
+            .is_some_and(|(other, since)| *other != fleet_id && since.elapsed() < CLAIM_LIFE)
+        {
+            return Err(refused(OTHER_INIT));
+        }
+        *claim = (!releases).then(|| (fleet_id, Instant::now()));
+        Ok(Response::new(proto::ClaimResponse {}))
+    }
+
+    async fn found(
+        &self,
+        request: Request<proto::FoundRequest>,
+    ) -> Result<Response<proto::FoundResponse>, Status> {
+        let proto::FoundRequest { fleet, password } = request.into_inner();
+        let mut fleet = Fleet::of_message(&fleet.unwrap_or_default()).map_err(refused)?;
+        let claim = self.claim.try_lock().map_err(|_| refused(OTHER_INIT))?;
+        self.expect_no_cluster()?;
+        let id = self.machine.description().id;
+        let is_claimed = claim
+            .as_ref()
+            .is_some_and(|(own, since)| *own == fleet.id && since.elapsed() < CLAIM_LIFE);
+        let own = fleet.machines.iter_mut().find(|machine| machine.id == id).filter(|_| is_claimed);
+        let own = own.ok_or_else(|| refused("the claim has expired: repeat the command"))?;
+        own.seats.insert(META_SHARD, Seat { offset: 0, is_leaving: false });
+        self.machine.found(fleet, password).await.map_err(refused)?;
+        Ok(Response::new(proto::FoundResponse {}))
+    }
+}
+
+fn refused(why: impl ToString) -> Status {
+    Status::failed_precondition(why.to_string())
+}
+
+impl Machine {
+    /// Assigns the first node. An error is a sentence for the user.
+    async fn found(&self, fleet: Fleet, password: String) -> Result<(), String> {
+        let (identity, settings) = (&self.identity, Settings::default());
+        for (name, value) in &fleet.settings {
+            settings.configure(name, value).map_err(|why| why.to_string())?;
+        }
+        settings.complete(true).map_err(|why| why.to_string())?;
+        let cluster_id = identity.cluster_id.clone().unwrap_or_else(|| fleet.id.clone());
+        let (dir, grows) = {
+            let folder = self.folder.lock();
+            (folder.replica(META_SHARD), folder.has_standalone_data())
+        };
+        if grows && !raft::Storage::is_in_use(&dir) {
+            return Err(format!(
+                "the standalone node of {} does not run: start it as before, with its settings",
+                dir.display()
+            ));
+        } else if grows {
+            let tls_dir = identity.tls_dir.as_ref().filter(|_| identity.cluster_id.is_some());
+            let request = proto::GrowRequest {
+                cluster_id,
+                fleet: Some(fleet.to_message()),
+                address: identity.address.to_string(),
+                listen: identity.listen.to_string(),
+                tls_dir: tls_dir.map(|dir| dir.display().to_string()).unwrap_or_default(),
+                password,
+            };
+            growth::request(&dir, &request).await?;
+        } else {
+            settings
+                .configure(Id::Requirepass.row().name, &password)
+                .map_err(|why| why.to_string())?;
+            let users = Configured::of(crate::commands::catalog(), &settings)
+                .map_err(|why| why.to_string())?
+                .list;
+            let replicas =
+                vec![Replica::with_usual_ports(STANDALONE_NODE_ID, identity.address.clone())];
+            let first = Topology::new(
+                cluster_id,
+                FIRST_EPOCH,
+                vec![Shard { id: META_SHARD, weight: 1, replicas }],
+            );
+            let first = first.expect("it has a replica").for_fleet(fleet, &users, Values::new(), 1);
+            let stored = std::fs::create_dir_all(&dir)
+                .and_then(|()| assignment::store_first(&dir, &first, false));
+            stored.map_err(|error| format!("cannot write into {}: {error}", dir.display()))?;
+        }
+        self.folder.lock().read_first_topology().map_err(|why| why.to_string())
+    }
+}
