@@ -1,4 +1,4 @@
-# Shows the health of stores in Argo CD:
+# Shows the health of stores and backups in Argo CD:
 # kubectl patch -n argocd configmap argocd-cm --patch-file k8s/argocd.yaml
 data:
   resource.customizations.health.ringfort.dev_KVStore: |
@@ -26,3 +26,7 @@ data:
       return health("Suspended", "Ready")
     end
     return health(holds("Ready") and "Healthy" or "Degraded", "Ready")
+  resource.customizations.health.ringfort.dev_KVStoreBackup: |
+    local status = obj.status or {}
+    local health = { Complete = "Healthy", Failed = "Degraded" }
+    return { status = health[status.state or ""] or "Progressing", message = status.message or "" }

@@ -29,6 +29,12 @@ spec:
     - jsonPath: .status.progress
       name: Progress
       type: string
+    - jsonPath: .status.conditions[?(@.type=="Reconciled")].reason
+      name: Status
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="BackedUp")].status
+      name: BackedUp
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -668,7 +674,7 @@ spec:
               conditions:
                 default: []
                 description: |-
-                  Ready, Progressing, Degraded, SlotsAssigned, Reconciling and Stalled; with a backup also
+                  Ready, Progressing, Degraded, SlotsAssigned, Reconciled, Reconciling and Stalled; with a backup also
                   BackedUp, and Restored.
                 items:
                   properties:
@@ -778,7 +784,7 @@ spec:
                 type: array
               shards:
                 default: 0
-                description: Number of shards in the cluster.
+                description: Number of shards in the cluster, as a node has last reported it.
                 minimum: 0.0
                 type: integer
             type: object
@@ -954,6 +960,37 @@ spec:
             description: The observed state of the backup.
             nullable: true
             properties:
+              conditions:
+                default: []
+                description: The state as Ready, Reconciling and Stalled.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      format: int64
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
               message:
                 default: ""
                 description: What it waits for, or why it failed.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster::admin::{Admin, Greeting, proto};
+use cluster::admin::{Admin, AdminError, Greeting, proto};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -28,8 +28,6 @@ pub const FINALIZER: &str = "ringfort.dev/pods";
 /// Timeout for adding or removing a replica. The cluster continues without us: a later round finds
 /// it done or asks again. Waiting longer would delay a changed spec.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Cluster nodes that a new node is given to join through; it learns of the others from them.
-const SEED_NODES_MAX: usize = 16;
 
 /// Why a round or a step failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +47,12 @@ pub enum OperatorError {
     /// The plan is outdated; the next round plans again.
     #[error("the pods have changed since the step was planned")]
     StalePlan,
+}
+
+impl From<AdminError> for OperatorError {
+    fn from(error: AdminError) -> OperatorError {
+        OperatorError::Cluster(error.to_string())
+    }
 }
 
 /// Fails if an existing object does not belong to this store.
@@ -132,6 +136,11 @@ impl StepExecutor<'_> {
                     self.snapshot.ask(|mut node| async move { node.cancel_scale().await });
                 request.await.map(|_| ())
             }
+            Step::RecoverFrom { pod_id, given_up } => self.recover_from(*pod_id, given_up).await,
+            Step::FormLostShard { pod_id, volume, awaits_restore } => {
+                self.form_lost_shard(*pod_id, volume, *awaits_restore).await
+            }
+            Step::EndRecovery => self.end_recovery().await,
             Step::RemoveFinalizer => self.remove_finalizer().await,
         }
     }
@@ -307,9 +316,9 @@ impl StepExecutor<'_> {
             node_id: initial_members.id(pod_id),
             bootstrap: pod_id.ordinal == 0,
             shards: shards.collect(),
-            join: Vec::new(),
+            ..proto::PlaceRequest::default()
         };
-        self.assign(pod_id, assignment).await
+        Ok(self.connect(pod_id).await?.place(assignment).await?)
     }
 
     async fn reserve_replica(&self, pod_id: PodId, volume: &str) -> Result<(), OperatorError> {
@@ -334,22 +343,9 @@ impl StepExecutor<'_> {
         let topology = self.snapshot.topology();
         let topology = topology
             .ok_or_else(|| OperatorError::Cluster("no node knows the cluster's topology".into()))?;
-        // Those of the first shard come first: they form the meta group, which learns of every
-        // change first.
-        let others = topology.shards.iter().flat_map(|shard| &shard.replicas);
-        let assignment = proto::PlaceRequest {
-            volume: volume.to_owned(),
-            cluster_id: topology.cluster_id.clone(),
-            node_id: id,
-            bootstrap: forms,
-            shards: vec![self.shard(pod_id.shard, vec![self.replica(pod_id, id)])],
-            join: others
-                .filter(|other| other.node_id != id)
-                .take(SEED_NODES_MAX)
-                .cloned()
-                .collect(),
-        };
-        self.assign(pod_id, assignment).await
+        let replica = (pod_id.shard, self.replica(pod_id, id));
+        let assignment = cluster::plan::assignment(topology, replica, volume, forms);
+        Ok(self.connect(pod_id).await?.place(assignment).await?)
     }
 
     async fn announce(&self, id: u64) -> Result<(), OperatorError> {
@@ -363,24 +359,19 @@ impl StepExecutor<'_> {
         request.await
     }
 
-    async fn assign(
-        &self,
-        pod_id: PodId,
-        assignment: proto::PlaceRequest,
-    ) -> Result<(), OperatorError> {
+    /// Connects to the node of a pod.
+    pub(crate) async fn connect(&self, pod_id: PodId) -> Result<Admin, OperatorError> {
         let address = self.snapshot.pods.get(&pod_id).and_then(address);
         let address = address
             .ok_or_else(|| OperatorError::Cluster(format!("pod {pod_id} has no IP address yet")))?;
-        let wire = &self.snapshot.wire;
-        let assigned = async { Admin::connect(&address, wire).await?.place(assignment).await };
-        assigned.await.map_err(|error| OperatorError::Cluster(error.to_string()))
+        Ok(Admin::connect(&address, &self.snapshot.wire).await?)
     }
 
     fn shard(&self, id: u32, replicas: Vec<proto::Replica>) -> proto::Shard {
         proto::Shard { id, weight: 1, replicas, slots: Vec::new() }
     }
 
-    fn replica(&self, pod_id: PodId, node_id: u64) -> proto::Replica {
+    pub(crate) fn replica(&self, pod_id: PodId, node_id: u64) -> proto::Replica {
         let host = objects::host(&self.name(), &self.namespace(), pod_id);
         let at = |port: u16| format!("{host}:{port}");
         proto::Replica {

@@ -9,7 +9,7 @@
 //! the nodes the password of the user `default`, and `users` the other users, both through
 //! `client_port`; `outside` gives clients outside the Kubernetes cluster an address for each replica.
 //!
-//! `backup` runs pods that back up a store, or restore it.
+//! `backup` runs pods that back up a store, or restore it. `recovery` brings back shards that have lost their volumes.
 //!
 //! `cache` watches the objects of all stores, `restart_permits` lets stores restart one after the other, `rollback`
 //! reverts a pod template that does not start, and `definition` keeps the CustomResourceDefinition up to date.
@@ -31,6 +31,7 @@ pub mod outside;
 pub mod password;
 pub mod plan;
 pub mod reconcile;
+pub mod recovery;
 pub mod restart_permits;
 pub mod rollback;
 pub mod run;

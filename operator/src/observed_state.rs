@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::Address;
 use cluster::admin::{Greeting, proto};
 use cluster::load;
-use cluster::ring::{SLOTS, SlotMap, Weighted};
+use cluster::plan::{Migration, is_spread, owned_slots, weighted};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -17,11 +17,11 @@ use crate::crd::{KVStore, WhenDeleted};
 use crate::objects::{self, Defaults, SOURCE_DIGEST, TEMPLATE_DIGEST, bytes};
 use crate::observe::ClusterSnapshot;
 use crate::plan::{
-    AnnouncedAddress, DesiredState, ObservedMigration, ObservedNode, ObservedPod, ObservedReplica,
-    ObservedShard, ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
+    AnnouncedAddress, DesiredState, ObservedNode, ObservedPod, ObservedReplica, ObservedShard,
+    ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
 };
-use crate::rollback;
 use crate::status::container_error;
+use crate::{recovery, rollback};
 
 /// A pod that still exists this long after its deletion deadline runs on a machine that does not
 /// answer. Chosen by eye: a kubelet needs a second or two, and clocks differ.
@@ -41,6 +41,7 @@ pub fn desired(store: &KVStore) -> DesiredState {
         deleted: store.metadata.deletion_timestamp.is_some(),
         retains_claims: retention == WhenDeleted::Retain,
         exposes_replicas: store.spec.service.per_replica.is_some(),
+        consent: recovery::consent(store).ok().flatten(),
     }
 }
 
@@ -83,7 +84,8 @@ pub fn observed(
         (*pod_id, ObservedPod { outdated, fails, terminating, overdue, is_ready, node })
     });
     let claims: BTreeSet<PodId> = snapshot.claims.keys().copied().collect();
-    ObservedState {
+    let restoring = snapshot.statuses().filter(|(_, status)| status.awaits_restore);
+    let observed = ObservedState {
         sets,
         pods: pods.collect(),
         terminating_claims: &claims - &not_terminating(&snapshot.claims),
@@ -93,7 +95,11 @@ pub fn observed(
         initial_members: snapshot.initial_members.clone(),
         topology: snapshot.topology().map(|topology| observed_topology(store, topology, snapshot)),
         restarts_postponed: false,
-    }
+        losses: Vec::new(),
+        restoring: restoring.map(|(pod_id, _)| pod_id).collect(),
+        has_formed: store.status.as_ref().is_some_and(|status| status.shards > 0),
+    };
+    ObservedState { losses: recovery::losses(store, snapshot, &observed), ..observed }
 }
 
 /// The digest of the template that a StatefulSet has.
@@ -176,9 +182,8 @@ fn observed_topology(
         epoch: topology.epoch,
         next_node_id: topology.next_node_id,
         shards: shards.collect(),
-        migration: migration
-            .map(|one| ObservedMigration { shards: one.shards, cancelled: one.cancelled }),
-        balanced: is_balanced(topology),
+        migration: migration.map(|one| Migration { shards: one.shards, cancelled: one.cancelled }),
+        balanced: is_spread(topology, u32::MAX),
         better_weights: better_weights(topology, snapshot.load.as_deref()),
     }
 }
@@ -190,7 +195,7 @@ fn better_weights(topology: &proto::Topology, load: Option<&[f32]>) -> Option<Ve
     const OVERLOAD_MIN: f64 = 1.25;
     /// A slot that is hotter than a whole shard cannot be balanced.
     const GAIN_MIN: f64 = 0.1;
-    let balance = load::balance(&weighted(topology), &owned_slots(topology)?, load?);
+    let balance = load::balance(&weighted(topology, u32::MAX), &owned_slots(topology)?, load?);
     let [now, then] = balance.busiest;
     (now >= OVERLOAD_MIN && now - then >= GAIN_MIN).then_some(balance.weights)
 }
@@ -223,27 +228,4 @@ pub fn announced(topology: &proto::Topology, node_id: u64) -> Option<String> {
 /// The pod that a replica runs in, from its peer address.
 pub fn pod_id(store: &str, replica: &proto::Replica) -> Option<PodId> {
     objects::pod_id_of_host(store, replica.peer.rsplit_once(':')?.0)
-}
-
-/// Whether every slot is owned by the shard that the ring assigns it to.
-fn is_balanced(topology: &proto::Topology) -> bool {
-    let ring = SlotMap::new(&weighted(topology));
-    owned_slots(topology).is_some_and(|owned| owned.checksum() == ring.checksum())
-}
-
-fn weighted(topology: &proto::Topology) -> Vec<Weighted> {
-    let weighted = topology.shards.iter().map(|one| Weighted { shard: one.id, weight: one.weight });
-    weighted.collect()
-}
-
-/// The present owner of every slot.
-fn owned_slots(topology: &proto::Topology) -> Option<SlotMap> {
-    let mut owners = vec![u32::MAX; usize::from(SLOTS)];
-    for shard in &topology.shards {
-        for range in &shard.slots {
-            let slots = owners.get_mut(range.first as usize..=range.last as usize);
-            slots.into_iter().flatten().for_each(|owner| *owner = shard.id);
-        }
-    }
-    SlotMap::of_owners(owners)
 }

@@ -216,12 +216,18 @@ impl Round<'_> {
             return Ok(Outcome::Progressed);
         }
         let is_serving = status::serves_all_slots(store, &snapshot, &observed);
-        let with_image = rollback::with_image_of_nodes(store, snapshot.sets.first());
+        let with_image =
+            rollback::with_image_of_nodes(store, snapshot.sets.first(), snapshot.pods.values());
         let executor = StepExecutor { store: &with_image, ..executor };
         let backup = backup::reconcile(&executor, is_serving).await;
+        let recovery = backup::recover::reconcile(&executor, &observed, &steps).await;
         snapshot.backup = backup.unwrap_or_else(|error| {
             errors.push(format!("backup: {error}"));
             backup::unknown(store, &snapshot)
+        });
+        snapshot.backup.recovery_error = recovery.unwrap_or_else(|error| {
+            errors.push(format!("recovery: {error}"));
+            None
         });
         // Read the clock again: the steps may have taken a while.
         let now = Time(Timestamp::now());

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use kube::ResourceExt;
 use kube::api::{ListParams, PatchParams};
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use crate::act::{FIELD_MANAGER, OperatorError, StepExecutor};
 use crate::crd::KVStore;
 use crate::objects::{self, GROUP_LABEL, STORE_LABEL, TEMPLATE_DIGEST};
 use crate::observe::ClusterSnapshot;
+use crate::observed_state;
 use crate::status::pod_error;
 
 /// Annotation on a StatefulSet: the digest of the template that was taken back.
@@ -36,14 +38,22 @@ pub fn reason(snapshot: &ClusterSnapshot) -> Option<&str> {
     reasons.next().map(String::as_str)
 }
 
-/// The store with the image of its nodes, which its backups have to run with: that of the spec may not
-/// start.
-pub fn with_image_of_nodes(store: &KVStore, set: Option<&StatefulSet>) -> KVStore {
+/// The store with the image that its backups run with. That of the StatefulSet counts only once a pod is ready with it:
+/// it may not start, and the backup would stand still until it is taken back.
+pub fn with_image_of_nodes<'a>(
+    store: &KVStore,
+    set: Option<&StatefulSet>,
+    pods: impl Iterator<Item = &'a Pod>,
+) -> KVStore {
+    let image = |spec: Option<&PodSpec>| spec?.containers.first()?.image.clone();
+    let newest = image(set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref()));
+    let proven = pods.min_by_key(|pod| {
+        let is_ready = observed_state::is_ready(pod);
+        (!is_ready, !(is_ready && image(pod.spec.as_ref()) == newest), pod.creation_timestamp())
+    });
     let mut store = store.clone();
-    let pod = set.and_then(|set| set.spec.as_ref()?.template.spec.as_ref());
-    if let Some(image) = pod.and_then(|pod| pod.containers.first()?.image.clone()) {
-        store.spec.image = Some(image);
-    }
+    store.spec.image =
+        proven.and_then(|pod| image(pod.spec.as_ref())).or(newest).or(store.spec.image);
     store
 }
 

@@ -90,6 +90,11 @@ pub fn restore_name(store: &KVStore) -> String {
     format!("{}-restore", store.name_any())
 }
 
+/// The name of the Job that restores lost shards.
+pub fn recover_name(store: &KVStore) -> String {
+    format!("{}-recover", store.name_any())
+}
+
 /// The name of a `KVStoreBackup`'s Job.
 pub fn once_name(backup: &KVStoreBackup) -> String {
     format!("backup-{}", backup.name_any())
@@ -157,6 +162,19 @@ pub fn restore(store: &KVStore, from: &RestoreFrom, defaults: &Defaults, secrets
         ["restore", &from.url, "--replace", "--spool=/spool"].map(String::from).to_vec();
     arguments.extend(from.at.iter().map(|at| format!("--at={at}")));
     let task = Task { name: &name, location: from.into(), arguments, secrets };
+    restoring_job(store, &task, defaults, &json!([store.uid(), from]))
+}
+
+/// The Job that restores lost shards.
+pub fn recover(store: &KVStore, backup: &Backup, defaults: &Defaults, secrets: &str) -> Value {
+    let arguments =
+        ["restore", &backup.url, "--lost-shards", "--spool=/spool"].map(String::from).to_vec();
+    let task = Task { name: &recover_name(store), location: backup.into(), arguments, secrets };
+    restoring_job(store, &task, defaults, &json!([store.uid(), backup.url]))
+}
+
+/// `request`: what the user asks for.
+fn restoring_job(store: &KVStore, task: &Task<'_>, defaults: &Defaults, request: &Value) -> Value {
     let mut pod = task.pod(store, defaults);
     pod["spec"]["restartPolicy"] = json!("OnFailure");
     push(&mut pod["spec"]["volumes"], json!({ "name": "spool", "ephemeral": spool(store) }));
@@ -169,11 +187,10 @@ pub fn restore(store: &KVStore, from: &RestoreFrom, defaults: &Defaults, secrets
     let mut job = with_digest(json!({
         "apiVersion": "batch/v1",
         "kind": "Job",
-        "metadata": objects::metadata(store, &name, None),
+        "metadata": objects::metadata(store, task.name, None),
         "spec": { "backoffLimit": RESTARTS_MAX, "template": pod },
     }));
-    let request = objects::digest(&json!([store.uid(), from]));
-    job["metadata"]["annotations"][REQUEST_DIGEST] = json!(request);
+    job["metadata"]["annotations"][REQUEST_DIGEST] = json!(objects::digest(request));
     job
 }
 

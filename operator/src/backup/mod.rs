@@ -4,6 +4,7 @@
 //! Deployment <store>-backup    stores every write, soon after it was made (`spec.backup`)
 //! CronJob <store>-backup       the same at planned times, with a schedule (`schedule`)
 //! Job <store>-restore          gives a new store its data (`restore`)
+//! Job <store>-recover          gives lost shards their data (`recover`)
 //! Job backup-<name>            a KVStoreBackup (`once`)
 //! ```
 //!
@@ -13,6 +14,7 @@
 pub mod manifests;
 pub mod once;
 pub mod pods;
+pub mod recover;
 pub mod restore;
 pub mod schedule;
 
@@ -49,6 +51,8 @@ pub struct BackupState {
     pub is_unknown: bool,
     /// How far the restoration is, if there is one.
     pub restore: Option<RestoreState>,
+    /// Why lost shards are not being restored.
+    pub recovery_error: Option<String>,
 }
 
 /// What the user has to correct first.
@@ -106,7 +110,7 @@ pub async fn reconcile(
         Some(_) => schedule::reconcile(executor, &pods).await?,
         None => None,
     };
-    Ok(BackupState { obstacle, pods, due, is_unknown: false, restore })
+    Ok(BackupState { obstacle, pods, due, is_unknown: false, restore, recovery_error: None })
 }
 
 /// What is known after a request to Kubernetes has failed.

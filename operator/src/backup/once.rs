@@ -7,7 +7,9 @@ use futures::StreamExt;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::controller::{Action, Controller};
 use kube::runtime::watcher;
 use kube::{Client, Resource, ResourceExt};
@@ -18,8 +20,9 @@ use super::restore::has_condition;
 use super::{pods, pods_of, secret_versions};
 use crate::act::{FIELD_MANAGER, OperatorError};
 use crate::crd::{BackupPhase, KVStore, KVStoreBackup, KVStoreBackupStatus};
-use crate::objects::{self, Defaults};
+use crate::objects::{self, Defaults, STORE_LABEL};
 use crate::rollback;
+use crate::status::NewCondition;
 
 /// How often a backup that is not over is looked at. Most take seconds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,7 +67,8 @@ async fn reconcile(
     if is_over(&before) || backup.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let after = advance(&context, &backup).await?;
+    let mut after = advance(&context, &backup).await?;
+    after.conditions = conditions(&backup, &after, &Time(Timestamp::now()));
     if backup.status.as_ref() != Some(&after) {
         let patch = json!({
             "apiVersion": KVStoreBackup::api_version(&()),
@@ -77,6 +81,32 @@ async fn reconcile(
         backups.patch_status(&backup.name_any(), &params, &Patch::Apply(patch)).await?;
     }
     Ok(if is_over(&after) { Action::await_change() } else { Action::requeue(POLL_INTERVAL) })
+}
+
+/// The state as conditions, for `kubectl wait`, Flux and Argo CD.
+pub fn conditions(
+    backup: &KVStoreBackup,
+    status: &KVStoreBackupStatus,
+    now: &Time,
+) -> Vec<Condition> {
+    let reason = match status.state {
+        BackupPhase::Pending => "Pending",
+        BackupPhase::Running => "Running",
+        BackupPhase::Complete => "Complete",
+        BackupPhase::Failed => "Failed",
+    };
+    let before = backup.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let generation = backup.metadata.generation.unwrap_or_default();
+    let all = [
+        ("Ready", status.state == BackupPhase::Complete),
+        ("Reconciling", !is_over(status)),
+        ("Stalled", status.state == BackupPhase::Failed),
+    ];
+    all.map(|(kind, holds)| {
+        NewCondition { kind, holds, reason, message: status.message.clone() }
+            .since(before, generation, now)
+    })
+    .into()
 }
 
 fn is_over(status: &KVStoreBackupStatus) -> bool {
@@ -108,7 +138,9 @@ pub async fn advance(
     }
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), &namespace);
     let set = sets.get_opt(&objects::set_name(&backup.spec.store, 0)).await?;
-    let store = rollback::with_image_of_nodes(&store, set.as_ref());
+    let of_store = ListParams::default().labels(&format!("{STORE_LABEL}={}", backup.spec.store));
+    let nodes = Api::<Pod>::namespaced(client.clone(), &namespace).list(&of_store).await?;
+    let store = rollback::with_image_of_nodes(&store, set.as_ref(), nodes.iter());
     let Some(location) = location(backup, &store) else {
         let message = "set spec.url, or spec.backup of the store".to_owned();
         return Ok(pending(message));

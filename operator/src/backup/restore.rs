@@ -25,12 +25,16 @@ pub const RESTORED: &str = "Restored";
 pub const DONE: &str = "Restored";
 /// See [`DONE`].
 pub const CANCELLED: &str = "Cancelled";
+/// The reason of [`RestoreState::OldVolumes`].
+pub const OLD_VOLUMES: &str = "OldVolumesFound";
 
 /// How far the restoration of a store is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreState {
     /// `restoreFrom` was added to a store that existed already.
     StoreExists,
+    /// The store was created with `restoreFrom`, but has adopted the volumes of an earlier one.
+    OldVolumes,
     /// The cluster has to form first.
     Waiting,
     /// Something in the spec has to be corrected.
@@ -46,7 +50,10 @@ pub enum RestoreState {
 impl RestoreState {
     /// Whether the store is not ready, since its data are still to come.
     pub fn is_pending(&self) -> bool {
-        !matches!(self, RestoreState::StoreExists | RestoreState::Over(..))
+        !matches!(
+            self,
+            RestoreState::StoreExists | RestoreState::OldVolumes | RestoreState::Over(..)
+        )
     }
 }
 
@@ -118,8 +125,15 @@ pub(super) fn known(store: &KVStore, snapshot: &ClusterSnapshot) -> Option<Resto
     if snapshot.begins_restored {
         return Some(known_to_be_over(store).unwrap_or(RestoreState::Running));
     }
-    let exists = snapshot.topology().is_some();
-    let state = if exists { RestoreState::StoreExists } else { RestoreState::Waiting };
+    let had_cluster = store.status.as_ref().is_some_and(|status| status.shards > 0);
+    let mut before = store.status.iter().flat_map(|status| &status.conditions);
+    let state = match before.find(|one| one.type_ == RESTORED) {
+        Some(before) if before.reason == OLD_VOLUMES => RestoreState::OldVolumes,
+        _ if had_cluster => RestoreState::StoreExists,
+        _ if snapshot.topology().is_none() => RestoreState::Waiting,
+        _ if snapshot.initial_members.is_some() => RestoreState::StoreExists,
+        _ => RestoreState::OldVolumes,
+    };
     store.spec.restore_from.as_ref().map(|_| state)
 }
 
@@ -206,7 +220,7 @@ async fn advance(
 
 /// Whether a Job restores what the spec asks for now. One that fails is also replaced when anything else has
 /// changed that it was made from, such as its Secrets, image or memory.
-fn is_current(job: &Job, wanted: &Value, is_failing: bool) -> bool {
+pub(super) fn is_current(job: &Job, wanted: &Value, is_failing: bool) -> bool {
     let is_same = |name: &str| {
         let there = job.annotations().get(name).map(String::as_str);
         there == wanted["metadata"]["annotations"][name].as_str()

@@ -1,5 +1,6 @@
 //! Backups: what a store's spec and status say about them, and the resource `KVStoreBackup`.
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -195,6 +196,10 @@ pub struct KVStoreBackupStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub until: Option<String>,
+    /// The state as Ready, Reconciling and Stalled.
+    #[serde(default)]
+    #[schemars(schema_with = "super::conditions")]
+    pub conditions: Vec<Condition>,
 }
 
 /// How far a `KVStoreBackup` is.

@@ -52,6 +52,16 @@ pub use self::user::{PasswordSecret, User};
     printcolumn(name = "Shards", type_ = "integer", json_path = ".status.shards"),
     printcolumn(name = "Replicas", type_ = "string", json_path = ".status.replicas"),
     printcolumn(name = "Progress", type_ = "string", json_path = ".status.progress"),
+    printcolumn(
+        name = "Status",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Reconciled\")].reason"
+    ),
+    printcolumn(
+        name = "BackedUp",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"BackedUp\")].status"
+    ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     // Pods carry a label that adds up to 21 characters to the name, and a label has at most 63.
     validation = Rule::new("self.metadata.name.size() <= 42")
@@ -433,7 +443,7 @@ pub struct KVStoreStatus {
     /// The generation of the spec that this status describes.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Number of shards in the cluster.
+    /// Number of shards in the cluster, as a node has last reported it.
     #[serde(default)]
     pub shards: u32,
     /// Ready replicas, of the number that the spec asks for.
@@ -446,7 +456,7 @@ pub struct KVStoreStatus {
     /// `shards`.
     #[serde(default)]
     pub selector: String,
-    /// Ready, Progressing, Degraded, SlotsAssigned, Reconciling and Stalled; with a backup also
+    /// Ready, Progressing, Degraded, SlotsAssigned, Reconciled, Reconciling and Stalled; with a backup also
     /// BackedUp, and Restored.
     #[serde(default)]
     #[schemars(schema_with = "conditions")]

@@ -11,20 +11,24 @@
 //! their shard's group and become voters. A node on a new, empty volume always counts as a later
 //! one, whichever node ran in its pod before.
 //!
-//! Invariants: no node id is given to two volumes within a group, since the second would have
-//! forgotten the votes of the first. A volume or pod is deleted only if its node is not in the
-//! topology, or if the other replicas of its shard are a quorum without it.
+//! Invariants: data are given up only with the user's consent (`recovery`). No node id is given to two volumes within a
+//! group, since the second would have forgotten the votes of the first.
+//! A volume or pod is deleted only if its node is not in the topology, or if the other replicas of its shard are a
+//! quorum without it.
 //!
 //! Leaves out: the Kubernetes manifests (`objects`) and the store's status (`status`).
 
 mod members;
 mod observed;
-mod shards;
+mod pods;
+mod recovery;
 
 pub use self::observed::{
-    AnnouncedAddress, InitialMembers, ObservedMigration, ObservedNode, ObservedPod,
-    ObservedReplica, ObservedShard, ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
+    AnnouncedAddress, InitialMembers, ObservedNode, ObservedPod, ObservedReplica, ObservedShard,
+    ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
 };
+
+pub use self::recovery::{Consent, Loss, Remains};
 
 /// The desired state of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +47,8 @@ pub struct DesiredState {
     pub retains_claims: bool,
     /// Give clients outside the Kubernetes cluster an address for each replica.
     pub exposes_replicas: bool,
+    /// What the user accepts to lose, so that shards with lost volumes serve again.
+    pub consent: Option<Consent>,
 }
 
 /// An action that moves the observed state towards the desired one.
@@ -108,6 +114,24 @@ pub enum Step {
     },
     /// Cancel the migration: slots that have not moved yet stay.
     CancelScale,
+    /// Continue a shard that has lost its majority with the replica in this pod.
+    RecoverFrom {
+        /// The survivor's pod.
+        pod_id: PodId,
+        /// The replicas that leave for good.
+        given_up: Vec<u64>,
+    },
+    /// Let an empty node form a shard again of which nothing is left.
+    FormLostShard {
+        /// The node's pod.
+        pod_id: PodId,
+        /// Its empty volume.
+        volume: String,
+        /// It serves only once it has its data from the backup.
+        awaits_restore: bool,
+    },
+    /// Remove the annotation that asks for a recovery, so that it does not count for a later loss.
+    EndRecovery,
     /// Remove the finalizer, so that Kubernetes deletes the store.
     RemoveFinalizer,
 }
@@ -126,12 +150,12 @@ pub fn plan(desired: &DesiredState, observed: &ObservedState) -> Vec<Step> {
         return steps;
     }
     steps.extend(observed.undersized_claims.iter().map(|pod_id| Step::ExpandClaim(*pod_id)));
-    steps.extend(members::stuck_outdated_pods(observed).map(Step::RestartPod));
+    steps.extend(pods::stuck_outdated_pods(observed).map(Step::RestartPod));
+    steps.extend(recovery::steps(desired, observed));
     match &observed.topology {
         None => steps.extend(bootstrap(desired, observed)),
         Some(topology) => {
             steps.extend(members::steps(desired, observed, topology));
-            steps.extend(shards::steps(desired, observed, topology));
             steps.extend(unused_claims(desired, observed, topology));
             steps.extend(announcements(desired, observed, topology));
         }
@@ -197,7 +221,7 @@ fn shards_needed(desired: &DesiredState, observed: &ObservedState) -> u32 {
 
 fn stateful_set_steps(desired: &DesiredState, observed: &ObservedState) -> Vec<Step> {
     let count = shards_needed(desired, observed);
-    let rolls_back = observed.is_rolled_back() || members::template_fails(observed);
+    let rolls_back = observed.is_rolled_back() || pods::template_fails(observed);
     let apply = (0..count).filter_map(|shard| {
         let replicas = pods_needed(shard, desired, observed);
         match observed.sets.get(&shard) {
@@ -225,13 +249,12 @@ fn bootstrap(desired: &DesiredState, observed: &ObservedState) -> Vec<Step> {
     if let Some(members) = &observed.initial_members {
         return unassigned_members(members, observed).map(Step::AssignInitialMember).collect();
     }
-    let pod_ids = (0..desired.shards)
-        .flat_map(|shard| (0..desired.replicas).map(move |ordinal| PodId { shard, ordinal }));
+    let pod_ids = PodId::all(desired.shards, desired.replicas);
     let volumes: Option<_> =
         pod_ids.map(|pod_id| Some((pod_id, observed.empty_volume(pod_id)?.clone()))).collect();
     let is_assigned = |pod: &ObservedPod| matches!(pod.node, ObservedNode::Assigned { .. });
     match volumes {
-        Some(volumes) if !observed.pods.values().any(is_assigned) => {
+        Some(volumes) if !observed.has_formed && !observed.pods.values().any(is_assigned) => {
             let (shards, replicas) = (desired.shards, desired.replicas);
             vec![Step::RecordInitialMembers(InitialMembers { shards, replicas, volumes })]
         }

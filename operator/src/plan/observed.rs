@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use cluster::plan::Migration;
+
 use super::Step;
+use super::recovery::Loss;
 
 /// Identifies a pod of the store, `<store>-shard-<shard>-<ordinal>`. Unlike a node id it is
 /// permanent: a pod that loses its volume runs a new node, with a new node id.
@@ -13,6 +16,14 @@ pub struct PodId {
     pub shard: u32,
     /// The pod's ordinal in its StatefulSet.
     pub ordinal: u32,
+}
+
+impl PodId {
+    /// The pods of a store of this size.
+    pub fn all(shards: u32, replicas: u32) -> impl Iterator<Item = PodId> + Clone {
+        (0..shards)
+            .flat_map(move |shard| (0..replicas).map(move |ordinal| PodId { shard, ordinal }))
+    }
 }
 
 impl fmt::Display for PodId {
@@ -43,6 +54,12 @@ pub struct ObservedState {
     pub topology: Option<ObservedTopology>,
     /// Serving pods do not restart yet, since the store waits for a permit (`restart_permits`).
     pub restarts_postponed: bool,
+    /// The shards that cannot go on, since too many of their volumes are lost.
+    pub losses: Vec<Loss>,
+    /// The pods that have formed a lost shard again, and wait for its data.
+    pub restoring: BTreeSet<PodId>,
+    /// The store has had a cluster. It never forms another one by itself, which would be empty.
+    pub has_formed: bool,
 }
 
 impl ObservedState {
@@ -223,7 +240,7 @@ pub struct ObservedTopology {
     /// By shard number.
     pub shards: Vec<ObservedShard>,
     /// The migration in progress.
-    pub migration: Option<ObservedMigration>,
+    pub migration: Option<Migration>,
     /// Every slot is owned by the shard that the ring assigns it to.
     pub balanced: bool,
     /// If the spec balances by load and a shard has far more than the others: weights with which it has not.
@@ -262,15 +279,6 @@ pub enum AnnouncedAddress {
     Outdated,
     /// Kubernetes has not provided the address yet.
     Pending,
-}
-
-/// A migration of slots between shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ObservedMigration {
-    /// Only the first `shards` shards keep slots.
-    pub shards: u32,
-    /// Slots that have not moved yet stay.
-    pub cancelled: bool,
 }
 
 impl ObservedTopology {

@@ -5,13 +5,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::conditions::NewCondition;
-use crate::backup::restore::{DONE, RESTORED, RestoreState};
+use crate::backup::restore::{DONE, OLD_VOLUMES, RESTORED, RestoreState};
 use crate::backup::schedule::Due;
 use crate::backup::{manifests, pods};
 use crate::crd::{Backup, BackupStatus, KVStore};
 use crate::observe::ClusterSnapshot;
 
 const BACKED_UP: &str = "BackedUp";
+const STARTING: &str = "Starting";
 const FAILED: &str = "BackupFailed";
 /// How far the nodes' clocks may be behind that of Kubernetes; less than the shortest schedule.
 const SKEW_MAX: SignedDuration = SignedDuration::from_secs(30);
@@ -81,7 +82,7 @@ fn backed_up(store: &KVStore, snapshot: &ClusterSnapshot, now: &Time) -> Option<
         return condition(holds, reason, message);
     }
     match until {
-        None => condition(false, "Starting", "the first writes are being stored".into()),
+        None => condition(false, STARTING, "the first writes are being stored".into()),
         Some(until) if now.0.duration_since(until) > late(backup) => {
             let name = manifests::backup_name(store);
             let message =
@@ -139,6 +140,11 @@ fn restored(snapshot: &ClusterSnapshot) -> Option<NewCondition> {
                  restore into a new store, or with ringfort admin restore";
             (false, "StoreExists", message.to_owned())
         }
+        RestoreState::OldVolumes => {
+            let message = "nothing was restored, since the store found the volumes of an earlier one and has their \
+                data: remove spec.restoreFrom to keep these, or delete the store and its volumes and create it again";
+            (false, OLD_VOLUMES, message.to_owned())
+        }
         RestoreState::Waiting => (false, "Waiting", "the cluster has to form first".into()),
         RestoreState::Blocked(obstacle) => (false, obstacle.reason, obstacle.message.clone()),
         RestoreState::Running => (false, "Restoring", "the backup is being restored".into()),
@@ -150,6 +156,13 @@ fn restored(snapshot: &ClusterSnapshot) -> Option<NewCondition> {
         RestoreState::Over(reason, message) => (*reason == DONE, *reason, message.clone()),
     };
     Some(NewCondition { kind: RESTORED, holds, reason, message })
+}
+
+/// The reason and message of `Ready` if the store has other data than it was to begin with.
+pub(super) fn old_volumes(snapshot: &ClusterSnapshot) -> Option<(&'static str, String)> {
+    restored(snapshot)
+        .filter(|condition| condition.reason == OLD_VOLUMES)
+        .map(|condition| (condition.reason, condition.message))
 }
 
 /// What the store waits for while its data are being restored.
@@ -165,7 +178,9 @@ pub(super) fn problem(
     snapshot: &ClusterSnapshot,
     now: &Time,
 ) -> Option<(&'static str, String)> {
-    if let Some(RestoreState::Blocked(_) | RestoreState::Failing(_)) = snapshot.backup.restore {
+    if let Some(RestoreState::Blocked(_) | RestoreState::Failing(_) | RestoreState::OldVolumes) =
+        snapshot.backup.restore
+    {
         return restored(snapshot).map(|condition| (condition.reason, condition.message));
     }
     let condition = backed_up(store, snapshot, now)?;
@@ -181,6 +196,10 @@ pub(super) fn problem(
     } else {
         failed_at
     };
-    let is_late = now.0.duration_since(since?) > late(store.spec.backup.as_ref()?);
-    is_late.then_some(("BackupLate", condition.message))
+    let late = late(store.spec.backup.as_ref()?);
+    match since.is_some_and(|since| now.0.duration_since(since) > late) {
+        true => Some(("BackupLate", condition.message)),
+        // Its pod has tried for minutes before it reports a failure.
+        false => (condition.reason != STARTING).then_some((condition.reason, condition.message)),
+    }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::ResourceExt;
 
-use super::{backup, describe, problems};
+use super::{backup, describe, problems, recovery};
 use crate::crd::KVStore;
 use crate::objects;
 use crate::observe::ClusterSnapshot;
@@ -36,17 +36,31 @@ pub(super) fn conditions(
     let progressing = progressing(store, snapshot, observed, steps);
     let degraded = problems::degraded(store, snapshot, observed, errors, now);
     let for_deployers = for_deployers(&progressing, &degraded);
-    let new_conditions = [
-        ready_and_restored(store, snapshot, observed),
-        progressing,
-        degraded,
-        slots_assigned(store, observed, migration),
-    ];
+    let ready = ready_and_restored(store, snapshot, observed);
+    let reconciled = reconciled(&ready, &progressing, &degraded);
+    let new_conditions =
+        [ready, progressing, degraded, slots_assigned(store, observed, migration), reconciled];
     let before = store.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let generation = store.metadata.generation.unwrap_or_default();
     let all = new_conditions.into_iter().chain(for_deployers);
     let all = all.chain(backup::conditions(store, snapshot, now));
     all.map(|one| one.since(before, generation, now)).collect()
+}
+
+/// `Reconciled`, the one condition for `kubectl wait`: `Progressing` is also false after a rollback, and `Ready` is
+/// true during a change.
+fn reconciled(
+    ready: &NewCondition,
+    progressing: &NewCondition,
+    degraded: &NewCondition,
+) -> NewCondition {
+    let is_done = ["Reconciled", "Hibernated", POSTPONED].contains(&progressing.reason);
+    let (holds, cause) = match () {
+        () if degraded.holds => (false, degraded),
+        () if is_done && !ready.holds && ready.reason != "Hibernated" => (false, ready),
+        () => (is_done, progressing),
+    };
+    NewCondition { kind: "Reconciled", holds, reason: cause.reason, message: cause.message.clone() }
 }
 
 /// `Reconciling` and `Stalled`, the conditions by which Flux and others judge any resource
@@ -68,16 +82,16 @@ fn for_deployers(progressing: &NewCondition, degraded: &NewCondition) -> [NewCon
 }
 
 /// A condition without its transition time.
-pub(super) struct NewCondition {
-    pub(super) kind: &'static str,
-    pub(super) holds: bool,
-    pub(super) reason: &'static str,
-    pub(super) message: String,
+pub(crate) struct NewCondition {
+    pub(crate) kind: &'static str,
+    pub(crate) holds: bool,
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
 }
 
 impl NewCondition {
     /// Keeps the transition time of the previous condition if the status is the same.
-    fn since(self, before: &[Condition], generation: i64, now: &Time) -> Condition {
+    pub(crate) fn since(self, before: &[Condition], generation: i64, now: &Time) -> Condition {
         let status = if self.holds { "True" } else { "False" };
         let same = before.iter().find(|one| one.type_ == self.kind && one.status == status);
         Condition {
@@ -99,8 +113,11 @@ fn ready_and_restored(
     observed: &ObservedState,
 ) -> NewCondition {
     let ready = ready(store, snapshot, observed);
-    match backup::restoring(store, snapshot).filter(|_| ready.holds) {
-        Some(message) => NewCondition { holds: false, reason: "Restoring", message, ..ready },
+    let restoring = backup::restoring(store, snapshot)
+        .filter(|_| ready.holds)
+        .or_else(|| recovery::restoring(store, observed));
+    match backup::old_volumes(snapshot).or(restoring.map(|message| ("Restoring", message))) {
+        Some((reason, message)) => NewCondition { holds: false, reason, message, ..ready },
         None => ready,
     }
 }
@@ -116,8 +133,7 @@ pub(super) fn ready(
         return condition(false, "Hibernated", HIBERNATED.into());
     }
     let Some(topology) = &observed.topology else {
-        let message = "the cluster has not formed yet, or none of its nodes answers".to_owned();
-        return condition(false, "ClusterUnavailable", message);
+        return condition(false, "ClusterUnavailable", without_topology(observed).into());
     };
     // A new shard without slots has no clients yet.
     let owns = |shard: u32| {
@@ -162,7 +178,14 @@ fn progressing(
     }
     let growing = || growing_volume(snapshot).filter(|_| !store.spec.hibernated);
     let restoring = || backup::restoring(store, snapshot);
-    if let Some(why) = in_progress(store, observed).or_else(growing).or_else(restoring) {
+    if !observed.losses.is_empty() {
+        return condition(true, "Waiting", "volumes are lost: see the condition Stalled".into());
+    }
+    if let Some(why) = recovery::restoring(store, observed)
+        .or_else(|| in_progress(store, observed))
+        .or_else(growing)
+        .or_else(restoring)
+    {
         return condition(true, "Waiting", why);
     }
     if let Some(pod) = observed.pods.iter().find(|(_, pod)| pod.outdated) {
@@ -184,12 +207,11 @@ fn in_progress(store: &KVStore, observed: &ObservedState) -> Option<String> {
     if store.spec.hibernated {
         return (!observed.pods.is_empty()).then(|| "the pods are stopping".into());
     }
-    let Some(topology) = &observed.topology else { return Some("the cluster is forming".into()) };
+    let Some(topology) = &observed.topology else { return Some(without_topology(observed).into()) };
     if topology.migration.is_some() {
         return Some("slots are moving".into());
     }
-    let pod_ids = (0..store.spec.shards())
-        .flat_map(|shard| (0..store.spec.replicas).map(move |ordinal| PodId { shard, ordinal }));
+    let pod_ids = PodId::all(store.spec.shards(), store.spec.replicas);
     let serves = |pod_id: &PodId| {
         let pod = observed.pods.get(pod_id);
         pod.is_some_and(ObservedPod::is_available) && topology.at(*pod_id).is_some()
@@ -207,6 +229,14 @@ fn in_progress(store: &KVStore, observed: &ObservedState) -> Option<String> {
     let mut replicas = topology.shards.iter().flat_map(|shard| &shard.replicas);
     let pod_id = replicas.find(is_awaited)?.pod_id?;
     Some(format!("Service {} has no external address yet", name(pod_id)))
+}
+
+fn without_topology(observed: &ObservedState) -> &'static str {
+    if observed.has_formed {
+        "no node answers that has reached shard 0"
+    } else {
+        "the cluster is forming"
+    }
 }
 
 /// A volume that is smaller than what was requested for it.
@@ -243,11 +273,7 @@ fn slots_assigned(
                 format!("{} of {} slots have moved", migration.slots_done, migration.slots);
             condition(false, "MigrationInProgress", message)
         }
-        (None, None) => condition(
-            false,
-            "ClusterUnavailable",
-            "the cluster has not formed yet, or none of its nodes answers".into(),
-        ),
+        (None, None) => condition(false, "ClusterUnavailable", without_topology(observed).into()),
         (None, Some(topology)) if topology.balanced => {
             condition(true, "Balanced", "all slots are on the shards that should own them".into())
         }

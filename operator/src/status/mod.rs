@@ -3,12 +3,14 @@
 mod backup;
 mod conditions;
 mod problems;
+mod recovery;
 mod steps;
 
 use cluster::admin::proto;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 
+pub(crate) use self::conditions::NewCondition;
 pub(crate) use self::problems::{container_error, lacks_pods, last_line, pod_error};
 pub use self::steps::describe;
 use crate::crd::{KVStore, KVStoreStatus, Member, ShardStatus};
@@ -43,9 +45,11 @@ pub fn status(
     let wanted = store.spec.shards() * store.spec.replicas;
     let serving = observed.pods.values().filter(|pod| pod.serves()).count();
     let migration = topology.and_then(|topology| topology.migration.as_ref());
+    let known_shards = store.status.as_ref().map_or(0, |status| status.shards);
     KVStoreStatus {
         observed_generation: store.metadata.generation.unwrap_or_default(),
-        shards: shards.len() as u32,
+        // It stays while no node answers, and so tells a lost cluster from one that has not formed.
+        shards: topology.map_or(known_shards, |_| shards.len() as u32),
         replicas: format!("{serving}/{wanted}"),
         progress: migration.map_or_else(String::new, |migration| {
             format!("{}%", migration.slots_done * 100 / migration.slots.max(1))

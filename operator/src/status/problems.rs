@@ -9,12 +9,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::SignedDuration;
 use kube::ResourceExt;
 
-use super::backup;
 use super::conditions::NewCondition;
+use super::{backup, recovery};
 use crate::crd::KVStore;
 use crate::observe::ClusterSnapshot;
-use crate::plan::{ObservedReplica, ObservedState};
-use crate::{objects, rollback};
+use crate::plan::ObservedState;
+use crate::rollback;
 
 /// Problems listed in one message; the others are only counted.
 const LISTED_MAX: usize = 3;
@@ -52,6 +52,9 @@ pub(super) fn degraded(
     if let Some(why) = &snapshot.password_error {
         return condition(true, "PasswordUnavailable", why.clone());
     }
+    if let Some((reason, why)) = recovery::problem(store, snapshot, observed) {
+        return condition(true, reason, why);
+    }
     let failing: Vec<(&str, String)> = snapshot
         .pods
         .values()
@@ -65,30 +68,12 @@ pub(super) fn degraded(
     if observed.is_rolled_back() {
         return condition(true, ROLLED_BACK, rolled_back(snapshot));
     }
-    let lost = observed.topology.iter().flat_map(|topology| (0..).zip(&topology.shards)).find(
-        |(_, shard)| {
-            let gone = |replica: &&ObservedReplica| {
-                let Some(pod_id) = replica.pod_id else { return false };
-                let initial_volume = observed
-                    .initial_members
-                    .as_ref()
-                    .and_then(|members| members.volumes.get(&pod_id));
-                observed.empty_volume(pod_id).is_some_and(|volume| Some(volume) != initial_volume)
-                    || observed.node_id(pod_id).is_some_and(|id| id != replica.id)
-            };
-            shard.replicas.iter().filter(gone).count() * 2 >= shard.replicas.len()
-        },
-    );
-    if let Some((number, _)) = lost {
-        let name = objects::set_name(&store.name_any(), number);
-        let why = format!(
-            "half or more of the replicas of {name} have lost their volumes: data that only they \
-             had is lost"
-        );
-        return condition(true, "VolumesLost", why);
-    }
     if !snapshot.creation_errors.is_empty() {
         return condition(true, "PodCreationFailed", summary(&snapshot.creation_errors));
+    }
+    // Until a restore is over, its pod is not ready and nothing is backed up.
+    if !observed.restoring.is_empty() && errors.is_empty() {
+        return condition(false, "Restoring", "lost shards are being restored".into());
     }
     if let Some((reason, why)) = pending_too_long(snapshot, now) {
         return condition(true, reason, why);
@@ -207,7 +192,7 @@ pub(crate) fn last_line(log: &str) -> Option<&str> {
     Some(line[..line.floor_char_boundary(LAST_WORDS_MAX)].trim())
 }
 
-fn summary(errors: &[String]) -> String {
+pub(super) fn summary(errors: &[String]) -> String {
     let mut text = errors.iter().take(LISTED_MAX).cloned().collect::<Vec<_>>().join("; ");
     if errors.len() > LISTED_MAX {
         write!(text, "; and {} more", errors.len() - LISTED_MAX)

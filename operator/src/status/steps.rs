@@ -1,24 +1,25 @@
 //! What each step is called in events and in the condition `Progressing`.
 
+use cluster::plan::Change;
+
 use crate::objects;
-use crate::plan::{PodId, Step};
+use crate::plan::{InitialMembers, PodId, Step};
+use crate::recovery::ANNOTATION;
 
 /// A step's reason and message, for events and the condition `Progressing`. Both describe an attempt,
 /// since failed steps are reported with them too.
 pub fn describe(store: &str, step: &Step) -> (&'static str, String) {
     let pod = |pod_id: &PodId| objects::pod_name(store, *pod_id);
+    let set = |shard: &u32| format!("StatefulSet {}", objects::set_name(store, *shard));
     match step {
         Step::ApplyStatefulSet { shard, replicas } => {
-            let name = objects::set_name(store, *shard);
-            ("ApplyingStatefulSet", format!("applying StatefulSet {name} with {replicas} pods"))
+            ("ApplyingStatefulSet", format!("applying {} with {replicas} pods", set(shard)))
         }
         Step::RollBack(shard) => {
-            let name = objects::set_name(store, *shard);
-            ("RollingBack", format!("giving StatefulSet {name} its previous pod template"))
+            ("RollingBack", format!("giving {} its previous pod template", set(shard)))
         }
         Step::DeleteStatefulSet(shard) => {
-            let name = objects::set_name(store, *shard);
-            ("DeletingStatefulSet", format!("deleting StatefulSet {name} and its pods"))
+            ("DeletingStatefulSet", format!("deleting {} and its pods", set(shard)))
         }
         Step::DeleteClaim(pod_id) => {
             ("DeletingVolume", format!("deleting the unused volume of {}", pod(pod_id)))
@@ -32,32 +33,25 @@ pub fn describe(store: &str, step: &Step) -> (&'static str, String) {
         Step::Announce(id) => {
             ("UpdatingExternalAddress", format!("updating the external address of node {id}"))
         }
-        Step::RecordInitialMembers(members) => {
-            let (shards, replicas) = (members.shards, members.replicas);
-            let message =
-                format!("forming a cluster of {shards} shards with {replicas} replicas each");
-            ("FormingCluster", message)
-        }
+        Step::RecordInitialMembers(InitialMembers { shards, replicas, .. }) => (
+            "FormingCluster",
+            format!("forming a cluster of {shards} shards with {replicas} replicas each"),
+        ),
         Step::AssignInitialMember(pod_id) => {
             ("AssigningNode", format!("assigning {} to the new cluster", pod(pod_id)))
         }
-        Step::FormShard { pod_id, id, .. } => {
-            let (shard, pod) = (pod_id.shard, pod(pod_id));
-            ("AddingShard", format!("adding shard {shard}, formed by {pod} as node {id}"))
+        Step::FormShard { pod_id: first @ PodId { shard, .. }, id, .. } => {
+            ("AddingShard", format!("adding shard {shard}, formed by {} as node {id}", pod(first)))
         }
-        Step::ReserveReplica { pod_id, .. } => {
-            let (shard, pod) = (pod_id.shard, pod(pod_id));
-            ("ReservingReplica", format!("reserving a node id in shard {shard} for {pod}"))
+        Step::ReserveReplica { pod_id: new @ PodId { shard, .. }, .. } => {
+            ("ReservingReplica", format!("reserving a node id in shard {shard} for {}", pod(new)))
         }
-        Step::AddReplica(id) => ("AddingReplica", format!("adding node {id} to its shard")),
-        Step::RemoveReplica(id) => {
-            ("RemovingReplica", format!("removing node {id} from its shard"))
-        }
-        Step::ResetPod(pod_id) => {
-            let message =
-                format!("recreating {} with an empty volume: its node was removed", pod(pod_id));
-            ("ResettingPod", message)
-        }
+        Step::AddReplica(id) => ("AddingReplica", Change::Add(*id).to_string()),
+        Step::RemoveReplica(id) => ("RemovingReplica", Change::Remove(*id).to_string()),
+        Step::ResetPod(pod_id) => (
+            "ResettingPod",
+            format!("recreating {} with an empty volume: its node was removed", pod(pod_id)),
+        ),
         Step::RestartPod(pod_id) => {
             ("RestartingPod", format!("restarting {} with the current template", pod(pod_id)))
         }
@@ -70,6 +64,15 @@ pub fn describe(store: &str, step: &Step) -> (&'static str, String) {
         }
         Step::CancelScale => {
             ("CancellingMigration", "cancelling the migration: the remaining slots stay".into())
+        }
+        Step::RecoverFrom { pod_id: from @ PodId { shard, .. }, .. } => {
+            ("Recovering", format!("continuing shard {shard} with the data of {}", pod(from)))
+        }
+        Step::FormLostShard { pod_id: first @ PodId { shard, .. }, .. } => {
+            ("Recovering", format!("forming the lost shard {shard} again, with {}", pod(first)))
+        }
+        Step::EndRecovery => {
+            ("EndingRecovery", format!("every shard has a majority: removing {ANNOTATION}"))
         }
         Step::RemoveFinalizer => {
             ("RemovingFinalizer", "all pods have terminated: removing the finalizer".into())

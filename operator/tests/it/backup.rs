@@ -185,7 +185,8 @@ fn a_backup_that_fails_says_why_in_the_words_of_its_program() {
     let failed = with(pod(1, Some(denied)), 0);
     let wanted = "False BackupFailed: s3://backups/shop: access was denied; it is tried again";
     assert_eq!(told(&failed, "BackedUp"), wanted);
-    assert!(told(&failed, "Degraded").starts_with("False"), "it has just begun");
+    assert!(told(&failed, "Stalled").starts_with("True BackupFailed"));
+    assert!(told(&failed, "Reconciled").starts_with("False BackupFailed"));
     let continued = with(pod(1, Some(denied)), NOW - 10);
     assert_eq!(told(&continued, "BackedUp"), "True Continuous: every write is stored soon");
     let until = continued.backup.expect("it has a backup").until;
@@ -452,6 +453,8 @@ fn a_store_that_is_being_restored_is_not_ready() {
         "False Restoring: the backup is being restored"
     );
     assert!(told_with(RestoreState::StoreExists, "Ready").starts_with("True"));
+    assert!(told_with(RestoreState::OldVolumes, "Ready").starts_with("False OldVolumesFound"));
+    assert!(told_with(RestoreState::OldVolumes, "Stalled").starts_with("True OldVolumesFound"));
     let failing = RestoreState::Failing("s3://backups/shop has no backup".into());
     let told = told_with(failing, "Degraded");
     assert!(told.starts_with("True RestoreFailed: s3://backups/shop has no backup; "), "{told}");

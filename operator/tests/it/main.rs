@@ -5,6 +5,7 @@ mod backup;
 mod objects;
 mod pages;
 mod plan;
+mod recovery;
 mod requests;
 mod rollback;
 mod simulation;

@@ -81,7 +81,7 @@ async fn a_template_that_does_not_start_makes_way_for_that_of_the_other_pods() {
     assert_eq!(set["spec"]["template"], template);
     let set: StatefulSet = serde_json::from_value(set).expect("types are right");
     assert!(rollback::is_rolled_back(&set, &refused));
-    let with_image = rollback::with_image_of_nodes(&store, Some(&set));
+    let with_image = rollback::with_image_of_nodes(&store, Some(&set), [].iter());
     assert_eq!(with_image.spec.image.as_deref(), Some("ringfort:1"), "its backups continue");
 
     let snapshot = ClusterSnapshot { sets: vec![set], ..snapshot };
@@ -95,4 +95,27 @@ async fn a_template_that_does_not_start_makes_way_for_that_of_the_other_pods() {
         status.conditions.iter().find(|one| one.type_ == "Degraded").expect("it is told");
     assert_eq!(degraded.reason, "RolledBack");
     assert!(degraded.message.contains("shop-shard-0-0: CrashLoopBackOff: no disk; correct"));
+}
+
+#[test]
+fn backups_get_a_new_image_only_when_a_node_is_ready_with_it() {
+    let store = store(json!({ "image": "new" }));
+    let set = objects::shard_manifests(&store, 0, 2, &defaults()).pop().expect("it is the last");
+    let set: StatefulSet = serde_json::from_value(set).expect("types are right");
+    let image = |old_is_ready: &str, new_is_ready: &str| {
+        let pods = [("new", 9, new_is_ready), ("old", 1, old_is_ready)].map(|(image, second, ready)| -> Pod {
+            let pod = json!({ "metadata": { "creationTimestamp": format!("1970-01-01T00:00:0{second}Z") },
+                "spec": { "containers": [{ "name": "ringfort", "image": image }] },
+                "status": { "conditions": [{ "type": "Ready", "status": ready }] } });
+            serde_json::from_value(pod).expect("types are right")
+        });
+        rollback::with_image_of_nodes(&store, Some(&set), pods.iter())
+            .spec
+            .image
+            .expect("it has one")
+    };
+    assert_eq!(
+        [image("True", "False"), image("False", "False"), image("True", "True")],
+        ["old", "old", "new"]
+    );
 }

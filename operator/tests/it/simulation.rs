@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::plan::Migration;
 use fastrand::Rng;
 use operator::plan::{
-    AnnouncedAddress, DesiredState, InitialMembers, ObservedMigration, ObservedNode, ObservedPod,
-    ObservedReplica, ObservedShard, ObservedState, ObservedStatefulSet, ObservedTopology, PodId,
-    Step,
+    AnnouncedAddress, DesiredState, InitialMembers, ObservedNode, ObservedPod, ObservedReplica,
+    ObservedShard, ObservedState, ObservedStatefulSet, ObservedTopology, PodId, Step,
 };
 
 /// A node's volume.
@@ -84,6 +84,7 @@ impl Simulation {
             deleted: false,
             retains_claims: false,
             exposes_replicas: false,
+            consent: None,
         };
         Simulation {
             desired,
@@ -217,12 +218,10 @@ impl Simulation {
             pods: pods.collect(),
             sets: sets.collect(),
             claims: self.volumes.keys().copied().collect(),
-            terminating_claims: BTreeSet::new(),
-            undersized_claims: BTreeSet::new(),
             services: self.services.keys().copied().collect(),
             initial_members: self.initial_members.clone(),
             topology: self.observed_topology(),
-            restarts_postponed: false,
+            ..ObservedState::default()
         }
     }
 
@@ -276,8 +275,7 @@ impl Simulation {
             epoch: cluster.epoch,
             next_node_id: cluster.next_node_id,
             shards: shards.collect(),
-            migration: migration
-                .map(|(shards, cancelled, _)| ObservedMigration { shards, cancelled }),
+            migration: migration.map(|(shards, cancelled, _)| Migration { shards, cancelled }),
             balanced: cluster.balanced,
             better_weights: None,
         })
@@ -379,6 +377,9 @@ impl Simulation {
                 if let Some((_, cancelled, _)) = migration {
                     *cancelled = true;
                 }
+            }
+            Step::RecoverFrom { .. } | Step::FormLostShard { .. } | Step::EndRecovery => {
+                panic!("nobody has consented")
             }
             Step::RemoveFinalizer => assert!(self.desired.deleted && self.pods.is_empty()),
         }
