@@ -15,6 +15,12 @@ pub(crate) fn install(
     version: &str,
     program: &str,
 ) -> TaskResult<String> {
+    link(folder, package, version, &[program])?;
+    output(command(folder.join(program)).arg("--version"))
+}
+
+/// Installs a package with its libraries, and links these of its programs into `folder`.
+pub(crate) fn link(folder: &Path, package: &str, version: &str, programs: &[&str]) -> TaskResult {
     if OS != "linux" {
         return Err(format!("there are no packages for {OS}"));
     }
@@ -33,9 +39,10 @@ pub(crate) fn install(
     micromamba.args(["create", "--quiet", "--yes", "--prefix"]).arg(&environment);
     micromamba.args(["--override-channels", "--channel", "conda-forge"]);
     run(micromamba.arg(format!("{package}=={version}")))?;
-    let link = folder.join(program);
-    let _ = fs::remove_file(&link);
-    symlink(Path::new(&name).join("bin").join(program), &link)
-        .map_err(|e| format!("{}: {e}", link.display()))?;
-    output(command(link).arg("--version"))
+    programs.iter().try_for_each(|program| {
+        let link = folder.join(program);
+        let _ = fs::remove_file(&link);
+        symlink(Path::new(&name).join("bin").join(program), &link)
+            .map_err(|e| format!("{}: {e}", link.display()))
+    })
 }

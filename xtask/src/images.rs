@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::oci::{Archive, empty_folder, sha256, tar};
 use crate::programs::{self, Architecture};
-use crate::shell::{TaskResult, command, run, target};
+use crate::shell::{TaskResult, command, output, run, target};
 
 /// An image; the `Dockerfile` says the same, and has the reasons.
 struct Image {
@@ -74,6 +74,23 @@ pub(crate) fn write_all(
         image.write(&archive, programs, architecture, tag)?;
     }
     Ok(())
+}
+
+/// Fills a folder with the file system of the server's image, with this program in it. A program that is linked
+/// dynamically, as those of the tests are, also gets its libraries.
+pub(crate) fn unpack_server(program: &Path, root: &Path) -> TaskResult {
+    let (staged, layer) = (root.with_extension("programs"), root.with_extension("tar"));
+    empty_folder(&staged)?;
+    empty_folder(root)?;
+    run(command("cp").arg(program).arg(staged.join(IMAGES[0].name)))?;
+    IMAGES[0].pack(&layer, &staged)?;
+    run(command("tar").arg("--extract").arg("--file").arg(&layer).arg("-C").arg(root))?;
+    // It fails for a static program.
+    let listed = output(command("ldd").arg(program)).unwrap_or_default();
+    let mut libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
+    libraries.try_for_each(|library| {
+        run(command("cp").args(["--parents", "--dereference", library]).arg(root))
+    })
 }
 
 impl Image {

@@ -73,12 +73,7 @@ pub(crate) fn execute(kind_command: KindCommand, quick: bool, dry: bool) -> Task
     step(&mut kubectl(&["patch", "kvs/shop", "--type=merge", "-p", &image]))?;
     // `kubectl wait` ignores conditions that were observed before the patch.
     step(&mut kubectl(&["wait", "kvs/shop", "--for=condition=Ready", "--timeout=5m"]))?;
-    step(&mut kubectl(&[
-        "wait",
-        "kvs/shop",
-        "--for=condition=Progressing=false",
-        "--timeout=15m",
-    ]))?;
+    step(&mut kubectl(&["wait", "kvs/shop", "--for=condition=Reconciled", "--timeout=15m"]))?;
     println!("redis-cli -c -p 30000");
     Ok(())
 }

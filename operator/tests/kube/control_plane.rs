@@ -9,7 +9,7 @@ use kube::Client;
 use kube::api::{GetParams, Request};
 use tls::Authority;
 
-use crate::{has_ipv6, program};
+use crate::{has_ipv6, path_in};
 
 /// Timeout for the API server to start, on a busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -102,18 +102,10 @@ impl ControlPlane {
     }
 }
 
-/// A program of the control plane: from the folder `KUBE_TEST_ASSETS`, or Debian's etcd and the
-/// binary built from `tests/control-plane`.
-fn control_plane_program(name: &str) -> Command {
-    if let Some(folder) = std::env::var_os("KUBE_TEST_ASSETS") {
-        return Command::new(Path::new(&folder).join(name));
-    }
-    if name == "etcd" {
-        return Command::new(name);
-    }
-    let mut command = Command::new(program("CONTROL_PLANE"));
-    command.arg(name);
-    command
+/// A program from the folder `KUBE_TEST_ASSETS`, or else one that is installed.
+pub(crate) fn control_plane_program(name: &str) -> Command {
+    let given = path_in("KUBE_TEST_ASSETS").join(name);
+    Command::new(if given.exists() { given.as_path() } else { Path::new(name) })
 }
 
 /// Waits until the API server is ready: the controllers exit if it is not.

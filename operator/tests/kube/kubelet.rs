@@ -1,9 +1,8 @@
 //! A kubelet that runs pods as processes of the real `ringfort`.
 //!
-//! It replaces what containers would isolate: every pod gets its own loopback address instead of
-//! 0.0.0.0 or [::], a folder named by its claim's uid instead of /data, and its DNS name in /etc/hosts,
-//! which only this test sees. Signals, grace periods, readiness, restarts and updates of mounted
-//! Secrets work as in a real cluster.
+//! Their file systems are those of containers (`container`). They share one network: every pod gets its own loopback
+//! address instead of 0.0.0.0 or [::], and its DNS name in /etc/hosts, which only this test sees. Signals, grace
+//! periods, readiness, restarts and updates of mounted Secrets work as in a real cluster.
 
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::FileExt as _;
@@ -17,6 +16,7 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::container::{command, secret_dir};
 use crate::control_plane::spawn;
 use crate::tasks::{self, Tasks};
 use crate::{crashes, has_ipv6};
@@ -38,9 +38,6 @@ pub(crate) const NEXT_IMAGE: &str = "ringfort:next";
 pub(crate) struct Kubelet {
     client: Client,
     dir: PathBuf,
-    program: PathBuf,
-    /// An older release's program, for images other than [`NEXT_IMAGE`]; `None`: all run the same.
-    older_program: Option<PathBuf>,
     running: HashMap<String, Running>,
     /// DNS names and their addresses, as in /etc/hosts.
     hosts: BTreeMap<String, String>,
@@ -57,7 +54,6 @@ type Variables = Vec<(String, String)>;
 /// A pod's process, by the pod's uid.
 struct Running {
     name: String,
-    program: PathBuf,
     variables: Variables,
     address: String,
     volume: PathBuf,
@@ -71,18 +67,16 @@ struct Running {
 }
 
 impl Kubelet {
-    pub(crate) fn new(client: Client, dir: &Path, program: &Path) -> Kubelet {
+    pub(crate) fn new(client: Client, dir: &Path) -> Kubelet {
         Kubelet {
             client,
             dir: dir.to_owned(),
-            program: program.to_owned(),
-            older_program: std::env::var_os("RINGFORT_OLD_BIN").map(PathBuf::from),
             running: HashMap::new(),
             hosts: BTreeMap::new(),
             hosts_bytes: 0,
             addresses_given: 0,
             secrets: BTreeMap::new(),
-            tasks: Tasks::new(dir, program),
+            tasks: Tasks::new(dir),
         }
     }
 
@@ -152,13 +146,10 @@ impl Kubelet {
             false => format!("127.77.{net}.{host}"),
         };
         self.register_host(pod, &address);
-        let older = self.older_program.as_ref().filter(|_| image != NEXT_IMAGE);
-        let program = older.unwrap_or(&self.program).clone();
         let variables = self.variables(pod);
-        let process = launch(&program, pod, &address, &volume, &variables);
+        let process = launch(pod, &address, &volume, &variables);
         let running = Running {
             name,
-            program,
             variables,
             address,
             volume,
@@ -196,7 +187,7 @@ impl Kubelet {
 
     /// Writes changed files of the pod's Secrets; returns whether all of them exist.
     fn mount_secrets(&self, pod: &Pod) -> bool {
-        let mount = |(_, name): (String, String)| {
+        let mount = |name: String| {
             let Some(secret) = self.secrets.get(&name) else { return false };
             let dir = secret_dir(&self.dir.join("volumes"), pod, &name);
             std::fs::create_dir_all(&dir).expect("the folder is ours");
@@ -282,7 +273,7 @@ impl Running {
                 return Ok(());
             }
             let (address, volume) = (&self.address, &self.volume);
-            self.process = launch(&self.program, pod, address, volume, &self.variables);
+            self.process = launch(pod, address, volume, &self.variables);
             self.restart_at = None;
         }
         if let Ok(Some(status)) = self.process.try_wait() {
@@ -370,38 +361,23 @@ fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_none())
 }
 
-/// The Secrets that a pod's first container mounts: path and name.
-pub(crate) fn secrets(pod: &Pod) -> Vec<(String, String)> {
-    let spec = pod.spec.as_ref().expect("a pod has a spec");
-    let mounts = spec.containers[0].volume_mounts.iter().flatten();
-    let secret = |volume: &str| {
-        let volume = spec.volumes.iter().flatten().find(|one| one.name == volume)?;
-        volume.secret.as_ref()?.secret_name.clone()
-    };
-    mounts.filter_map(|mount| Some((mount.mount_path.clone(), secret(&mount.name)?))).collect()
+/// The names of the Secrets that a pod has as volumes.
+fn secrets(pod: &Pod) -> Vec<String> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| volume.secret.as_ref()?.secret_name.clone()).collect()
 }
 
-pub(crate) fn secret_dir(volumes: &Path, pod: &Pod, secret: &str) -> PathBuf {
-    volumes.join(format!("{}-{secret}", pod.name_any()))
-}
-
-fn launch(program: &Path, pod: &Pod, address: &str, volume: &Path, variables: &Variables) -> Child {
+fn launch(pod: &Pod, address: &str, volume: &Path, variables: &Variables) -> Child {
     let volumes = volume.parent().expect("has one");
-    let volume_path = volume.display().to_string();
     let arguments = container(pod)["args"].clone();
     let arguments = arguments.as_array().into_iter().flatten().filter_map(Value::as_str);
     let translated = arguments.map(|text| {
         let text = text.replace("0.0.0.0", address).replace("[::]", &format!("[{address}]"));
-        let text = text.replace("/data/", &format!("{volume_path}/"));
-        let text = variables
+        variables
             .iter()
-            .fold(text, |text, (name, value)| text.replace(&format!("$({name})"), value));
-        secrets(pod).iter().fold(text, |text, (path, secret)| {
-            let dir = secret_dir(volumes, pod, secret);
-            text.replace(&format!("={path}"), &format!("={}", dir.display()))
-        })
+            .fold(text, |text, (name, value)| text.replace(&format!("$({name})"), value))
     });
-    let mut command = Command::new(program);
+    let mut command = command(pod, volumes, Some(volume));
     spawn(command.args(translated).envs(variables.iter().cloned()), volumes, &pod.name_any())
 }
 

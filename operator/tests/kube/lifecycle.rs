@@ -17,11 +17,12 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::task::JoinHandle;
 
-use crate::control_plane::ControlPlane;
+use crate::control_plane::{ControlPlane, control_plane_program};
 use crate::kubelet::{Kubelet, NEXT_IMAGE, UNKNOWN_IMAGE};
 use crate::load::{self, Load};
 use crate::{
-    backups, crashes, external_access, has_ipv6, policies, provider, single_redis, two_operators,
+    backups, crashes, external_access, has_ipv6, policies, provider, recovery, single_redis,
+    two_operators,
 };
 
 /// Timeout for one change of the store: it takes about a minute, and several on busy cores.
@@ -34,11 +35,11 @@ pub(crate) const CLASS: &str = "folders";
 const NAME: &str = "shop";
 
 /// Runs the parts of the test with these names, or all.
-pub(crate) async fn run(dir: &Path, ringfort: &Path, names: &[String]) {
+pub(crate) async fn run(dir: &Path, names: &[String]) {
     let started = Instant::now();
     let plane = ControlPlane::start(dir).await;
     report(started, "the control plane answers");
-    tokio::spawn(Kubelet::new(plane.client.clone(), dir, ringfort).run());
+    tokio::spawn(Kubelet::new(plane.client.clone(), dir).run());
     tokio::spawn(provider::run(plane.client.clone()));
     tokio::spawn(provider::grow_volumes(plane.client.clone()));
     let client = &plane.client;
@@ -62,6 +63,9 @@ pub(crate) async fn run(dir: &Path, ringfort: &Path, names: &[String]) {
     }
     if is_wanted("backups") {
         backups::run(client, dir, started).await;
+    }
+    if is_wanted("recovery") {
+        recovery::run(client, dir, started).await;
     }
     if is_wanted("operators") {
         two_operators::run(client, dir, started).await;
@@ -160,7 +164,10 @@ async fn replace_and_update(store: &Store<'_>) {
     assert_eq!(health_in_argocd(&store.now().await), "Degraded");
     store.until_rolled_back("has its previous image again", UNKNOWN_IMAGE).await;
     assert_eq!(health_in_argocd(&store.now().await), "Degraded");
+    assert!(!kubectl(&["wait", "kvs/shop", "--for=condition=Reconciled", "--timeout=1s"]));
+    kubectl(&["get", "kvs"]);
     store.patch(json!({ "image": NEXT_IMAGE, "config": { "maxclients": 5000 } })).await;
+    assert!(kubectl(&["wait", "kvs/shop", "--for=condition=Reconciled", "--timeout=10m"]));
     store.until_settled("runs the next image").await;
     assert_eq!(health_in_argocd(&store.now().await), "Healthy");
 
@@ -360,12 +367,10 @@ fn seeds(shards: u32, replicas: u32) -> Vec<String> {
     pod_ids.map(url).collect()
 }
 
-/// Prints the output of kubectl for the reader of the log, if kubectl is installed.
-pub(crate) fn kubectl(arguments: &[&str]) {
+/// Runs kubectl, whose output goes to the log. Returns whether it succeeded.
+pub(crate) fn kubectl(arguments: &[&str]) -> bool {
     println!("$ kubectl {}", arguments.join(" "));
-    if let Err(error) = std::process::Command::new("kubectl").args(arguments).status() {
-        println!("(not shown: {error})");
-    }
+    control_plane_program("kubectl").args(arguments).status().expect("it is installed").success()
 }
 
 /// A condition's status and reason.
@@ -464,12 +469,16 @@ impl<'a> Store<'a> {
     }
 
     /// Simulates the loss of a machine with its disk: deletes the pod and its claim.
-    async fn lose_volume(&self, pod: &str) {
+    pub(crate) async fn delete_volume(&self, pod: &str) {
         let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(self.client.clone());
         let pods: Api<Pod> = Api::default_namespaced(self.client.clone());
         let at_once = DeleteParams::default().grace_period(0);
         claims.delete(&format!("data-{pod}"), &at_once).await.expect("the claim is there");
         pods.delete(pod, &at_once).await.expect("the pod is there");
+    }
+
+    async fn lose_volume(&self, pod: &str) {
+        self.delete_volume(pod).await;
         // The status from before the loss must not pass for the new one.
         self.until("notices that a volume was lost", |store| {
             condition(store, "Progressing").0 == "True"

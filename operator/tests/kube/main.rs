@@ -5,14 +5,15 @@
 //! and outside the Kubernetes cluster: no command may fail, and no acknowledged write may be lost.
 //! A second store is misconfigured at first, then reconciled by two operators at once.
 //!
-//! Arguments name the parts to run: `life`, `single-redis`, `quota`, `backups`, `operators`. With `serve` it
-//! only keeps everything running, for experiments with kubectl. With `ipv6`, pods and Services have no IPv4
-//! addresses.
+//! Arguments name the parts to run: `life`, `single-redis`, `quota`, `backups`, `recovery`, `operators`. With
+//! `serve` it only keeps everything running, for experiments with kubectl. With `ipv6`, pods and Services have
+//! no IPv4 addresses.
 //!
 //! The test runs in its own mount and PID namespaces, which takes root: its /etc/hosts has the
 //! pods' names, and every process that it started ends with it.
 
 mod backups;
+mod container;
 mod control_plane;
 mod crashes;
 mod external_access;
@@ -21,6 +22,7 @@ mod lifecycle;
 mod load;
 mod policies;
 mod provider;
+mod recovery;
 mod single_redis;
 mod tasks;
 mod two_operators;
@@ -85,7 +87,7 @@ fn run_test(dir: &Path) {
     let runtime = tokio::runtime::Runtime::new().expect("threads can be started");
     let names = std::env::args().skip(1).filter(|name| !name.starts_with('-') && name != IPV6);
     let names: Vec<String> = names.collect();
-    runtime.block_on(lifecycle::run(dir, &program("RINGFORT_BIN"), &names));
+    runtime.block_on(lifecycle::run(dir, &names));
 }
 
 /// Whether pods have IPv6 addresses, and no others.
@@ -93,8 +95,8 @@ pub(crate) fn has_ipv6() -> bool {
     std::env::args().any(|argument| argument == IPV6)
 }
 
-/// The path of a program, from a variable that `cargo xtask kube-test` sets.
-pub(crate) fn program(variable: &str) -> PathBuf {
+/// A path, from a variable that `cargo xtask kube-test` sets.
+pub(crate) fn path_in(variable: &str) -> PathBuf {
     let path = std::env::var_os(variable);
     path.unwrap_or_else(|| panic!("{variable} is not set: use cargo xtask kube-test")).into()
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -13,7 +13,8 @@ use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use operator::objects::BACKUP_OF_LABEL;
 use serde_json::{Value, json};
 
-use crate::kubelet::{bind, container, end_of, secret_dir, secrets};
+use crate::container::{command, termination_log};
+use crate::kubelet::{bind, container, end_of};
 
 /// Delay before a container that failed is started again.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -21,7 +22,6 @@ const RESTART_DELAY: Duration = Duration::from_secs(2);
 /// Runs them.
 pub(crate) struct Tasks {
     dir: PathBuf,
-    program: PathBuf,
     running: HashMap<String, Task>,
 }
 
@@ -39,8 +39,8 @@ pub(crate) fn is_task(pod: &Pod) -> bool {
 }
 
 impl Tasks {
-    pub(crate) fn new(dir: &Path, program: &Path) -> Tasks {
-        Tasks { dir: dir.join("volumes"), program: program.to_owned(), running: HashMap::new() }
+    pub(crate) fn new(dir: &Path) -> Tasks {
+        Tasks { dir: dir.join("volumes"), running: HashMap::new() }
     }
 
     pub(crate) async fn reconcile(
@@ -98,30 +98,17 @@ impl Tasks {
 
     fn launch(&self, pod: &Pod, all_secrets: &BTreeMap<String, Secret>) -> Child {
         let name = pod.name_any();
-        let spool = self.dir.join(format!("{name}-spool"));
-        std::fs::create_dir_all(&spool).expect("the folder is ours");
-        let mut folders: Vec<(String, PathBuf)> = vec![
-            ("/spool".into(), spool),
-            ("/dev/termination-log".into(), self.termination_log(&name)),
-        ];
-        let mounted = secrets(pod).into_iter();
-        folders.extend(mounted.map(|(path, secret)| (path, secret_dir(&self.dir, pod, &secret))));
         let container = container(pod);
         let arguments =
             container["args"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let translated = arguments.map(|text| {
-            folders.iter().fold(text.to_owned(), |text, (path, folder)| {
-                text.replace(&format!("={path}"), &format!("={}", folder.display()))
-            })
-        });
         let named = container["envFrom"].as_array().into_iter().flatten();
         let named = named.filter_map(|from| all_secrets.get(from["secretRef"]["name"].as_str()?));
         let variables = named.flat_map(|secret| secret.data.iter().flatten());
         let variables =
             variables.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()));
         let log = File::create(self.log(&name)).expect("the folder is ours");
-        let mut command = Command::new(&self.program);
-        command.args(translated).envs(variables).stdin(Stdio::null());
+        let mut command = command(pod, &self.dir, None);
+        command.args(arguments).envs(variables).stdin(Stdio::null());
         command.stdout(log.try_clone().expect("a file can have two handles")).stderr(log);
         command.spawn().expect("the program is there")
     }
@@ -130,13 +117,9 @@ impl Tasks {
         self.dir.join(format!("{name}.log"))
     }
 
-    fn termination_log(&self, name: &str) -> PathBuf {
-        self.dir.join(format!("{name}.termination"))
-    }
-
     /// The policy `FallbackToLogsOnError`.
     fn message(&self, name: &str, code: i32) -> String {
-        let written = std::fs::read_to_string(self.termination_log(name)).unwrap_or_default();
+        let written = std::fs::read_to_string(termination_log(&self.dir, name)).unwrap_or_default();
         if !written.is_empty() || code == 0 {
             return written;
         }
