@@ -1,4 +1,4 @@
-//! The Debian package: the programs, a systemd unit and its configuration, from `packaging`.
+//! The Debian package: the programs, systemd units and their configuration, from `packaging`.
 
 use std::path::Path;
 
@@ -9,8 +9,11 @@ use crate::shell::{TaskResult, command, read, root, run};
 use crate::tools::{self, Tool};
 
 /// Files of `packaging`, where they are installed, and their permissions.
-const FILES: [(&str, &str, &str); 6] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("ringfort.service", "usr/lib/systemd/system/ringfort.service", "644"),
+    ("ringfort.service", "usr/lib/systemd/system/ringfort-machine.service", "644"),
+    ("machine.conf", "usr/lib/systemd/system/ringfort-machine.service.d/machine.conf", "644"),
+    ("machine.env", "etc/ringfort/machine.env", "644"),
     ("ringfort.conf", "etc/ringfort/ringfort.conf", "640"),
     ("deb/conffiles", "DEBIAN/conffiles", "644"),
     ("deb/postinst", "DEBIAN/postinst", "755"),
