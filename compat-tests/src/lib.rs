@@ -18,6 +18,7 @@ pub mod http;
 pub mod image;
 pub mod load;
 pub mod loopback;
+pub mod machines;
 pub mod minio;
 pub mod network;
 pub mod ports;

@@ -19,7 +19,7 @@ use crate::{clients, dashboard, examples, minio, redis, releases, tools};
 /// The packages to build and test. Always the same selection, since cargo would rebuild
 /// dependencies for another one. Excludes the protobuf generator, whose compiler takes long to
 /// build.
-const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "xtask-gen"];
+pub(crate) const PACKAGES: [&str; 3] = ["--workspace", "--exclude", "xtask-gen"];
 /// The crates' own tests.
 const OWN_TESTS: [&str; 4] = ["--lib", "--bins", "--test", "it"];
 /// The simulated clusters.

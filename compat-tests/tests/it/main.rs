@@ -18,6 +18,7 @@ mod faults;
 mod image;
 mod import;
 mod large;
+mod machines;
 mod manual;
 mod moving;
 mod once;

@@ -55,6 +55,26 @@ fn impossible_requests_are_refused_with_a_reason_and_change_nothing() {
 }
 
 #[test]
+fn a_removed_replica_that_has_missed_the_moves_does_not_hang_its_clients() {
+    let mut cluster = Cluster::start(1, 2, &["redirect=forward"]);
+    let removed = 1 - cluster.leader(0);
+    let mut client = cluster.client(removed);
+    let keys: Vec<String> = (0..20).map(|number| format!("key:{number}")).collect();
+    keys.iter().for_each(|key| drop(client.call(&["SET", key, "value"])));
+    cluster.add_shard();
+    for words in
+        [&["remove-replica", &(removed + 1).to_string()][..], &["scale", "--wait", "--shards", "2"]]
+    {
+        let (done, output) =
+            compat_tests::standalone::admin(cluster.nodes[1 - removed].port, words);
+        assert!(done, "{output}");
+    }
+    for key in &keys {
+        assert_eq!(client.call(&["GET", key]).text(), "value", "{key}");
+    }
+}
+
+#[test]
 fn shards_can_be_added_removed_and_added_again() {
     let mut cluster = Cluster::start(1, 1, &[]);
     let key = |number: usize| format!("key:{number}");

@@ -1,0 +1,198 @@
+//! Machines that run `ringfort start`, each in a network namespace, with TLS between them and a password for clients.
+//!
+//! Every file but the password's is written by a command of Ringfort.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::client::Client;
+use crate::network::Network;
+use crate::process::{self, Process};
+use crate::standalone::{is_ready, program};
+use crate::{ports, timing};
+
+/// That of the user `default`. It is in the file `password`, where [`Machines::admin`] runs.
+pub const PASSWORD: &str = "a-long-password";
+/// A change takes some seconds on an idle machine.
+pub const LIMIT: Duration = Duration::from_secs(120);
+
+/// Hosts, and the machines that run on them. Both are named by their indexes.
+pub struct Machines {
+    running: Vec<Option<Process>>,
+    /// The hosts of `--join`.
+    listed: Vec<usize>,
+    network: Network,
+    dir: TempDir,
+}
+
+impl Machines {
+    /// Creates hosts with their certificates. The first `listed` ones are those of `--join`.
+    pub fn create(hosts: usize, listed: usize) -> Machines {
+        let (network, dir) =
+            (Network::create(hosts), tempfile::tempdir().expect("a temporary folder"));
+        std::fs::write(dir.path().join("password"), format!("{PASSWORD}\n"))
+            .expect("the folder is writable");
+        let machines = Machines {
+            running: (0..hosts).map(|_| None).collect(),
+            listed: (0..listed).collect(),
+            network,
+            dir,
+        };
+        for host in 0..hosts {
+            let (is_ok, output) =
+                machines.run(&["admin", "certs", "tls", "--machine", &machines.ip(host)]);
+            assert!(is_ok, "{output}");
+        }
+        machines
+    }
+
+    /// A host's first client port.
+    pub fn port(&self, host: usize) -> u16 {
+        self.network.port(u16::try_from(host).expect("few hosts"))
+    }
+
+    /// Its IP address.
+    pub fn ip(&self, host: usize) -> String {
+        ports::host(self.port(host)).to_string()
+    }
+
+    /// Its data folder.
+    pub fn data_dir(&self, host: usize) -> PathBuf {
+        self.dir.path().join(format!("data-{host}"))
+    }
+
+    /// Its network.
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// Starts `ringfort serve` on a host's folder, and waits until it answers.
+    pub fn start_standalone(&self, host: usize) -> Process {
+        let (listen, password) =
+            (format!("0.0.0.0:{}", self.port(host)), format!("requirepass={PASSWORD}"));
+        let mut node =
+            self.spawn("standalone", host, &["serve", "--listen", &listen, "--set", &password]);
+        timing::until_true("the standalone node", LIMIT, || {
+            node.expect_running();
+            is_ready(self.port(host))
+        });
+        node
+    }
+
+    /// Runs `ringfort start` on a host.
+    pub fn start(&mut self, host: usize) {
+        let join: Vec<String> = self
+            .listed
+            .iter()
+            .map(|other| format!("{}:{}", self.ip(*other), self.port(*other)))
+            .collect();
+        let (tls, port) = (format!("tls/{}", self.ip(host)), self.port(host).to_string());
+        let words = ["start", "--join", &join.join(","), "--tls-dir", &tls, "--port", &port];
+        let logged = std::fs::metadata(self.dir.path().join(format!("machine-{host}.log")))
+            .map_or(0, |log| log.len());
+        let mut process = self.spawn("machine", host, &words);
+        timing::until_true("a machine to begin", LIMIT, || {
+            process.exit_status().is_some()
+                || (self.data_dir(host).join("machine").exists()
+                    && !process.log_from(logged).is_empty())
+        });
+        self.running[host] = Some(process);
+    }
+
+    /// Changes the hosts of `--join`, for later starts.
+    pub fn list(&mut self, hosts: &[usize]) {
+        self.listed = hosts.to_vec();
+    }
+
+    fn spawn(&self, name: &str, host: usize, words: &[&str]) -> Process {
+        let mut command = process::command(&self.network.on(host));
+        command
+            .arg(program())
+            .args(words)
+            .arg("--data-dir")
+            .arg(self.data_dir(host))
+            .current_dir(self.dir.path());
+        Process::start(&format!("{name}-{host}"), &mut command, self.dir.path())
+    }
+
+    /// The process of a machine that was started.
+    pub fn process(&mut self, host: usize) -> &mut Process {
+        self.running[host].as_mut().expect("it was started")
+    }
+
+    /// Kills a machine with all its nodes.
+    pub fn kill(&mut self, host: usize) {
+        self.process(host).kill();
+        timing::until_true("its nodes to end", LIMIT, || {
+            Client::connect_within(self.port(host), LIMIT).is_err()
+        });
+    }
+
+    /// Kills a machine, and deletes its data.
+    pub fn lose_disk(&mut self, host: usize) {
+        self.kill(host);
+        timing::until_true("its folder to go", LIMIT, || {
+            std::fs::remove_dir_all(self.data_dir(host)).is_ok()
+        });
+    }
+
+    /// Runs `ringfort admin WORDS` as on a host. Returns whether it succeeded, and its output.
+    pub fn try_admin(&self, host: usize, words: &str) -> (bool, String) {
+        let dir = self.data_dir(host).display().to_string();
+        self.run(&["admin", "--dir", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+    }
+
+    /// The same for a command that has to succeed.
+    #[track_caller]
+    pub fn admin(&self, host: usize, words: &str) -> String {
+        let (is_ok, output) = self.try_admin(host, words);
+        assert!(is_ok, "admin {words}: {output}");
+        output
+    }
+
+    /// The same for a command that has to fail with this text.
+    #[track_caller]
+    pub fn expect_refusal(&self, host: usize, words: &str, text: &str) {
+        let (is_ok, output) = self.try_admin(host, words);
+        assert!(!is_ok && output.contains(text), "admin {words}: {output}");
+    }
+
+    fn run(&self, words: &[&str]) -> (bool, String) {
+        let output = Command::new(program()).args(words).current_dir(self.dir.path()).output();
+        let output = output.expect("the server's program runs");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    }
+
+    /// Waits until the cluster is as wanted, and its machines are so. These are given as `status --json` on a host
+    /// lists them.
+    #[track_caller]
+    pub fn wait_until(&self, host: usize, what: &str, holds: impl Fn(&[Value]) -> bool) {
+        let mut last = String::new();
+        let is_so = || {
+            std::thread::sleep(Duration::from_millis(200));
+            last = self.try_admin(host, "--json status").1;
+            let fleet = serde_json::from_str::<Value>(&last).ok()?["fleet"].take();
+            (fleet["unfinished"].is_null() && holds(fleet["machines"].as_array()?)).then_some(())
+        };
+        let is_so = crate::wait::within(LIMIT, is_so).is_some();
+        assert!(is_so, "timed out, waiting until {what}:\n{}", self.try_admin(host, "status").1);
+    }
+
+    /// A client at a host's first port that has logged in.
+    pub fn client(&self, host: usize) -> Client {
+        timing::until("a login", LIMIT, || log_in(self.port(host)))
+    }
+}
+
+/// A client that has logged in, if the node answers.
+pub fn log_in(port: u16) -> Option<Client> {
+    let mut client = Client::connect(port).ok()?;
+    (!client.try_call(&["AUTH", PASSWORD]).ok()?.is_error()).then_some(client)
+}

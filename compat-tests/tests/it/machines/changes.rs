@@ -1,0 +1,60 @@
+//! Machines join, move and return.
+
+use compat_tests::machines::{LIMIT, Machines};
+use compat_tests::wait;
+
+use super::counts;
+use super::queue::Queue;
+
+#[test]
+fn a_new_machine_gets_its_share_and_a_machine_can_change_its_address() {
+    let mut machines = Machines::create(5, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --shards 2 --single-redis --password-file password");
+    let queue = Queue::start(machines.port(0));
+    machines.start(3);
+    machines
+        .wait_until(0, "the fourth has a replica", |all| counts(all, "shards").get(3) == Some(&1));
+    assert_eq!(queue.failures(), [""; 0]);
+
+    assert!(machines.process(1).terminate().success());
+    std::fs::rename(machines.data_dir(1), machines.data_dir(4)).expect("the folder is writable");
+    machines.start(4);
+    let address = format!("{}:{}", machines.ip(4), machines.port(4));
+    machines.wait_until(0, "it has its new address", |all| {
+        all.len() == 4 && all.iter().any(|one| one["address"] == *address)
+    });
+    machines.admin(4, "scale --shards 1 --wait");
+    machines.admin(4, "replicas 4");
+    assert_eq!(queue.failures(), [""; 0]);
+    queue.finish(&mut machines.client(4), 0..0);
+}
+
+#[test]
+fn replicas_that_were_given_up_return_without_harm() {
+    let mut machines = Machines::create(3, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --single-redis --password-file password");
+    machines.client(0).call(&["SET", "key", "before"]);
+    machines.network().isolate(0);
+    // Only those that will be given up have this.
+    wait::until_true("a write", LIMIT, || {
+        !machines.client(1).call(&["SET", "key", "lost"]).is_error()
+    });
+    [1, 2].into_iter().for_each(|host| machines.kill(host));
+    machines.expect_refusal(0, &format!("drain {}", machines.ip(0)), "may have the last good copy");
+    machines.admin(0, "recover --lose-writes");
+    assert_eq!(machines.client(0).call(&["SET", "key", "after", "GET"]).text(), "before");
+
+    machines.network().heal();
+    [1, 2].into_iter().for_each(|host| machines.start(host));
+    machines.wait_until(0, "they have new replicas", |all| counts(all, "shards") == [1, 1, 1]);
+    for host in 1..3 {
+        assert_eq!(machines.client(host).call(&["GET", "key"]).text(), "after");
+        let mut files = std::fs::read_dir(machines.data_dir(host)).expect("it exists").flatten();
+        assert!(
+            files.any(|file| file.file_name().to_string_lossy().starts_with("given-up-")),
+            "their data are kept"
+        );
+    }
+}
