@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cluster::admin::proto::{RecoverRequest, StatusResponse};
+use cluster::admin::proto::{RecoverRequest, Shard, StatusResponse};
 use cluster::plan::Change;
 use cluster::recovery::{Survival, Verdict, judge};
 use cluster::survey::Survey;
@@ -18,6 +18,9 @@ const RECOVERY_LEVEL: u32 = 3;
 /// Interval at which the survivor is asked while it restarts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Longer than a replica takes to notice that its leader, or its majority, is gone.
+const LEADER_REMEMBERED: Duration = Duration::from_secs(5);
+
 /// How long the survivor may take to load its data again, and its other replicas to copy them.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(1_800);
 
@@ -31,23 +34,26 @@ struct Plan {
     last_entry_ms: u64,
     kept: Vec<u64>,
     given_up: Vec<u64>,
+    /// The first and last slot of each range that the survivor has missed.
+    missed_slots: Vec<(u32, u32)>,
 }
 
 pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool) -> Result<()> {
-    let mut survey = survey_again(&crate::survey(args).await?).await;
+    let mut survey = settled(crate::survey(args).await?).await;
     let plans = plans(&survey, shard)?;
-    if !args.json {
-        plans.iter().for_each(|plan| println!("{}", describe(&survey, plan)));
+    match (args.json, lose_writes) {
+        (false, _) => plans.iter().for_each(|plan| println!("{}", describe(&survey, plan))),
+        (true, false) => {
+            crate::print_json(&plans);
+            return Err(unconfirmed());
+        }
+        (true, true) => {}
     }
     if !lose_writes {
         match question::ask("Recover, and lose these writes for good?") {
             Some(true) => {}
             Some(false) => return Err(Error::Refused("nothing was changed".into())),
-            None => {
-                return Err(Error::Refused(
-                    "nothing was changed: to recover, add --lose-writes".into(),
-                ));
-            }
+            None => return Err(unconfirmed()),
         }
         // Nodes may have returned while the user was thinking.
         survey = survey_again(&survey).await;
@@ -70,6 +76,27 @@ pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool)
         println!("{}", next_steps(&survey, &plans));
     }
     Ok(())
+}
+
+/// Waits until no shard seems to have a majority only because its replicas have just died.
+async fn settled(mut survey: Survey) -> Survey {
+    let begun = Instant::now();
+    loop {
+        survey = survey_again(&survey).await;
+        let is_doubtful = |shard: &Shard| {
+            let answering = shard.replicas.iter().filter_map(|one| answer(&survey, one.node_id));
+            answering.count() * 2 <= shard.replicas.len()
+                && judge(shard, |node| answer(&survey, node)) == Verdict::HasMajority
+        };
+        if begun.elapsed() > LEADER_REMEMBERED || !survey.topology.shards.iter().any(is_doubtful) {
+            return survey;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn unconfirmed() -> Error {
+    Error::Refused("nothing was changed: to recover, add --lose-writes".into())
 }
 
 fn answer(survey: &Survey, node: u64) -> Option<&StatusResponse> {
@@ -97,7 +124,8 @@ fn plans(survey: &Survey, wanted: Option<u32>) -> Result<Vec<Plan>> {
         let (id, is_wanted) = (shard.id, wanted.is_none_or(|wanted| wanted == shard.id));
         match judge(shard, |node| answer(survey, node)) {
             Verdict::HasMajority => {}
-            Verdict::Survives(Survival { survivor, kept, given_up }) if is_wanted => {
+            Verdict::Survives(Survival { survivor, kept, given_up, missed_slots }) if is_wanted => {
+                let missed = missed_slots.to_ranges().into_iter();
                 plans.push(Plan {
                     shard: id,
                     survivor: survivor.node_id,
@@ -105,6 +133,7 @@ fn plans(survey: &Survey, wanted: Option<u32>) -> Result<Vec<Plan>> {
                     last_entry_ms: survivor.last_entry_ms,
                     kept,
                     given_up,
+                    missed_slots: missed.map(|range| (range.first, range.last)).collect(),
                 })
             }
             Verdict::Survives(_) if id == 0 => {
@@ -163,10 +192,23 @@ fn describe(survey: &Survey, plan: &Plan) -> String {
         0 => "at any time".into(),
         at_ms => format!("after {}", moment::shown(at_ms)),
     };
-    text + &format!(
+    text.push_str(&format!(
         "  may be lost: writes to this shard that were acknowledged {since}, beyond entry {}",
         plan.last_entry
-    )
+    ));
+    if survey.topology.shards.len() > 1 {
+        text.push_str(
+            "\n  a transaction across shards among them keeps only its parts on the other shards",
+        );
+    }
+    let missed: u32 = plan.missed_slots.iter().map(|(first, last)| last - first + 1).sum();
+    if missed > 0 {
+        text.push_str(&format!(
+            "\n  may be lost: ALL keys, however old, of {missed} slots that have moved to this shard since then; \
+             only a backup has them, and --json lists the slots"
+        ));
+    }
+    text
 }
 
 /// Returns a survey in which the shard serves.

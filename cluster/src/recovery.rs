@@ -1,6 +1,7 @@
 //! Decides whether a shard has lost its majority, and which replica it continues with. No I/O. Decision 0042.
 
 use crate::admin::proto::{self, Group, StatusResponse};
+use crate::migration::SlotSet;
 
 /// What a shard's replicas allow.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,6 +23,8 @@ pub struct Survival<'a> {
     pub kept: Vec<u64>,
     /// The rest.
     pub given_up: Vec<u64>,
+    /// The slots that moved to the shard after the survivor's last entry. Their keys are lost, however old they are.
+    pub missed_slots: SlotSet,
 }
 
 /// Judges a shard. `status` returns the answer of a node.
@@ -45,7 +48,9 @@ pub fn judge<'a>(
     let can_copy =
         |id: &u64| answers.iter().any(|one| one.node_id == *id && ends(one).1 <= ends(survivor).1);
     let (kept, given_up) = ids.filter(|id| *id != survivor.node_id).partition(can_copy);
-    Verdict::Survives(Survival { survivor, kept, given_up })
+    let mut missed_slots = SlotSet::of_ranges(&shard.slots);
+    missed_slots.remove(&SlotSet::of_ranges(&survivor.held_slots));
+    Verdict::Survives(Survival { survivor, kept, given_up, missed_slots })
 }
 
 /// Term and index of a log's last entry, in the order in which Raft compares logs.
@@ -94,6 +99,16 @@ mod tests {
         let answers = [answer(1, (3, 90)), answer(2, (4, 80)), answer(5, (0, 0))];
         assert_eq!(judged(&answers), Ok((2, vec![1, 5], vec![3, 4])));
         assert_eq!(judged(&answers[2..]), Err(false));
+    }
+
+    #[test]
+    fn slots_that_arrived_without_the_survivor_are_named() {
+        let range = |first, last| vec![proto::SlotRange { first, last }];
+        let survivor = StatusResponse { held_slots: range(0, 6), ..answer(1, (1, 9)) };
+        let replicas = vec![proto::Replica { node_id: 1, ..Default::default() }];
+        let shard = proto::Shard { replicas, slots: range(3, 9), ..Default::default() };
+        let Verdict::Survives(survival) = judge(&shard, |_| Some(&survivor)) else { panic!() };
+        assert_eq!(survival.missed_slots.to_ranges(), range(7, 9));
     }
 
     #[test]

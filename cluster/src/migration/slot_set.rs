@@ -1,6 +1,7 @@
 //! A set of slots.
 
 use super::wire::{Malformed, Reader, put_varint};
+use crate::admin::proto::SlotRange;
 use crate::ring::SLOTS;
 
 const WORDS: usize = SLOTS as usize / 64;
@@ -75,6 +76,22 @@ impl SlotSet {
             let bits = (0..64).filter(move |bit| word & (1 << bit) != 0);
             bits.map(move |bit| index as u16 * 64 + bit)
         })
+    }
+
+    /// The set as the admin protocol has it.
+    pub fn to_ranges(&self) -> Vec<SlotRange> {
+        let range = |(first, len): (u16, u16)| SlotRange {
+            first: first.into(),
+            last: (first + len - 1).into(),
+        };
+        self.runs().into_iter().map(range).collect()
+    }
+
+    /// Leaves out numbers that are no slots.
+    pub fn of_ranges(ranges: &[SlotRange]) -> SlotSet {
+        let last = u32::from(SLOTS - 1);
+        let slots = ranges.iter().flat_map(|range| range.first..=range.last.min(last));
+        slots.map(|slot| slot as u16).collect()
     }
 
     /// Encodes the set as runs: their count, then for each the gap before it and its length.

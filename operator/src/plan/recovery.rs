@@ -37,6 +37,8 @@ pub enum Remains {
         pod_id: PodId,
         /// The time of its last entry in Unix milliseconds; 0: unknown.
         last_entry_ms: u64,
+        /// How many slots have moved to the shard since then.
+        missed_slots: usize,
         /// The node ids of the replicas that cannot stay.
         given_up: Vec<u64>,
     },

@@ -89,6 +89,7 @@ fn loss(
         (None, Verdict::Survives(survival)) => Remains::Survivor {
             pod_id: answer(survival.survivor.node_id)?.0,
             last_entry_ms: survival.survivor.last_entry_ms,
+            missed_slots: survival.missed_slots.len(),
             given_up: survival.given_up,
         },
     };

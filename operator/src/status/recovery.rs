@@ -62,13 +62,19 @@ fn describe(store: &KVStore, loss: &Loss) -> String {
                 pod(silent)
             )
         }
-        Remains::Survivor { pod_id, last_entry_ms, .. } => {
+        Remains::Survivor { pod_id, last_entry_ms, missed_slots, .. } => {
             let until = Timestamp::from_second((last_entry_ms / 1_000).cast_signed())
                 .ok()
                 .filter(|_| *last_entry_ms > 0);
             let until = until.map(|until| format!(", until {until}")).unwrap_or_default();
+            let missed = match missed_slots {
+                0 => String::new(),
+                count => {
+                    format!(", and all keys of {count} slots that have moved to the shard since")
+                }
+            };
             format!(
-                "{} has the most{until}; to continue with that and lose later writes: {}",
+                "{} has the most{until}; to continue with that and lose later writes{missed}: {}",
                 pod(pod_id),
                 annotate(store, LOSE_WRITES)
             )

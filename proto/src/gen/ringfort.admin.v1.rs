@@ -608,6 +608,9 @@ pub struct StatusResponse {
     /// See PlaceRequest.
     #[prost(bool, tag = "31")]
     pub awaits_restore: bool,
+    /// While its shard has no leader: the slots whose keys it has, by the entries that it has applied.
+    #[prost(message, repeated, tag = "32")]
+    pub held_slots: ::prost::alloc::vec::Vec<SlotRange>,
 }
 /// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
 /// second.

@@ -2,10 +2,13 @@
 
 use cluster::admin::proto;
 use cluster::fleet::Fleet;
+use cluster::migration::SlotSet;
 use cluster::topology::{Migration, MoveState, Replica};
+use keyspace::slot::SLOTS;
 use raft::Group;
 use routing::DatabaseNeed;
 use routing::upgrade::UpgradeStatus;
+use shard::SlotState;
 
 use super::{SUPERVISOR, in_doubt};
 use crate::node::Node;
@@ -28,6 +31,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         lacks_data: !node.router.groups().all(Group::is_filled),
         last_entry_ms: node.shard.keyspace().last_now_ms(),
         awaits_restore: node.router.awaits_restore(),
+        held_slots: if is_led { Vec::new() } else { held_slots(node).to_ranges() },
         keys: keys(node),
         memory_bytes: node.shard.keyspace().memory_bytes() as u64,
         clients: node.clients.len() as u64,
@@ -51,6 +55,10 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         needs_login: !node.acl.users().default.is_open(),
         in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
+}
+
+fn held_slots(node: &Node) -> SlotSet {
+    (0..SLOTS).filter(|slot| node.shard.gate().state(*slot) != SlotState::Foreign).collect()
 }
 
 fn settings(node: &Node) -> Vec<proto::NodeSetting> {
