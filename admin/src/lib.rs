@@ -324,7 +324,13 @@ async fn first_answer<T>(
         }
     }
     other_cluster.map_or(Ok(()), Err)?;
-    Err(Error::Unavailable(format!("{}{}", errors.join(", "), tls_hint(args))))
+    let hint = match args.machine {
+        Some(_) => {
+            "; start a machine that has a replica or, if all their data are lost, restore a backup"
+        }
+        None => tls_hint(args),
+    };
+    Err(Error::Unavailable(format!("{}{hint}", errors.join(", "))))
 }
 
 /// How to connect to the nodes: with TLS or without.

@@ -8,17 +8,20 @@ use crate::error::{Error, Result};
 
 pub(crate) async fn run(args: &AdminArgs, name: &str) -> Result<()> {
     let survey = crate::survey(args).await?;
-    let Machine { id, address, .. } = find(&observe(&survey).await?.fleet, name)?.clone();
+    let Machine { id, address, seats, .. } = find(&observe(&survey).await?.fleet, name)?.clone();
     let survey = change(survey, |seen| draining(seen, &id)).await?;
-    wait(args, survey, |seen| seen.fleet.machine(&id).is_none() && has_all_voters(seen)).await?;
+    let has_left = |seen: &Observation| {
+        seen.fleet.machine(&id).is_none() && seats.keys().all(|shard| has_all_voters(seen, *shard))
+    };
+    wait(args, survey, has_left).await?;
     done(args, &format!("machine {address} has left the cluster: it can be switched off"));
     Ok(())
 }
 
-/// Whether the replicas that take the machine's place are there. A dead machine's leave before these join.
-fn has_all_voters(seen: &Observation) -> bool {
-    let kept = seen.situation.cluster.shards.iter().take(seen.fleet.shards as usize);
-    kept.into_iter().all(|shard| shard.voters.len() >= seen.fleet.replicas as usize)
+/// Whether the replica that takes the machine's place is there. A dead machine's leaves before that one joins.
+fn has_all_voters(Observation { fleet, situation, .. }: &Observation, shard: u32) -> bool {
+    let kept = situation.cluster.shards.get(shard as usize).filter(|_| shard < fleet.shards);
+    kept.is_none_or(|kept| kept.voters.len() >= fleet.replicas as usize)
 }
 
 fn find<'a>(fleet: &'a Fleet, name: &str) -> Result<&'a Machine> {

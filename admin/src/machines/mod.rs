@@ -25,6 +25,9 @@ const ATTEMPTS_MAX: usize = 20;
 /// How long a command waits while a shard has no leader, or a machine that it needs is dead.
 const TROUBLE_MAX: Duration = Duration::from_secs(60);
 
+/// Longer than an election, or the start of a replica.
+const TROUBLE_SHOWN_AFTER: Duration = Duration::from_secs(10);
+
 /// `ringfort admin scale --shards`.
 pub(crate) async fn scale(
     args: &AdminArgs,
@@ -172,7 +175,7 @@ async fn wait(
     is_done: impl Fn(&Observation) -> bool,
 ) -> Result<()> {
     let bar = Bar::new(args.json, "changing the cluster");
-    let (mut last_line, mut calm) = (String::new(), (0, Instant::now()));
+    let (mut last_line, mut shown, mut calm) = (String::new(), String::new(), (0, Instant::now()));
     loop {
         let seen = observe(&survey).await?;
         if is_done(&seen) {
@@ -194,6 +197,10 @@ async fn wait(
                 return Err(Error::Unavailable(format!(
                     "{why}; the change then continues by itself"
                 )));
+            }
+            Some(why) if calm.1.elapsed() > TROUBLE_SHOWN_AFTER && why != shown && !args.json => {
+                bar.suspend(|| println!("waiting, since {why}"));
+                shown = why;
             }
             Some(_) => {}
             None => calm = (survey.topology.epoch, Instant::now()),

@@ -16,7 +16,7 @@ fn from_one_node_to_many_machines_and_back_from_two_lost_disks() {
     let mut early = machines.client(0);
     for command in [
         "ACL SETUSER reader on >secret ~* +get",
-        "CONFIG SET maxmemory 1gb",
+        "CONFIG SET maxmemory 1gb hash-max-listpack-entries 77",
         "SELECT 9",
         "SET early 1",
     ] {
@@ -75,6 +75,7 @@ fn from_one_node_to_many_machines_and_back_from_two_lost_disks() {
 
     let mut late = machines.client(4);
     assert_eq!(late.call(&["CONFIG", "GET", "maxmemory"]).items()[1].text(), "1073741824");
+    assert_eq!(late.call(&["CONFIG", "GET", "hash-max-listpack-entries"]).items()[1].text(), "77");
     assert_eq!(late.call(&["SELECT", "9"]).text(), "OK");
     assert!(late.call(&["AUTH", &PASSWORD[1..]]).is_error());
     assert_eq!(late.call(&["AUTH", "reader", "secret"]).text(), "OK");
