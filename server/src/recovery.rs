@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DATA/recovery    the `RecoverRequest`, from when it was accepted until it has been carried out
+//! DATA/given-up    why this node must not start again
 //! DATA/restored    empty; the replacement has its data from a backup, or does without them
 //! ```
 //!
@@ -22,6 +23,7 @@ use crate::config::Config;
 use crate::node::Node;
 
 const FILE: &str = "recovery";
+const GIVEN_UP: &str = "given-up";
 const RESTORED: &str = "restored";
 
 /// Time for the answer to the request to leave.
@@ -56,6 +58,7 @@ fn of_request(request: &RecoverRequest) -> Result<Recovery, String> {
         given_up: request.given_up.clone(),
         newest,
         replacement: None,
+        at_ms: base::unix_ms(),
     })
 }
 
@@ -106,6 +109,24 @@ pub(crate) async fn run(node: &Node) -> Result<(), String> {
     }
     tokio::time::sleep(ANSWER_WAIT).await;
     Ok(())
+}
+
+/// Resolves when the node learns that it was given up, with the reason why it has to stop. It keeps that, since at
+/// each start it could otherwise form a majority with others like it until it is told again.
+pub(crate) async fn given_up(node: &Node) -> String {
+    let why = routing::recovery::given_up(&node.router).await;
+    let (file, text) = (node.config.data_dir.join(GIVEN_UP), why.clone());
+    let write = move || atomic_file::write(&file, text.as_bytes(), Readers::AsBefore);
+    if let Err(error) = tokio::task::spawn_blocking(write).await.expect("a panic ends the process")
+    {
+        tracing::warn!("cannot note that this node was given up: {error}");
+    }
+    why
+}
+
+/// Why the node of this data folder must not start, if it was given up.
+pub(crate) fn was_given_up(dir: &Path) -> Option<String> {
+    std::fs::read_to_string(dir.join(GIVEN_UP)).ok()
 }
 
 /// Whether the node was assigned to a lost shard, and has not been given its data yet.

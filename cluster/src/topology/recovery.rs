@@ -2,8 +2,9 @@
 
 use super::{Refused, Replica, Topology};
 
-/// The replicas that were given up may have gone on with the meta group. Their epochs must stay below ours.
-const EPOCHS_SKIPPED: u64 = 1 << 32;
+/// The replicas that were given up may have gone on with the meta group. Their epochs must stay below ours, even if
+/// they were recovered too, at an earlier time. So a recovery skips this many epochs for each second since 1970.
+const EPOCHS_SKIPPED: u64 = 1 << 20;
 
 /// Nodes that are remembered as given up; the oldest are forgotten.
 const GIVEN_UP_MAX: usize = 4_096;
@@ -20,12 +21,20 @@ pub struct Recovery {
     pub newest: Option<Box<Topology>>,
     /// If no replica has survived: the empty node that forms the shard again.
     pub replacement: Option<Replica>,
+    /// When it was done, in Unix milliseconds.
+    pub at_ms: u64,
 }
 
 impl Topology {
+    /// A node of `other` that this topology has given up. If `other` is newer, shard 0 was recovered twice, from
+    /// different survivors.
+    pub fn given_up_in(&self, other: &Topology) -> Option<u64> {
+        other.replicas().map(|(_, replica)| replica.node_id).find(|id| self.given_up.contains(id))
+    }
+
     /// Returns whether anything has changed.
     pub(super) fn recover(&mut self, recovery: &Recovery) -> Result<bool, Refused> {
-        let Recovery { shard, given_up, newest, replacement } = recovery;
+        let Recovery { shard, given_up, newest, replacement, at_ms } = recovery;
         if let Some(newest) = newest {
             if newest.cluster_id != self.cluster_id {
                 return Err(Refused::OtherCluster(self.cluster_id.clone()));
@@ -33,7 +42,8 @@ impl Topology {
             if newest.epoch > self.epoch {
                 *self = newest.as_ref().clone();
             }
-            self.epoch += EPOCHS_SKIPPED;
+            let seconds = (at_ms / 1_000).min(u32::MAX.into());
+            self.epoch = (self.epoch + EPOCHS_SKIPPED).max(seconds * EPOCHS_SKIPPED);
         }
         let index = self.index(*shard).ok_or(Refused::NoShard(*shard))?;
         let before = self.shards[index].replicas.clone();
@@ -79,7 +89,8 @@ mod tests {
 
     #[test]
     fn the_given_up_leave_once_and_are_remembered() {
-        let recovery = Recovery { shard: 1, given_up: vec![4, 6], newest: None, replacement: None };
+        let recovery =
+            Recovery { shard: 1, given_up: vec![4, 6], newest: None, replacement: None, at_ms: 0 };
         let next = after(&two_shards(1), &recovery).unwrap();
         assert_eq!(next.shard(1).unwrap().replicas, [replica(5)]);
         assert!(next.given_up().iter().eq(&[4, 6]));
@@ -91,14 +102,29 @@ mod tests {
     #[test]
     fn a_recovered_meta_group_continues_far_beyond_the_newest_topology() {
         let newest = Some(Box::new(two_shards(9)));
-        let recovery = Recovery { shard: 0, given_up: vec![2, 3], newest, replacement: None };
+        let recovery =
+            Recovery { shard: 0, given_up: vec![2, 3], newest, replacement: None, at_ms: 0 };
         assert_eq!(after(&two_shards(1), &recovery).unwrap().epoch(), EPOCHS_SKIPPED + 10);
+    }
+
+    #[test]
+    fn of_two_recoveries_the_later_one_is_newer_and_contradicts_the_earlier() {
+        let recovered = |given_up, epoch, at_ms| {
+            let newest = Some(Box::new(two_shards(epoch)));
+            let recovery = Recovery { shard: 0, given_up, newest, replacement: None, at_ms };
+            after(&two_shards(1), &recovery).unwrap()
+        };
+        let (earlier, later) = (recovered(vec![2, 3], 900, 7_000), recovered(vec![1, 3], 9, 8_000));
+        assert!(later.epoch() > earlier.epoch());
+        assert_eq!(earlier.given_up_in(&later), Some(2));
+        assert_eq!(two_shards(1).given_up_in(&later), None);
     }
 
     #[test]
     fn an_empty_node_replaces_only_a_shard_without_survivors() {
         let replacement = Some(replica(7));
-        let recovery = Recovery { shard: 1, given_up: vec![4, 5], newest: None, replacement };
+        let recovery =
+            Recovery { shard: 1, given_up: vec![4, 5], newest: None, replacement, at_ms: 0 };
         assert_eq!(after(&two_shards(1), &recovery).unwrap_err(), Refused::HasReplicas(1));
         let next =
             after(&two_shards(1), &Recovery { given_up: vec![4, 5, 6], ..recovery }).unwrap();

@@ -212,6 +212,7 @@ impl Change {
                 given_up: recovery.given_up.clone(),
                 newest: recovery.newest.as_ref().map(|newest| newest.to_message()),
                 replacement: recovery.replacement.as_ref().map(replica_message),
+                at_ms: recovery.at_ms,
             }),
             Change::Resolve { migration, number, moved } => Kind::Resolve(proto::Resolve {
                 migration: *migration,
@@ -268,6 +269,7 @@ impl Change {
                     .transpose()?
                     .map(Box::new),
                 replacement: recover.replacement.as_ref().map(replica).transpose()?,
+                at_ms: recover.at_ms,
             }),
             Kind::Resolve(resolve) => Change::Resolve {
                 migration: resolve.migration,

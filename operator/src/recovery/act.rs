@@ -52,6 +52,7 @@ impl StepExecutor<'_> {
                 given_up,
                 newest: Some(Box::new(before.clone())),
                 replacement: Some(parsed(&new)?),
+                at_ms: base::unix_ms(),
             };
             let after =
                 Topology::after(Some(&before), &Change::Recover(recovery)).map_err(refused)?;

@@ -232,6 +232,9 @@ pub struct Recover {
     pub newest: ::core::option::Option<Topology>,
     #[prost(message, optional, tag = "4")]
     pub replacement: ::core::option::Option<Replica>,
+    /// In Unix milliseconds.
+    #[prost(uint64, tag = "5")]
+    pub at_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetDatabases {

@@ -226,11 +226,9 @@ impl Admin for AdminService {
         if let Some(replacement) = &request.replacement {
             let replacement = Some(Replica::of_status(replacement).map_err(invalid)?);
             let (shard, given_up) = (request.shard, request.given_up);
-            change_topology(
-                node,
-                &Change::Recover(Recovery { shard, given_up, newest: None, replacement }),
-            )
-            .await?;
+            let recovery =
+                Recovery { shard, given_up, newest: None, replacement, at_ms: base::unix_ms() };
+            change_topology(node, &Change::Recover(recovery)).await?;
         } else {
             recovery::accept(node, request).await.map_err(Status::failed_precondition)?;
         }

@@ -9,6 +9,13 @@ pub(crate) enum MachineError {
     /// Correct the command line, as the message says.
     #[error("{0}")]
     Usage(String),
+    /// Shard 0 was recovered twice, and this machine has followed the earlier recovery.
+    #[error(
+        "shard 0 was recovered twice: this machine's cluster has given up node {0}, and {1} has continued with it \
+         later. This machine keeps its data. Start it on an empty --data-dir or, to go on with these data, the \
+         machines of the later recovery"
+    )]
+    RecoveredTwice(u64, cluster::Address),
     /// The operating system refused what was attempted.
     #[error("cannot {0}: {1}")]
     System(String, io::Error),

@@ -112,9 +112,15 @@ impl Machine {
                 false => Ok(()),
             };
         }
-        let mut topologies =
-            ours.iter().filter_map(|(_, answer)| Topology::decode(&answer.topology).ok());
-        topologies.try_for_each(|topology| folder.learn(topology))
+        for (other, answer) in ours {
+            let Ok(topology) = Topology::decode(&answer.topology) else { continue };
+            let older = folder.topology().filter(|known| known.epoch() < topology.epoch());
+            if let Some(node) = older.and_then(|known| known.given_up_in(&topology)) {
+                return Err(MachineError::RecoveredTwice(node, (*other).clone()));
+            }
+            folder.learn(topology)?;
+        }
+        Ok(())
     }
 
     /// Adds this machine to the fleet, or corrects its entry. Returns whether the entry was right.

@@ -45,6 +45,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long after a change of the topology more are expected.
 const BUSY_AFTER_CHANGE: Duration = Duration::from_secs(2);
 
+/// Interval at which other machines are asked although this one's nodes serve: a recovery may have given them up.
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// What the machine's tasks share.
 struct Machine {
     identity: Identity,
@@ -66,9 +69,14 @@ pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
         let mut signals = Signals::listen().map_err(cannot_start)?;
         machine.begin().await?;
         let mut replicas = Replicas::default();
-        let signal = tokio::select! {
-            never = machine.keep_up(&mut replicas) => match never {},
-            signal = signals.next() => signal,
+        let ended = tokio::select! {
+            error = machine.keep_up(&mut replicas) => Err(error),
+            signal = signals.next() => Ok(signal),
+        };
+        let Ok(signal) = ended else {
+            // While they drain, they would acknowledge more writes.
+            replicas.stop(TargetState::Kill).await;
+            return ended.map(drop);
         };
         tracing::info!("{signal}: stopping");
         systemd::notify(systemd::STOPPING);
@@ -135,8 +143,9 @@ impl Machine {
         Ok(())
     }
 
-    /// Nodes are looked after in a loop of their own, which no slow answer holds up.
-    async fn keep_up(&self, replicas: &mut Replicas) -> std::convert::Infallible {
+    /// Nodes are looked after in a loop of their own, which no slow answer holds up. Returns why the machine has to
+    /// stop.
+    async fn keep_up(&self, replicas: &mut Replicas) -> MachineError {
         let (leader, leads) = watch::channel(None);
         let looking_after = async {
             let mut before = Vec::new();
@@ -151,17 +160,18 @@ impl Machine {
                 tokio::time::sleep(BUSY_INTERVAL).await;
             }
         };
-        tokio::join!(
-            looking_after,
-            self.follow(&leader),
-            planner::run(self.identity.wire.clone(), leads)
-        )
-        .0
+        let others = async {
+            tokio::join!(looking_after, planner::run(self.identity.wire.clone(), leads)).0
+        };
+        tokio::select! {
+            error = self.follow(&leader) => error,
+            never = others => never,
+        }
     }
 
     /// Follows the topology. Tells `leader` when one of this machine's nodes leads shard 0.
-    async fn follow(&self, leader: &watch::Sender<Option<cluster::Address>>) {
-        let (mut epoch, mut changed_at) = (0, Instant::now());
+    async fn follow(&self, leader: &watch::Sender<Option<cluster::Address>>) -> MachineError {
+        let (mut epoch, mut changed_at, mut asked_at) = (0, Instant::now(), Instant::now());
         loop {
             let round = async {
                 if self.topology().is_none() {
@@ -169,15 +179,20 @@ impl Machine {
                 }
                 let own = self.ask_own_nodes().await?;
                 leader.send_replace(own.meta_leader);
-                if !own.any_is_ready {
+                if !own.any_is_ready || asked_at.elapsed() > ASK_INTERVAL {
+                    asked_at = Instant::now();
                     self.ask_other_machines().await?;
                 }
                 Ok::<_, MachineError>(self.enrol().await && own.all_are_ready)
             };
-            let is_calm = round.await.unwrap_or_else(|error| {
-                self.say(error.to_string());
-                true
-            });
+            let is_calm = match round.await {
+                Ok(is_calm) => is_calm,
+                Err(fatal @ MachineError::RecoveredTwice(..)) => return fatal,
+                Err(error) => {
+                    self.say(error.to_string());
+                    true
+                }
+            };
             if std::mem::replace(&mut epoch, self.epoch()) != epoch {
                 changed_at = Instant::now();
             }

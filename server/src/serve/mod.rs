@@ -111,6 +111,9 @@ async fn load(
     bound: Bound,
     starting: &Starting,
 ) -> Result<(Arc<Node>, Groups), ServeError> {
+    if let Some(why) = recovery::was_given_up(&config.data_dir) {
+        return Err(ServeError::Stopped(why));
+    }
     starting.loads(config.assignment());
     let options = storage_options(&config);
     let databases = config.cluster.is_none().then(|| config.settings.databases());
@@ -142,7 +145,7 @@ pub async fn run_node(
     let ended = tokio::select! {
         sentence = failed(node.shard.group()) => stopped(sentence),
         sentence = meta_failed(node) => stopped(sentence),
-        sentence = routing::recovery::given_up(&node.router) => stopped(sentence),
+        sentence = recovery::given_up(node) => stopped(sentence),
         ended = recovery::run(node) => ended.map_or_else(stopped, |()| Err(ServeError::Recovers)),
         ended = clients => stopped(ended_with("the client listener", ended)),
         ended = peers => stopped(ended_with("the peer listener", ended)),

@@ -93,6 +93,11 @@ impl NodeLayout {
         self.dir.join("node.toml")
     }
 
+    /// As its configuration says.
+    pub(super) fn data_dir(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
     /// What the node prints.
     pub(super) fn log(&self) -> PathBuf {
         self.dir.join("log")

@@ -78,7 +78,7 @@ pub(crate) fn run(args: &UpArgs) -> Result<()> {
 pub(crate) fn contacts(dir: &Path) -> Result<Contacts> {
     let layout = Layout::read(dir)?.ok_or_else(|| {
         let dir = dir.display();
-        UpError::Usage(format!("there is no cluster in {dir}: name the --dir of `ringfort up`"))
+        UpError::Usage(format!("there is no cluster in {dir}: name the --dir of `ringfort up`, or the --data-dir of `ringfort start`"))
     })?;
     let nodes = layout.nodes().map(|node| node.peer()).collect();
     Ok(Contacts { nodes, wire: layout.wire().clone(), identity: layout.identity(), machine: None })
@@ -279,6 +279,10 @@ impl Supervisor {
         self.ended.notify_waiters();
         let Some(RunningNode { node, is_removed: false, .. }) = running_node else { return Ok(()) };
         let NodeLayout { node_id, shard, .. } = node;
+        if crate::recovery::was_given_up(&node.data_dir()).is_some() {
+            print_problem(&format!("node {node_id} has left, since a recovery has given it up"));
+            return self.layout.borrow_mut().remove(node_id);
+        }
         let log = node.log();
         let mut text = format!(
             "node {node_id} (shard {shard}, port {}) {}; the end of {}:",

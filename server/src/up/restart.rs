@@ -32,7 +32,11 @@ pub(super) async fn run(supervisor: &Supervisor, progress: &mpsc::Sender<Progres
     started.into_iter().collect::<Result<()>>()?;
     let deadline = Instant::now() + READY_TIMEOUT;
     for node in &dead {
-        wait_until_ready(supervisor, node, deadline).await?;
+        let ready = wait_until_ready(supervisor, node, deadline).await;
+        if crate::recovery::was_given_up(&node.data_dir()).is_some() {
+            continue;
+        }
+        ready?;
         // The requester may have disconnected.
         let _ = progress.send(Progress::Step(format!("node {} runs again", node.node_id))).await;
     }

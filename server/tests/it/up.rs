@@ -342,3 +342,40 @@ fn a_cluster_grows_and_shrinks_to_the_requested_size() {
     running.signal(Signal::TERM);
     assert!(running.wait().success());
 }
+
+#[test]
+fn a_shard_without_its_majority_is_recovered_and_gets_new_replicas() {
+    let dir = tempfile::tempdir().unwrap();
+    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(6) };
+    let mut running = up.start_ready();
+    assert_eq!(call(up.port, "SET k v").unwrap(), "+OK");
+    let (made, output) = up.admin(&["recover", "--lose-writes"]);
+    assert!(!made && output.contains("every shard has a majority"), "{output}");
+
+    // The leader has every acknowledged write.
+    let survivor = up.leader();
+    let port = up.port + survivor - 1;
+    for node in (1..=3).filter(|node| *node != survivor) {
+        signal_process(up.pid(up.port + node - 1), Signal::KILL);
+        running.wait_for(&format!("node {node} (shard 0, port {}) was killed", up.port + node - 1));
+    }
+    let asked = until("lost majority", || {
+        Some(admin(port, &["recover"]).1).filter(|output| output.contains("may be lost"))
+    });
+    assert!(asked.contains("nothing was changed"), "{asked}");
+    let (made, output) = admin(port, &["recover", "--lose-writes"]);
+    assert!(made && output.contains(&format!("serves again, from node {survivor}")), "{output}");
+    assert_eq!(call(port, "GETSET k w").unwrap(), "$1\r\nv");
+
+    // Nothing has told `up` that the others were given up.
+    running.signal(Signal::TERM);
+    assert!(running.wait().success());
+    let running = Running::start(&["up", "--dir", &up.dir.display().to_string()]);
+    running.wait_for("ready: redis-cli");
+    let (made, output) = admin(port, &["replicas", "3"]);
+    assert!(made, "{output}");
+    let (fine, output) = admin(port, &["digest"]);
+    assert!(fine && output.contains("equal"), "{output}");
+    let (_, status) = admin(port, &["status"]);
+    assert_eq!(status.matches("follower").count(), 2, "{status}");
+}

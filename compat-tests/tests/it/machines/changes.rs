@@ -58,3 +58,30 @@ fn replicas_that_were_given_up_return_without_harm() {
         );
     }
 }
+
+#[test]
+fn of_two_recoveries_the_later_one_counts() {
+    let mut machines = Machines::create(3, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --single-redis --password-file password");
+    [1, 2].into_iter().for_each(|host| machines.kill(host));
+    let recover = |machines: &Machines, host| {
+        wait::until_true("a recovery", LIMIT, || {
+            machines.try_admin(host, "recover --lose-writes").0
+        });
+        machines.client(host).call(&["SET", "survivor", &host.to_string()]);
+    };
+    recover(&machines, 0);
+    machines.kill(0);
+    machines.start(1);
+    recover(&machines, 1);
+
+    // It serves until it reaches the other one.
+    machines.network().isolate(0);
+    machines.start(0);
+    assert_eq!(machines.client(0).call(&["GET", "survivor"]).text(), "0");
+    machines.network().heal();
+    wait::until_true("it has stopped", LIMIT, || machines.process(0).exit_status().is_some());
+    assert!(machines.process(0).log().contains("shard 0 was recovered twice"));
+    assert_eq!(machines.client(1).call(&["GET", "survivor"]).text(), "1");
+}
