@@ -1,11 +1,9 @@
 //! Code that exists only for nodes and archives of earlier releases.
 
 use archive::{Archive, Catalog};
+use base::level;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::proto::{StatusResponse, Topology};
-
-/// The feature level from which a node gets the password and the shared settings from its cluster.
-const SHARED_SETTINGS_LEVEL: u32 = 3;
 
 /// The number of databases. Version 0.1.0 does not report it: a cluster then has one, and for a standalone node it is
 /// unknown (`None`).
@@ -23,7 +21,7 @@ pub(crate) fn has_levels<E>(answer: &Result<StatusResponse, E>) -> bool {
 
 /// Whether a new node of this shard gets the shared settings from the cluster, instead of from its file.
 pub(crate) fn has_shared_settings(leader: &StatusResponse) -> bool {
-    leader.level >= SHARED_SETTINGS_LEVEL
+    leader.level >= level::TRANSACTIONS
 }
 
 /// Lets version 0.2.0 restore the latest moments of an archive. Best effort: later versions read the ledger.

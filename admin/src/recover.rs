@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use base::level;
 use cluster::admin::proto::{RecoverRequest, Shard, StatusResponse};
 use cluster::plan::Change;
 use cluster::recovery::{Survival, Verdict, judge};
@@ -11,9 +12,6 @@ use crate::args::AdminArgs;
 use crate::error::{Error, Result};
 use crate::machines::survey_again;
 use crate::{moment, question};
-
-/// The feature level of the first release that can recover.
-const RECOVERY_LEVEL: u32 = 3;
 
 /// Interval at which the survivor is asked while it restarts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -159,7 +157,7 @@ fn plans(survey: &Survey, wanted: Option<u32>) -> Result<Vec<Plan>> {
             "{which} has a majority, so there is nothing to recover: `ringfort admin status` shows what else is wrong"
         ));
     }
-    match answers.find(|answer| answer.level_max < RECOVERY_LEVEL) {
+    match answers.find(|answer| answer.level_max < level::TRANSACTIONS) {
         Some(StatusResponse { node_id, version, .. }) => refused(format!(
             "node {node_id} runs Ringfort {version}, which knows no recovery: upgrade it first"
         )),

@@ -1,8 +1,9 @@
-//! Small tools that several crates share. Nothing here knows Redis, Raft or Kubernetes.
+//! Small tools that several crates share, and the names of the feature levels.
 
 pub mod atomic_file;
 mod backoff;
 mod clock;
+pub mod level;
 pub mod long_work;
 mod memory;
 pub mod random;

@@ -16,9 +16,9 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
+use base::level;
 use resp::Reply;
 
-use crate::command::level::BUDGETS;
 use crate::keyspace::Keyspace;
 
 /// Bytes that a command may make out of nothing. It may hold them three times: as a value, as a reply, and encoded.
@@ -210,7 +210,7 @@ impl Allowance {
 impl Keyspace {
     /// Gives the commands of an entry their allowance. `growth_max` is that of the entry.
     pub fn begin_entry(&self, growth_max: Option<i64>) {
-        let has_budgets = self.level() >= BUDGETS;
+        let has_budgets = self.level() >= level::TRANSACTIONS;
         let limited = Allowance { work_left: ENTRY_WORK_MAX, growth_max, has_grown: false };
         self.replace_allowance(if has_budgets { limited } else { Allowance::UNLIMITED });
     }

@@ -27,7 +27,7 @@ pub(crate) const ROW: Spec = Spec {
     since: "8.0.0",
     keys: Keys::FIRST,
     events: Events::CREATED,
-    needs_level: level::NEW,
+    needs_level: level::NEEDS_REDIS_8,
     ..Spec::BASE
 };
 

@@ -1,6 +1,7 @@
 //! Moving slots: importing them from another keyspace, and dropping them, between two entries.
 
-use crate::command::BUDGETS;
+use base::level;
+
 use crate::keyspace::{Clock, Keyspace, Observer, Writer};
 use crate::locks::{Held, Unit};
 use crate::once::KEPT_REPLIES;
@@ -14,7 +15,7 @@ impl Keyspace {
     pub fn import_slots(&self, slots: &[u16], from: &Keyspace) {
         assert_eq!(self.databases(), from.databases(), "both keyspaces belong to the same cluster");
         let (mut writer, mut from_writer) = (self.writer(), from.writer());
-        if self.level() >= BUDGETS {
+        if self.level() >= level::TRANSACTIONS {
             // The keys bring their shard's time along, which may be that of a wrong clock.
             writer.time_jumps.pass(self.last_now_ms(), from.last_now_ms());
         }

@@ -4,13 +4,7 @@
 //! entry on the group uses the formats of that level, on disk and to its peers. Checkpoints contain the
 //! level.
 //!
-//! | level | since |
-//! |---|---|
-//! | 0 | 0.1.0, whose nodes know nothing of levels |
-//! | 1 | 0.2.0: checkpoints in packs, the log's own formats |
-//! | 2 | 0.2.0: commands and options of Redis 7.4 and later |
-//! | 3 | 0.3.0: receipts in entries; keys of any slots while one shard owns all; budgets of commands |
-//! | 3 | 0.3.0: a time that can go back; the cluster's settings |
+//! [`base::level`] names the levels.
 //!
 //! A new group is at level 0 until its leader knows the versions of all nodes. That restricts what its replicas send
 //! each other, but not their disks: a new data folder has the formats of level 1 from the start (`legacy`).
@@ -20,13 +14,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+pub use base::level::{Level, MAX as LEVEL_MAX};
 use bytes::Bytes;
-
-/// A feature level: higher ones allow more formats and commands.
-pub type Level = u32;
-
-/// The highest level that this version understands.
-pub const LEVEL_MAX: Level = 3;
 
 /// The beginning of a payload that raises the level; the level follows, as a little-endian number. No other
 /// entry begins like this: data entries begin with their version, which is not 0, and those of the meta

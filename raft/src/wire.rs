@@ -118,7 +118,7 @@ fn read_entry(entry: pb::Entry, level: Level) -> Result<Entry, Malformed> {
         Some(pb::entry::Body::Blank(pb::Blank {})) => EntryPayload::Blank,
         // 0.1.0 sends a blank entry like this. From a newer version it is a `oneof` member that this
         // version does not know: treated as blank, the entry would be acknowledged, and lost.
-        None if level == 0 => EntryPayload::Blank,
+        None if level == base::level::LEGACY => EntryPayload::Blank,
         None => return Err(Malformed("an entry of a kind that this version does not know")),
         Some(pb::entry::Body::Payload(bytes)) => {
             EntryPayload::Normal(read_payload(bytes, entry.checksum)?)

@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
+use base::level;
 use keyspace::command::{Coverage, DatabaseCommand, Flags};
 use keyspace::{Args, Call, Command, Keyspace, Spec};
 use resp::Reply;
 
-use crate::levels;
 use crate::meta::TopologyCache;
 use settings::{Redirect, Settings};
 use shard::ClusterRules;
@@ -60,12 +60,13 @@ impl AnySlots {
 
     /// Whether only an unfinished upgrade keeps a single Redis from admitting keys of any slots.
     pub fn awaits_upgrade(&self) -> bool {
-        self.settings.is_single_redis() && self.keyspace.level() < levels::ANY_SLOTS
+        self.settings.is_single_redis() && self.keyspace.level() < level::TRANSACTIONS
     }
 
     /// Whether commands may have keys of any slots.
     pub fn is_enabled(&self) -> bool {
-        self.settings.redirect() == Redirect::Forward && self.keyspace.level() >= levels::ANY_SLOTS
+        self.settings.redirect() == Redirect::Forward
+            && self.keyspace.level() >= level::TRANSACTIONS
     }
 }
 

@@ -8,12 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level;
 use cluster::topology::{Change, Topology};
 use futures::future::join_all;
 use raft::NodeId;
 
 use crate::router::Router;
-use crate::{levels, upgrade};
+use crate::upgrade;
 
 /// Pause between checks, also while the topology changes often.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -81,7 +82,7 @@ pub(crate) async fn wait_at_start(router: &Router) {
 async fn check(router: &Router) -> Option<String> {
     let topology = router.topology();
     let is_known = router.meta.topology.is_confirmed() && router.is_in_cluster();
-    if !is_known || router.shard.group().level() < levels::DATABASES {
+    if !is_known || router.shard.group().level() < level::REDIS_8 {
         return None;
     }
     let (own, has) = (DatabaseNeed::of(router), topology.databases());

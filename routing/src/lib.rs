@@ -19,7 +19,6 @@ mod execute;
 mod forward_service;
 mod lanes;
 mod leaders;
-mod levels;
 mod limits;
 mod links;
 mod local_clients;
@@ -42,7 +41,6 @@ pub use self::configure::configure_others;
 pub use self::databases::DatabaseNeed;
 pub use self::execute::NO_LEADER;
 pub use self::leaders::{Leaders, Presence};
-pub use self::levels::DATABASES as DATABASES_LEVEL;
 pub use self::limits::set_limits;
 pub use self::local_clients::{LocalClients, RequestGrouping};
 pub use self::meta::{

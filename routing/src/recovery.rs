@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level;
 use cluster::admin::proto::EncodedTopology;
 use cluster::admin::proto::admin_client::AdminClient;
 use cluster::migration::{SlotSet, Step};
@@ -10,7 +11,6 @@ use cluster::topology::{Change, Recovery, Topology};
 use futures::future::join_all;
 use raft::NodeId;
 
-use crate::levels;
 use crate::meta::ChangeError;
 use crate::router::Router;
 
@@ -48,7 +48,7 @@ pub async fn complete(router: &Router, recovery: Recovery) -> Result<(), String>
     let (group, mut changes) = (router.shard.group(), router.meta.topology.changes());
     // The sender lives as long as the router.
     let _ = changes.wait_for(|topology| topology.epoch() >= epoch).await;
-    while group.level() >= levels::ANY_SLOTS {
+    while group.level() >= level::TRANSACTIONS {
         let reclaim = reclaim(&router.topology(), router.shard.id());
         if group.leads() && group.propose(reclaim.encode().into()).await.is_ok() {
             break;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::level;
 use futures::future::join_all;
 use raft::Level;
 use routing::upgrade::{UpgradeStatus, ask_status};
@@ -9,24 +10,18 @@ use settings::Id;
 
 use crate::node::Node;
 
-/// Below this feature level, nodes ignore the weights in a request to scale.
-const WEIGHTS_LEVEL: Level = 2;
-
-/// From this feature level on, the topology has the cluster's settings.
-const SHARED_SETTINGS_LEVEL: Level = 3;
-
 /// An operator has to act, so a faster check would gain nothing.
 const PASSWORD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether all nodes understand the weights of shards in a request to scale.
 pub fn understands_weights(node: &Node) -> bool {
-    UpgradeStatus::of(&node.router).level >= WEIGHTS_LEVEL
+    UpgradeStatus::of(&node.router).level >= level::REDIS_8
 }
 
 /// Whether the meta group is known to replicate settings.
 pub fn can_share_settings(node: &Node) -> bool {
     node.router.is_clustered()
-        && (node.shard.group().level() >= SHARED_SETTINGS_LEVEL
+        && (node.shard.group().level() >= level::TRANSACTIONS
             || node.router.topology().settings().version > 0)
 }
 

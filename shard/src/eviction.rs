@@ -5,8 +5,8 @@
 //! batches in flight, a few megabytes. Commands that store more than their requests are counted by apply, which refuses
 //! them once the room is used up ([`growth_max`]).
 
+use base::level;
 use keyspace::Keyspace;
-use keyspace::command::BUDGETS;
 use keyspace::entry::EntryWriter;
 
 use base::long_work;
@@ -105,7 +105,8 @@ pub(crate) fn room_bytes(settings: &Settings, keyspace: &Keyspace) -> Option<i64
 
 /// The limit of [`Keyspace::growth`] for the next entry.
 pub(crate) fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64> {
-    let room = room_bytes(settings, keyspace).filter(|_| keyspace.level() >= BUDGETS)?;
+    let room =
+        room_bytes(settings, keyspace).filter(|_| keyspace.level() >= level::TRANSACTIONS)?;
     Some(keyspace.growth().saturating_add(room))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::future::{Ready, ready};
 use std::sync::Arc;
 
+use base::level;
 use bytes::BytesMut;
 use keyspace::across::Reach;
 use keyspace::entry::RequestId;
@@ -310,7 +311,7 @@ impl Shard {
     fn needs_receipt(&self, request: &Request) -> bool {
         !request.is_repeatable()
             && request.writes.bytes() < MOVED_BYTES_MIN
-            && self.group.level() >= receipts::LEVEL
+            && self.group.level() >= level::TRANSACTIONS
     }
 
     /// On a follower: what became of a request from another shard.

@@ -21,9 +21,6 @@ use resp::Protocol;
 
 use crate::request::{Receipt, Request, Response, Segment};
 
-/// The feature level from which on entries have a fence and receipts.
-pub(crate) const LEVEL: Level = 3;
-
 /// The forwarded requests in flight. Bounded, since a connection has at most one.
 pub(crate) struct Receipts {
     boot: u64,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base::level;
 use cluster::admin::Admin;
 use cluster::admin::proto::{BackupPiece, HoldWritesRequest, WritesHeld};
 use cluster::survey::{Survey, Surveyed};
@@ -12,9 +13,6 @@ use tonic::Streaming;
 
 use super::SILENCE_MAX;
 use crate::error::{Error, Result};
-
-/// The feature level from which on there are transactions across shards, and nodes can hold writes back.
-const LEVEL_WITH_TRANSACTIONS: u32 = 3;
 
 /// Attempts to hold the writes back, and the time between them. Together they outlast an election.
 const ATTEMPTS_MAX: usize = 5;
@@ -52,7 +50,7 @@ pub(super) async fn begin<'a>(
     let shards = &survey.topology.shards;
     let can_hold = |shard: u32| {
         let status = survey.leader(shard).and_then(|leader| leader.answer.as_ref().ok());
-        status.is_some_and(|status| status.level >= LEVEL_WITH_TRANSACTIONS)
+        status.is_some_and(|status| status.level >= level::TRANSACTIONS)
     };
     let holds = shards.len() > 1
         && survey.topology.migration.is_none()

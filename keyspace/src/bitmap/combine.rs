@@ -6,7 +6,7 @@ use resp::Reply;
 
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply, is};
-use crate::command::level::with_option;
+use crate::command::level::redis_8_if;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -46,7 +46,7 @@ pub(super) const BITOP: Command = Command {
         events: Events::store(Class::String, "set", Destination::FirstKey),
         misses: Misses::AfterFirst,
         needs_level: Some(|args| {
-            with_option(Operation::named(args[1]).is_some_and(Operation::is_of_redis_8))
+            redis_8_if(Operation::named(args[1]).is_some_and(Operation::is_of_redis_8))
         }),
         ..Spec::BASE
     },

@@ -4,23 +4,10 @@
 //! every node understands it. A new option of an old command can get into the log earlier, through an older leader:
 //! below the option's level, all versions answer it with an error and change nothing.
 
+pub use base::level::Level;
+pub(crate) use base::level::{REDIS_8, TRANSACTIONS};
+
 use super::Args;
-
-/// A feature level of the cluster.
-pub type Level = u32;
-
-/// The level of commands and options that Redis has since 7.4.
-pub(crate) const REDIS_8: Level = 2;
-
-/// The level from which writes have a budget, and the log's time can go back.
-pub const BUDGETS: Level = 3;
-
-/// The level from which IDMPAUTO ignores the order of fields, and INCREX returns the change of a float as it was
-/// rounded, as Redis 8.8 does.
-pub(crate) const REDIS_8_8: Level = 3;
-
-/// The highest level that a command needs.
-pub(super) const NEEDED_MAX: Level = REDIS_8;
 
 /// The Redis version that clients and scripts are told. Many choose commands by it, so it is one with the commands of
 /// [`REDIS_8`] only from that level on.
@@ -37,12 +24,12 @@ pub(crate) fn redis_modules(level: Level) -> &'static [(&'static str, i64)] {
 /// The level that arguments need. `None`: every version knows the command with all its options.
 pub type NeededLevel = Option<fn(Args<'_>) -> Level>;
 
-/// For a command that is new as a whole.
-pub(crate) const NEW: NeededLevel = Some(|_| REDIS_8);
+/// For a command that came with level [`REDIS_8`]. A later command names its own level.
+pub(crate) const NEEDS_REDIS_8: NeededLevel = Some(|_| REDIS_8);
 
-/// For a command with new options: the level of arguments that have one, or have none.
-pub(crate) const fn with_option(has_new_option: bool) -> Level {
-    if has_new_option { REDIS_8 } else { 0 }
+/// For a command that got options with level [`REDIS_8`]: the level of arguments that have one, or have none.
+pub(crate) const fn redis_8_if(has_new_option: bool) -> Level {
+    if has_new_option { REDIS_8 } else { base::level::LEGACY }
 }
 
 /// Whether replies that Redis has changed since 7.0 are those of 8.2. Older nodes answer as 7.0, and some replies

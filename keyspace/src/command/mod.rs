@@ -19,7 +19,7 @@ pub use self::effects::{
 };
 pub use self::flags::Flags;
 pub use self::keys::Keys;
-pub use self::level::{BUDGETS, Level, NeededLevel};
+pub use self::level::{Level, NeededLevel};
 pub use self::names::NameIndex;
 pub use self::spec::{CommandId, Group, Spec};
 use crate::access::{Txn, View};

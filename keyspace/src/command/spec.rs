@@ -1,6 +1,5 @@
 //! The row of a command: everything about it but its handler. A new command needs no line outside of its row.
 
-use super::level::NEEDED_MAX;
 use super::{
     AccessRule, Arg, Args, ChannelArgs, Coverage, Due, Flags, KeyAccess, Keys, Level, Misses,
     NeededLevel,
@@ -205,7 +204,7 @@ impl Spec {
     #[inline]
     pub fn is_too_new(&self, args: Args<'_>, level: Level) -> bool {
         // Almost all clusters have the highest level. There, no command pays for its options.
-        level < NEEDED_MAX && self.level(args) > level
+        level < base::level::MAX && self.level(args) > level
     }
 
     /// Whether its time depends on little more than the number of its arguments.

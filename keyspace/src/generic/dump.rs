@@ -53,7 +53,7 @@ pub(super) const RESTORE: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Overwrites),
         events: Events::changed(notify_restore),
-        needs_level: Some(|args| level::with_option(rdb::is_new(args[3]))),
+        needs_level: Some(|args| level::redis_8_if(rdb::is_new(args[3]))),
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(restore(txn, args))),

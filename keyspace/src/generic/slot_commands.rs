@@ -6,7 +6,7 @@ use resp::Reply;
 use super::scan::{matching_keys, scan_step};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, into_reply, is};
-use crate::command::level::with_option;
+use crate::command::level::redis_8_if;
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::psync::{self, Executed, Repeat};
 use crate::slot_ranges::{SlotRange, decode_slots};
@@ -36,7 +36,7 @@ pub(crate) static SLOT_COMMANDS: &[Command] = &[
                 .and(Flags::KEYLESS_DATA)
                 .and(Flags::NAMES_SLOTS),
             args: &[SLOTS, Arg::keyword("all", "ALL").optional()],
-            needs_level: Some(|args| with_option(args.len() > 2)),
+            needs_level: Some(|args| redis_8_if(args.len() > 2)),
             repeat: Repeat::By(repeat_flush),
             ..BASE
         },

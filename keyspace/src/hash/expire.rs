@@ -28,7 +28,7 @@ const fn spec(name: &'static str, summary: &'static str, arity: i32, args: &'sta
         args,
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(notify_expire),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         repeat: Repeat::By(repeat::expiries),
         ..Spec::BASE
     }

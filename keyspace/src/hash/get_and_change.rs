@@ -40,7 +40,7 @@ pub(super) const HGETEX: Command = Command {
         ],
         events: Events::changed(notify_hgetex),
         repeat: Repeat::By(repeat_hgetex),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(hgetex(txn, args))),
@@ -139,7 +139,7 @@ pub(super) const HGETDEL: Command = Command {
         access: AccessRule::All(KeyAccess::Takes),
         events: Events::change(Class::Hash, |_| "hdel"),
         repeat: Repeat::By(repeat::expiries),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(hgetdel(txn, args))),

@@ -229,7 +229,7 @@ pub(super) const HSCAN: Command = Command {
             Arg::keyword("novalues", NOVALUES).optional(),
         ],
         needs_level: Some(|args| {
-            level::with_option(scan_options::has_keyword(&args[3..], NOVALUES))
+            level::redis_8_if(scan_options::has_keyword(&args[3..], NOVALUES))
         }),
         tips: &["nondeterministic_output"],
         ..Spec::BASE

@@ -64,7 +64,7 @@ pub(super) const HSETEX: Command = Command {
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::changed(notify_hsetex),
         repeat: Repeat::By(repeat_hsetex),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(hsetex(txn, args))),

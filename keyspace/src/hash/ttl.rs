@@ -22,7 +22,7 @@ const fn spec(name: &'static str, summary: &'static str) -> Spec {
         keys: Keys::FIRST,
         flags: Flags::READONLY.and(Flags::FAST),
         args: ARGS,
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         ..Spec::BASE
     }
 }

@@ -19,8 +19,8 @@ pub use self::several_slots::import_transaction_args;
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, into_reply};
 use crate::command::{
-    Arg, ArgKind, Args, BUDGETS, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec,
-    level, lookup,
+    Arg, ArgKind, Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Run, Spec, level,
+    lookup,
 };
 use crate::events::{self, Classes};
 use crate::keyspace::{Call, Keyspace};
@@ -117,7 +117,7 @@ const BASE: Spec = Spec {
     since: "8.2.0",
     keys: Keys::FIRST,
     flags: Flags::WRITE.and(Flags::INTERNAL).and(Flags::OTHER_DB).and(Flags::KEPT_REPLIES),
-    needs_level: level::NEW,
+    needs_level: level::NEEDS_REDIS_8,
     repeat: Repeat::NOTHING,
     ..Spec::BASE
 };
@@ -192,7 +192,7 @@ fn import(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let mut stored = |name| kept(txn, name).map_or(Ok((0, 0)), |stored| two_numbers(&stored));
     let before = [stored(&names[0]).map_err(malformed)?, stored(&names[1]).map_err(malformed)?];
     let [mut position, mut failed] = before;
-    let (entry_ms, is_new) = (txn.now_ms(), txn.keyspace.level() >= BUDGETS);
+    let (entry_ms, is_new) = (txn.now_ms(), txn.keyspace.level() >= level::TRANSACTIONS);
     let replies = commands.iter().map(|(number, words)| {
         let at = (epoch, *number);
         if *number == 0 {

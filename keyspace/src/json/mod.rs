@@ -76,7 +76,7 @@ const VALUE: Arg = Arg::new("value", ArgKind::String);
 const JSON: Spec = Spec {
     group: Group::Json,
     keys: Keys::FIRST,
-    needs_level: level::NEW,
+    needs_level: level::NEEDS_REDIS_8,
     repeat: Repeat::By(repeat::same),
     ..Spec::BASE
 };

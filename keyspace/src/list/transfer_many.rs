@@ -8,7 +8,7 @@ use super::{List, NodeLimit, TIMEOUT, end, node_limit};
 use crate::access::Txn;
 use crate::across::Spread;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
-use crate::command::level::NEW;
+use crate::command::level::NEEDS_REDIS_8;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Block, Command, Group, KeyAccess, Keys, Run, Spec,
 };
@@ -50,7 +50,7 @@ pub(super) const LMOVEM: Command = Command {
         args: &[SOURCE, DESTINATION, end("wherefrom"), end("whereto"), HOW_MANY],
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat),
         spread: Spread::ListMove,
         ..Spec::BASE
@@ -76,7 +76,7 @@ pub(super) const BLMOVEM: Command = Command {
         args: &[SOURCE, DESTINATION, end("wherefrom"), end("whereto"), TIMEOUT, HOW_MANY],
         access: AccessRule::Each(&[KeyAccess::Takes, KeyAccess::Inserts]),
         events: Events::changed(notify_move_by_args),
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat),
         spread: Spread::ListMove,
         ..Spec::BASE

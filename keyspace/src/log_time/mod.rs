@@ -8,7 +8,9 @@
 //! the log had *skipped* about as much time as it now goes back, the wrong clock was the earlier one. Then keys with a
 //! short life keep what was left of it.
 
-use crate::command::{BUDGETS, Level, lookup};
+use base::level;
+
+use crate::command::{Level, lookup};
 use crate::expired::expired_len;
 use crate::internal::FIELDS_MAX;
 use crate::keyspace::{Call, Keyspace};
@@ -83,12 +85,13 @@ type Command = (u8, Vec<Vec<u8>>);
 impl Keyspace {
     /// Whether an entry with this time would set the log's time back.
     pub fn is_ahead_of(&self, now_ms: u64) -> bool {
-        self.level() >= BUDGETS && self.last_now_ms().saturating_sub(now_ms) > BEHIND_MS_MAX
+        self.level() >= level::TRANSACTIONS
+            && self.last_now_ms().saturating_sub(now_ms) > BEHIND_MS_MAX
     }
 
     /// Call it before each entry, unless [`Keyspace::is_ahead_of`] it.
     pub fn pass_time(&self, now_ms: u64) {
-        if self.level() >= BUDGETS {
+        if self.level() >= level::TRANSACTIONS {
             self.writer().time_jumps.pass(self.last_now_ms(), now_ms);
         }
     }
@@ -132,7 +135,7 @@ impl Keyspace {
 
     /// An entry raises the level. What earlier versions did with the time is not known.
     pub(crate) fn begin_time_jumps(&self, from: Level, to: Level) {
-        if from < BUDGETS && to >= BUDGETS {
+        if from < level::TRANSACTIONS && to >= level::TRANSACTIONS {
             self.writer().time_jumps.skipped_ms = (0, self.last_now_ms());
         }
     }

@@ -63,7 +63,7 @@ pub(crate) static COMMANDS: &[Command] = &[Command {
             }
             _ => 0..0,
         }),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Draft(|engine, args| into_reply(once(engine, args))),

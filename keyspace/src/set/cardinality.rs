@@ -7,7 +7,7 @@ use super::algebra::{all_present, difference, intersection, sets, union};
 use super::cost::distinct;
 use crate::access::View;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is, option_value};
-use crate::command::level::NEW;
+use crate::command::level::NEEDS_REDIS_8;
 use crate::command::{Arg, ArgKind, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::hyperloglog::estimate_distinct;
 
@@ -49,7 +49,7 @@ pub(super) const SUNIONCARD: Command = Command {
         complexity: "O(N) for N members of all the sets",
         summary: "Returns or estimates the number of members in the union of several sets.",
         args: &[NUMKEYS, KEY, APPROX, LIMIT],
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         ..ROW
     },
     run: Run::Read(|view, args| into_reply(sunioncard(view, args))),
@@ -74,7 +74,7 @@ pub(super) const SDIFFCARD: Command = Command {
         since: "8.10.0",
         complexity: "O(N) for N members of all the sets",
         summary: "Returns the number of members that only the first of several sets has.",
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         ..ROW
     },
     run: Run::Read(|view, args| into_reply(sdiffcard(view, args))),

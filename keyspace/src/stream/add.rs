@@ -60,7 +60,7 @@ pub(super) const XADD: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Updates),
         events: Events::always(notify_add),
-        needs_level: Some(|args| level::with_option(has_new_option(args))),
+        needs_level: Some(|args| level::redis_8_if(has_new_option(args))),
         tips: &["nondeterministic_output"],
         repeat: Repeat::By(repeat_xadd),
         ..Spec::BASE
@@ -144,7 +144,7 @@ impl<'a> AddOptions<'a> {
         }
         Ok(Some(match name {
             Some(name) => Message::named(producer, name),
-            None if level < level::REDIS_8_8 => {
+            None if level < level::TRANSACTIONS => {
                 Message::with_content(producer, fields.as_flattened())
             }
             None => {
@@ -398,7 +398,7 @@ pub(super) const XCFGSET: Command = Command {
             Arg::new("idmp-maxsize", ArgKind::Integer).after("IDMP-MAXSIZE").optional(),
         ],
         access: AccessRule::All(KeyAccess::Updates),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         repeat: Repeat::NOTHING,
         ..Spec::BASE
     },

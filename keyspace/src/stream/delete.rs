@@ -75,7 +75,7 @@ pub(super) const XDELEX: Command = Command {
         args: &[Arg::key("key"), REFERENCES, IDS],
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::change(Class::Stream, |_| "xdel"),
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         repeat: Repeat::By(|executed| {
             let Options { ids, references } = Options::read(&executed.args[2..]).ok()?;
             repeat::delete(executed, None, ids, references)
@@ -109,7 +109,7 @@ pub(super) const XACKDEL: Command = Command {
         access: AccessRule::All(KeyAccess::UpdatesAndDeletes),
         events: Events::change(Class::Stream, |_| "xdel"),
         misses: Misses::First,
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         repeat: Repeat::By(|executed| {
             let Options { ids, references } = Options::read(&executed.args[3..]).ok()?;
             repeat::delete(executed, Some(executed.args[2]), ids, references)

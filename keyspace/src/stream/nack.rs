@@ -42,7 +42,7 @@ pub(super) const XNACK: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Updates),
         misses: Misses::First,
-        needs_level: level::NEW,
+        needs_level: level::NEEDS_REDIS_8,
         repeat: Repeat::By(|executed| {
             let ids = Options::read(&executed.args[4..]).ok()?.ids;
             repeat::release(executed, id_list::parse(ids).ok()?)

@@ -139,7 +139,7 @@ pub(super) fn needed_level(args: Args<'_>) -> Level {
     let has_new_option = |request: Request<'_>| {
         request.claim_idle_ms.is_some() || request.budget != Budget::default()
     };
-    level::with_option(Request::read(args, 0).is_ok_and(has_new_option))
+    level::redis_8_if(Request::read(args, 0).is_ok_and(has_new_option))
 }
 
 /// How much may still be returned, of all streams together (MAXCOUNT, MAXSIZE).

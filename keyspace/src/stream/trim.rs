@@ -56,7 +56,7 @@ pub(super) const XTRIM: Command = Command {
         needs_level: Some(|args| {
             // No threshold is spelled like one of these options.
             let mut options = args.iter().skip(2);
-            level::with_option(options.any(|option| References::parse(option).is_some()))
+            level::redis_8_if(options.any(|option| References::parse(option).is_some()))
         }),
         tips: &["nondeterministic_output"],
         repeat: Repeat::By(repeat::trim),

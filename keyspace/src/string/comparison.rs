@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::repeat;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, into_reply, is};
-use crate::command::level::NEW;
+use crate::command::level::NEEDS_REDIS_8;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec,
 };
@@ -93,7 +93,7 @@ pub(super) const DIGEST: Command = Command {
         keys: Keys::FIRST,
         flags: Flags::READONLY.and(Flags::FAST),
         args: &[Arg::key("key")],
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Read(|view, args| into_reply(digest(view, args))),
@@ -121,7 +121,7 @@ pub(super) const DELEX: Command = Command {
         ],
         access: AccessRule::All(KeyAccess::Deletes),
         events: Events::DELETED,
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat::delete),
         ..Spec::BASE
     },
@@ -151,7 +151,7 @@ pub(super) const DELIFEQ: Command = Command {
         args: &[Arg::key("key"), Arg::new("value", ArgKind::String)],
         access: AccessRule::All(KeyAccess::Removes),
         events: Events::DELETED,
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         repeat: Repeat::By(repeat::delete),
         ..Spec::BASE
     },

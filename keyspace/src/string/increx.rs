@@ -8,7 +8,7 @@ use super::expiration::{
 };
 use crate::access::Txn;
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is, option_value};
-use crate::command::level::{NEW, REDIS_8_8};
+use crate::command::level::{NEEDS_REDIS_8, TRANSACTIONS};
 use crate::command::{Arg, ArgKind, Args, Command, Group, Keys, Run, Spec};
 use crate::events::{Class, Events, Notifier};
 use crate::number::Extended;
@@ -45,7 +45,7 @@ pub(super) const INCREX: Command = Command {
             Arg::keyword("enx", "ENX").optional(),
         ],
         events: Events::changed(|notifier, _| notify(notifier)),
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         ..Spec::BASE
     },
     run: Run::Write(|txn, args| into_reply(increx(txn, args))),
@@ -102,7 +102,8 @@ fn add_float(
     }
     let (after, change) = match before.add(increment) {
         Some(sum) if (lower..=upper).contains(&sum) => {
-            let rounded = sum.add(before.negated()).filter(|_| txn.keyspace.level() >= REDIS_8_8);
+            let rounded =
+                sum.add(before.negated()).filter(|_| txn.keyspace.level() >= TRANSACTIONS);
             (sum, rounded.unwrap_or(increment))
         }
         _ if !options.saturates => return reply(before.to_text(), Extended::ZERO),

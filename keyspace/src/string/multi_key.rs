@@ -8,7 +8,7 @@ use super::repeat;
 use super::set::{Condition, EXPIRATION, NX, Options, XX, set_expiry};
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply};
-use crate::command::level::NEW;
+use crate::command::level::NEEDS_REDIS_8;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Coverage, Flags, Group, KeyAccess, Keys, Merge, Run,
     Spec,
@@ -182,7 +182,7 @@ pub(super) const MSETEX: Command = Command {
             },
             Merge::One,
         ),
-        needs_level: NEW,
+        needs_level: NEEDS_REDIS_8,
         tips: &["request_policy:multi_shard", "response_policy:all_succeeded"],
         repeat: Repeat::By(repeat_msetex),
         ..Spec::BASE

@@ -9,7 +9,7 @@ use super::expiration::{
 use super::repeat;
 use crate::access::Txn;
 use crate::argument::{Answer, into_reply, is, option_value};
-use crate::command::level::with_option;
+use crate::command::level::redis_8_if;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -55,7 +55,7 @@ pub(super) const SET: Command = Command {
             notify_set(notifier, set_expiry(&notifier.args()[3..]));
         }),
         misses: Misses::If(|args, _| returns_old_value(args)),
-        needs_level: Some(|args| with_option(keywords(&args[3..]).any(Comparison::is_named))),
+        needs_level: Some(|args| redis_8_if(keywords(&args[3..]).any(Comparison::is_named))),
         repeat: Repeat::By(repeat_set),
         ..Spec::BASE
     },

@@ -14,7 +14,7 @@ use super::range::store;
 use crate::access::{Txn, View};
 use crate::argument::{Answer, SYNTAX, integer, into_reply, is};
 use crate::budget::{Budget, BudgetExceeded};
-use crate::command::level::{Level, with_option};
+use crate::command::level::{Level, redis_8_if};
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Misses, Run, Spec,
 };
@@ -464,7 +464,7 @@ fn level(args: &[&[u8]]) -> Level {
     let count = integer(args[0]).ok().and_then(|count| usize::try_from(count).ok());
     let options = count.and_then(|count| args[1..].get(count..)).unwrap_or_default();
     let counts = |pair: &[&[u8]]| is(pair[0], "AGGREGATE") && is(pair[1], "COUNT");
-    with_option(options.windows(2).any(counts))
+    redis_8_if(options.windows(2).any(counts))
 }
 
 fn read_aggregate(argument: &[u8]) -> Result<Aggregate, Reply<'static>> {

@@ -7,7 +7,7 @@ use resp::{DoubleText, Reply};
 use super::Zset;
 use crate::access::View;
 use crate::argument::{Answer, into_reply};
-use crate::command::level::with_option;
+use crate::command::level::redis_8_if;
 use crate::command::{Arg, Args, Command, Flags, Group, Keys, Run, Spec};
 use crate::members::ScanStep;
 use crate::scan_options::{self, COUNT, CURSOR, KEY, MATCH, ScanOptions};
@@ -27,7 +27,7 @@ pub(super) const ZSCAN: Command = Command {
         keys: Keys::FIRST,
         flags: Flags::READONLY,
         args: &[KEY, CURSOR, MATCH, COUNT, Arg::keyword("noscores", NOSCORES).optional()],
-        needs_level: Some(|args| with_option(scan_options::has_keyword(&args[3..], NOSCORES))),
+        needs_level: Some(|args| redis_8_if(scan_options::has_keyword(&args[3..], NOSCORES))),
         tips: &["nondeterministic_output"],
         ..Spec::BASE
     },

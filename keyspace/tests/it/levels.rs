@@ -1,13 +1,12 @@
 //! Below the feature level of an option, a command must do exactly what versions without the option do.
 
+use base::level;
 use resp::Reply;
 
 use crate::world::World;
 
 /// The level before commands and options of Redis 8.
 const BEFORE_REDIS_8: u32 = 1;
-const REDIS_8: u32 = 2;
-const REDIS_8_8: u32 = 3;
 
 fn world() -> World {
     let mut world = World::new(1);
@@ -65,7 +64,7 @@ fn values_named_like_new_options_are_no_options() {
 fn lrem_refuses_the_smallest_count_once_all_nodes_do() {
     let mut world = world();
     let lrem = "lrem l -9223372036854775808 a";
-    world.keyspace.set_level(REDIS_8);
+    world.keyspace.set_level(level::REDIS_8);
     assert!(matches!(world.words(lrem), Reply::Error(_)));
     world.keyspace.set_level(BEFORE_REDIS_8);
     assert_eq!(world.words(lrem), Reply::Integer(1));
@@ -73,7 +72,7 @@ fn lrem_refuses_the_smallest_count_once_all_nodes_do() {
 
 #[test]
 fn idmpauto_ignores_the_order_of_fields_once_all_nodes_do() {
-    for (level, entries) in [(REDIS_8, 2), (REDIS_8_8, 1)] {
+    for (level, entries) in [(level::REDIS_8, 2), (level::TRANSACTIONS, 1)] {
         let mut world = world();
         world.keyspace.set_level(level);
         world.words("xadd x idmpauto p * b 2 a 1");
@@ -87,9 +86,9 @@ fn idmpauto_ignores_the_order_of_fields_once_all_nodes_do() {
 #[test]
 fn a_message_that_is_sent_again_after_an_upgrade_is_a_duplicate() {
     let mut world = world();
-    world.keyspace.set_level(REDIS_8);
+    world.keyspace.set_level(level::REDIS_8);
     world.words("xadd x idmpauto p * b 2 a 1");
-    world.keyspace.set_level(REDIS_8_8);
+    world.keyspace.set_level(level::TRANSACTIONS);
     world.words("xadd x idmpauto p * b 2 a 1");
     assert_eq!(world.words("xlen x"), Reply::Integer(1));
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use base::level;
 use tokio::time::Instant;
 
 use super::node_records;
@@ -17,8 +18,6 @@ use super::records::{self, MANIFESTS, Records};
 use crate::checkpoint::{self, Checkpoints, Stores};
 use crate::{Group, Level, StorageError, StorageResult};
 
-/// From this feature level on, a folder of an earlier release has its checkpoints in packs too.
-pub(crate) const PACKS_LEVEL: Level = 1;
 /// Interval between attempts while the disk has no room: each may write gigabytes before it fails.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Interval between checks whether the level rose, and whether the old store is still being read.
@@ -76,7 +75,7 @@ pub(crate) async fn move_to_packs(group: impl Fn() -> Option<Group>) {
 impl Checkpoints {
     /// The records into which a checkpoint of this level is written; `None`: it is written into packs.
     pub(crate) fn records_for(&self, level: Level) -> Option<Arc<Records>> {
-        let is_for_packs = level >= PACKS_LEVEL || self.has_packs();
+        let is_for_packs = level >= level::PACKS || self.has_packs();
         if is_for_packs { None } else { self.records.lock().clone() }
     }
 
@@ -87,7 +86,7 @@ impl Checkpoints {
 
     /// What the move of this group's checkpoints into packs needs next.
     pub(crate) fn pack_migration(&self) -> PackMigration {
-        if self.level().get() < PACKS_LEVEL {
+        if self.level().get() < level::PACKS {
             PackMigration::NotYet
         } else if !self.is_moving() {
             PackMigration::Done
@@ -108,7 +107,7 @@ impl Checkpoints {
     pub(crate) fn can_postpone(&self, failure: &StorageError, level: Level) -> bool {
         let is_full = matches!(failure, StorageError::Io { error, .. }
             if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded));
-        let can_postpone = is_full && level >= PACKS_LEVEL && self.is_moving();
+        let can_postpone = is_full && level >= level::PACKS && self.is_moving();
         self.lacked_room.fetch_or(can_postpone, Ordering::Relaxed);
         can_postpone
     }
@@ -119,7 +118,7 @@ impl Checkpoints {
         let Some(held) = &*records else { return true };
         let is_moved = self.has_packs() || held.current().is_none();
         let is_read = Arc::strong_count(held) > 1;
-        if self.level().get() >= PACKS_LEVEL && is_moved && !is_read {
+        if self.level().get() >= level::PACKS && is_moved && !is_read {
             *records = None;
         }
         records.is_none()

@@ -20,8 +20,6 @@ pub(crate) mod records;
 use std::path::Path;
 use std::sync::Arc;
 
-#[cfg(test)]
-pub(crate) use self::migration::PACKS_LEVEL;
 pub(crate) use self::migration::{PackMigration, RETRY_INTERVAL, move_to_packs};
 pub(crate) use self::move_progress::MoveProgress;
 use self::records::{CheckpointStore, SledStore};

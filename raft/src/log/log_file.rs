@@ -102,7 +102,7 @@ impl FileHeader {
 
 /// The oldest format in which a node at this level may write.
 pub(super) fn format_at(level: Level) -> u32 {
-    if level == 0 { FORMAT_1 } else { FORMAT_2 }
+    if level == base::level::LEGACY { FORMAT_1 } else { FORMAT_2 }
 }
 
 /// The version that a file's header names.

@@ -1,11 +1,11 @@
 //! Chooses between one shard and a transaction across shards, for a request with keys of several slots.
 
+use base::level;
 use keyspace::command::Flags;
 use shard::{Outcome, ReplySink, Request, Segment, TaskReplySink, Watch, WatchVerdict};
 use tokio::time::Instant;
 
 use super::NO_LEADER;
-use crate::levels;
 use crate::router::Router;
 
 impl Router {
@@ -31,7 +31,7 @@ impl Router {
     /// Executes a request as one transaction, also in a cluster that gives its clients Redis Cluster's rules. `None`:
     /// nodes of an earlier release may still be started.
     pub async fn execute_on_any_slots(&self, segment: Box<Segment>) -> Option<Box<Segment>> {
-        (self.shard.keyspace().level() >= levels::ANY_SLOTS).then_some(())?;
+        (self.shard.keyspace().level() >= level::TRANSACTIONS).then_some(())?;
         Some(self.execute_spread(&TaskReplySink, segment, &mut []).await)
     }
 

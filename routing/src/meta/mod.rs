@@ -13,6 +13,7 @@ mod topology_cache;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use base::level;
 use cluster::meta::proto;
 use cluster::meta::proto::change_response::Outcome;
 use cluster::meta::proto::meta_client::MetaClient;
@@ -23,7 +24,6 @@ use tokio::time::Instant;
 
 pub use self::machine::MetaMachine;
 pub use self::topology_cache::TopologyCache;
-use crate::levels;
 
 /// The meta group's id; shards are numbered from 0, far below.
 pub const META_GROUP: GroupId = GroupId::MAX;
@@ -89,13 +89,13 @@ impl MetaHost {
     }
 
     pub(crate) async fn change(&self, change: &Change) -> ChangeAnswer {
-        if matches!(change, Change::SetDatabases { .. }) && self.group.level() < levels::DATABASES {
+        if matches!(change, Change::SetDatabases { .. }) && self.group.level() < level::REDIS_8 {
             return ChangeAnswer::Refused(
                 "a node does not understand several databases yet".into(),
             );
         }
         let is_new = matches!(change, Change::SetSettings(_));
-        if is_new && self.group.level() < levels::ANY_SLOTS {
+        if is_new && self.group.level() < level::TRANSACTIONS {
             return ChangeAnswer::Refused(UPGRADE_UNFINISHED.into());
         }
         let _one = self.changes.lock().await;

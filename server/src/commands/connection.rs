@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+use base::level;
 use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
@@ -207,7 +208,7 @@ fn select(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         // The cluster will have the database once the upgrade from a version with a single one is finished.
         Err(_)
             if node.router.is_clustered()
-                && node.shard.keyspace().level() < routing::DATABASES_LEVEL
+                && node.shard.keyspace().level() < level::REDIS_8
                 && database(args[1], settings.cluster_databases(), true).is_ok() =>
         {
             Reply::error(TOO_NEW)

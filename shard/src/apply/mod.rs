@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use base::level;
 use base::long_work;
 use cluster::migration::{Effect, Step};
 use keyspace::entry::EntryReader;
@@ -92,7 +93,7 @@ impl Machine for ShardMachine {
         let changes = self.metrics.stats.changes.load(Ordering::Relaxed);
         self.metrics.stats.changes_pinned.store(changes, Ordering::Relaxed);
         let has_ledger =
-            !self.slots.is_standalone() && self.keyspace.level() >= crate::receipts::LEVEL;
+            !self.slots.is_standalone() && self.keyspace.level() >= level::TRANSACTIONS;
         let ledger = has_ledger.then(|| self.across.ledger.lock().encode());
         Box::new(PinnedShard {
             keyspace: self.keyspace.pin(since),

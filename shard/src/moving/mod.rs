@@ -23,6 +23,7 @@ mod driver;
 mod host;
 mod progress;
 use ::proto::migrate as proto;
+use base::level;
 mod service;
 mod step_sender;
 #[cfg(test)]
@@ -44,9 +45,6 @@ pub(crate) use self::service::MigrateService;
 use crate::clock::shard_ms;
 use crate::slots::Slots;
 use settings::Settings;
-
-/// From this feature level on, steps have a time.
-const TIMED_STEPS_LEVEL: Level = 2;
 
 /// Moves in flight from one shard: while one commits its steps, others copy. More would share the same disk and
 /// network, and each keeps copies of the writes made meanwhile. Moves that wait for an unresponsive shard do
@@ -95,7 +93,7 @@ pub(crate) struct MigrationShard {
 impl MigrationShard {
     /// A step as this group's log takes it now.
     fn payload(&self, step: Bytes) -> Bytes {
-        let is_timed = self.group.level() >= TIMED_STEPS_LEVEL;
+        let is_timed = self.group.level() >= level::REDIS_8;
         if is_timed { Step::timed(&step, self.now_ms()).into() } else { step }
     }
 

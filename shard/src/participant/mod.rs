@@ -9,6 +9,7 @@ mod running;
 
 use std::sync::Arc;
 
+use base::level;
 use proto::transaction::step::Action;
 use proto::transaction::{Answer, Id, KeepAlive, Status, Step};
 
@@ -26,7 +27,9 @@ impl Shard {
     pub async fn step(&self, step: Step, watches: Vec<Arc<WatchFlag>>) -> Answer {
         let Step { id, session, not_before_ms, forget, action } = step;
         let key = (batch_id(id), session, self.group.term());
-        if !self.group.leads() || self.group.level() < receipts::LEVEL || self.slots.is_standalone()
+        if !self.group.leads()
+            || self.group.level() < level::TRANSACTIONS
+            || self.slots.is_standalone()
         {
             return Answer { status: Status::Unavailable.into(), ..Answer::default() };
         }

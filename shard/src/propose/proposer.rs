@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::Supervisor;
+use base::level;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -262,7 +263,7 @@ impl Proposer {
     fn propose_next(&mut self, in_flight: usize) -> Option<impl Future<Output = Returned> + use<>> {
         let number = self.batcher.queue.lock().begin(self.batcher.slots.gate());
         let is_fenced =
-            !self.batcher.slots.is_standalone() && self.group.level() >= receipts::LEVEL;
+            !self.batcher.slots.is_standalone() && self.group.level() >= level::TRANSACTIONS;
         let batch = Batch { number, fence: is_fenced.then(|| self.group.term()) };
         let before = match in_flight {
             0 => Some(EntriesInFlight::default()),

@@ -251,7 +251,7 @@ fn decode_records(raw: &[u8]) -> Result<EntryWriter, &'static str> {
 fn script_user(request: &ExecuteRequest, level: Level) -> Option<ScriptUser> {
     let user = match &request.script_user {
         Some(user) => UserName { name: user.name.to_vec(), id: user.id },
-        None if request.scripts_unrestricted || level == 0 => return None,
+        None if request.scripts_unrestricted || level == base::level::LEGACY => return None,
         // A newer version may name users in another field. This user does not exist, so it has no
         // permissions.
         None => UserName { name: Vec::new(), id: u64::MAX },

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
+use base::level;
 use cluster::migration::{Effect, End, GroupSlots, MoveId, Refused, SlotSet, Standing, Step};
 use cluster::topology::Topology;
 use keyspace::command::Flags;
@@ -32,9 +33,6 @@ use self::staging::Staging;
 pub(crate) use self::units::{PinnedSlots, Restoring, SLOTS_UNIT};
 use crate::request::Request;
 use metrics::stats::count;
-
-/// The feature level from which there are transactions across shards, and scripts and functions move with the slots.
-const ACROSS_SHARDS: raft::Level = 3;
 
 /// Reply to a write that was logged after its slot was frozen. Should be unreachable: the proposer holds such
 /// writes back.
@@ -237,7 +235,7 @@ impl Slots {
                 self.end_export(*id);
                 self.gate.set(slots, SlotState::Foreign);
                 keyspace.drop_slots(&slots.iter().collect::<Vec<u16>>());
-                if keyspace.level() >= ACROSS_SHARDS && inner.group.owned().is_empty() {
+                if keyspace.level() >= level::TRANSACTIONS && inner.group.owned().is_empty() {
                     keyspace.clear_catalog();
                 }
             }
@@ -250,7 +248,7 @@ impl Slots {
                 let staging =
                     inner.staging.remove(id).expect("an open attempt has a staging keyspace");
                 keyspace.import_slots(&slots.iter().collect::<Vec<u16>>(), staging.keyspace());
-                if keyspace.level() >= ACROSS_SHARDS {
+                if keyspace.level() >= level::TRANSACTIONS {
                     keyspace.adopt_catalog(staging.keyspace(), inner.group.owned() == slots);
                 }
                 self.gate.set(slots, SlotState::Served);
@@ -317,7 +315,7 @@ impl Slots {
 
     /// The same for any command of a request, if a transaction across shards can split it.
     pub(crate) fn is_spanned_by(&self, request: &Request, keyspace: &Keyspace) -> bool {
-        if keyspace.level() < ACROSS_SHARDS {
+        if keyspace.level() < level::TRANSACTIONS {
             return false;
         }
         let mut spans = false;

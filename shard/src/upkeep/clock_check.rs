@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level;
 use keyspace::BEHIND_MS_MAX;
-use keyspace::command::BUDGETS;
 
 use crate::shard::Shard;
 use base::unix_ms;
@@ -32,7 +32,7 @@ impl ClockCheck {
         ClockCheck {
             own_ahead_ms: own_ms.wrapping_sub(agreed_ms) as i64,
             log_ahead_ms: log_ahead_ms.unwrap_or(0),
-            can_go_back: shard.keyspace.level() >= BUDGETS,
+            can_go_back: shard.keyspace.level() >= level::TRANSACTIONS,
         }
     }
 

@@ -2,9 +2,11 @@
 
 use std::io::ErrorKind;
 
+use base::level;
+
 use super::super::Checkpoint;
 use super::*;
-use crate::legacy::{PACKS_LEVEL, PackMigration};
+use crate::legacy::PackMigration;
 use crate::types::{CommittedLeaderId, LogId, StoredMembership};
 use crate::{Level, MemoryStore, SimDisk, Survival, UnitId};
 
@@ -69,9 +71,9 @@ fn move_all(disk: &SimDisk, records: &Arc<MemoryStore>) -> Result<(), StorageErr
     let groups = GROUPS.map(|group| stores.checkpoints(group));
     for (group, checkpoints) in GROUPS.into_iter().zip(&groups) {
         let Ok(checkpoints) = checkpoints else { break };
-        checkpoints.level().raise_to(PACKS_LEVEL);
+        checkpoints.level().raise_to(level::PACKS);
         if checkpoints.pack_migration() == PackMigration::Due {
-            write(group, checkpoints, PACKS_LEVEL)?;
+            write(group, checkpoints, level::PACKS)?;
         }
         assert_eq!(checkpoints.pack_migration(), PackMigration::Done);
     }
@@ -124,14 +126,14 @@ fn without_room_the_old_checkpoint_stays_and_the_move_is_tried_again() {
     let stores = start(&disk, &records, false).unwrap();
     let groups = audit(&stores);
     for checkpoints in &groups {
-        checkpoints.level().raise_to(PACKS_LEVEL);
+        checkpoints.level().raise_to(level::PACKS);
     }
     // The disk reports too little free space, and then it is full.
     disk.report_free(Some(packs::FREE_BYTES_MIN - 1));
     for attempt in 0..4 {
-        let Err(error) = write(GROUPS[0], &groups[0], PACKS_LEVEL) else { panic!("{attempt}") };
+        let Err(error) = write(GROUPS[0], &groups[0], level::PACKS) else { panic!("{attempt}") };
         assert!(!groups[0].can_postpone(&error, 0), "nothing moves at level 0");
-        assert!(groups[0].can_postpone(&error, PACKS_LEVEL), "{error}");
+        assert!(groups[0].can_postpone(&error, level::PACKS), "{error}");
         assert_eq!(groups[0].pack_migration(), PackMigration::LacksRoom);
         assert!(!stores.remove_records().unwrap());
         assert!(disk.file_names().is_empty(), "what was written is removed");
@@ -141,7 +143,7 @@ fn without_room_the_old_checkpoint_stays_and_the_move_is_tried_again() {
     }
     disk.fail_at(0, ErrorKind::StorageFull);
     for (group, checkpoints) in GROUPS.into_iter().zip(&groups) {
-        write(group, checkpoints, PACKS_LEVEL).unwrap();
+        write(group, checkpoints, level::PACKS).unwrap();
     }
     assert!(stores.remove_records().unwrap());
     drop((groups, stores));
@@ -154,9 +156,9 @@ fn the_old_store_stays_while_any_replica_needs_it() {
     let stores = start(&disk, &records, false).unwrap();
     let first = stores.checkpoints(GROUPS[0]).unwrap();
     let sent = first.current().unwrap();
-    first.level().raise_to(PACKS_LEVEL);
-    assert!(!sent.is_base(PACKS_LEVEL));
-    write(GROUPS[0], &first, PACKS_LEVEL).unwrap();
+    first.level().raise_to(level::PACKS);
+    assert!(!sent.is_base(level::PACKS));
+    write(GROUPS[0], &first, level::PACKS).unwrap();
     assert!(!sent.is_current());
     assert!(!stores.remove_records().unwrap(), "a peer gets the old checkpoint");
     assert_eq!(sent.chunk(0, 0).unwrap(), units(GROUPS[0])[0].1);
@@ -164,10 +166,10 @@ fn the_old_store_stays_while_any_replica_needs_it() {
     assert!(!stores.remove_records().unwrap(), "the other group was not even opened");
     let second = stores.checkpoints(GROUPS[1]).unwrap();
     assert!(!stores.remove_records().unwrap(), "the other group is at level 0");
-    second.level().raise_to(PACKS_LEVEL);
-    write(GROUPS[1], &second, PACKS_LEVEL).unwrap();
+    second.level().raise_to(level::PACKS);
+    write(GROUPS[1], &second, level::PACKS).unwrap();
     assert!(stores.remove_records().unwrap());
-    assert!(write(GROUPS[1], &second, PACKS_LEVEL).unwrap().is_base(PACKS_LEVEL));
+    assert!(write(GROUPS[1], &second, level::PACKS).unwrap().is_base(level::PACKS));
 }
 
 #[test]
