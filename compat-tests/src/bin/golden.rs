@@ -3,7 +3,8 @@
 
 use std::path::PathBuf;
 
-use compat_tests::golden::{Release, folders, messages, surface};
+use compat_tests::golden::{Release, folders, machines, messages, prepared, surface};
+use compat_tests::loopback;
 use compat_tests::standalone::program;
 
 fn main() {
@@ -12,6 +13,12 @@ fn main() {
     // Data and messages are written once. The names are always the same.
     if !release.file(folders::STANDALONE).with_extension("txt").exists() {
         folders::make(&release);
+    }
+    if release.has_machines() {
+        if !release.file("machines.tar.gz").exists() {
+            loopback::with_own(|| machines::make(&release));
+        }
+        loopback::with_own(|| prepared::make(&release));
     }
     if !release.file("messages").exists() {
         messages::save(&release);

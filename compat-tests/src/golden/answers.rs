@@ -116,7 +116,8 @@ fn are_same(wanted: &str, found: &str) -> bool {
     }
 }
 
-fn ask<'a>(client: &mut Client, commands: impl Iterator<Item = &'a str>) -> String {
+/// Sends commands. Returns them with their replies.
+pub(super) fn ask<'a>(client: &mut Client, commands: impl Iterator<Item = &'a str>) -> String {
     let mut text = String::new();
     for command in commands {
         let rephrased = REPHRASED.iter().find(|[earlier, _]| *earlier == command);

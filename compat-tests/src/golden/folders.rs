@@ -144,7 +144,7 @@ pub fn unpack_cluster(release: &Release) -> TempDir {
     dir
 }
 
-fn save(release: &Release, folder: &str, text: &str) {
+pub(super) fn save(release: &Release, folder: &str, text: &str) {
     let path = release.file(&format!("{folder}.txt"));
     std::fs::write(path, text).expect("the repository is writable");
 }

@@ -114,6 +114,13 @@ fn use_as_client(cluster: &Cluster) {
         call(&["HSETEX", key, "EX", "1000", "FIELDS", "1", "field", "v"]);
         call(&["SELECT", "0"]);
     }
+    let keys: Vec<String> = (0..8).map(|number| format!("key:{number}")).collect();
+    for pair in keys.windows(2) {
+        call(&["MSET", &pair[0], "a", &pair[1], "b"]);
+        call(&["MGET", &pair[0], &pair[1]]);
+        call(&["EVAL", "return redis.call('RENAME', KEYS[1], KEYS[2])", "2", &pair[0], &pair[1]]);
+    }
+    call(&["CONFIG", "SET", "maxmemory", "1gb"]);
     call(&["MULTI"]);
     call(&["INCR", "{t}n"]);
     call(&["LPUSH", "{t}l", "a"]);
@@ -175,7 +182,7 @@ fn use_as_admin(cluster: &Cluster) {
     run(&format!("backup {backup}"));
     let files = std::fs::read_dir(&backup).expect("the backup").flatten();
     for file in files.filter(|file| file.path().extension().is_some_and(|ending| ending == "rdb")) {
-        run(&format!("restore --replace {}", file.path().display()));
+        run(&format!("restore --replace --users --settings {}", file.path().display()));
     }
     import::during(PORT, || Backups::create().begin(PORT));
     run("upgrade --finish");

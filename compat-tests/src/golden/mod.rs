@@ -10,6 +10,8 @@
 //! golden/0.1.0/messages/         gRPC messages of its nodes, two files per method
 //! golden/0.2.0/*-backups.tar.gz  RDB files and archives of the same data
 //! golden/0.2.0/resent.txt        commands that run only once, with the release's replies
+//! golden/0.3.0/machines.*        the data folders of three machines, and their replies
+//! golden/0.3.0/prepared-*        the same of two shards with a prepared transaction
 //! ```
 //!
 //! Invariant: only the release itself writes these files (`cargo xtask golden`). They are never edited.
@@ -18,7 +20,9 @@ pub mod answers;
 pub mod backups;
 pub mod folders;
 mod import;
+pub mod machines;
 pub mod messages;
+pub mod prepared;
 pub mod surface;
 
 use std::path::{Path, PathBuf};
@@ -66,6 +70,19 @@ impl Release {
             Release::all().into_iter().filter(|one| !one.is_first()).collect();
         assert!(!later.is_empty(), "there was a second release");
         later
+    }
+
+    /// The releases from 0.3.0 on, which have machines and transactions across shards.
+    pub fn with_machines() -> Vec<Release> {
+        let later: Vec<Release> =
+            Release::all().into_iter().filter(Release::has_machines).collect();
+        assert!(!later.is_empty(), "there was a third release");
+        later
+    }
+
+    /// Whether it is 0.3.0 or later.
+    pub fn has_machines(&self) -> bool {
+        !self.is_first() && self.version != "0.2.0"
     }
 
     /// Whether it is 0.1.0, whose data has no feature level.

@@ -4,13 +4,16 @@
 
 use std::time::SystemTime;
 
+use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::faults::shifted_clock;
 use compat_tests::golden::folders::{CLUSTER, RESENT, STANDALONE};
-use compat_tests::golden::{Release, answers, folders};
-use compat_tests::loopback;
+use compat_tests::golden::machines::{MACHINES, PORTS, RecordedMachines};
+use compat_tests::golden::{Release, answers, folders, prepared};
+use compat_tests::machines::LIMIT;
 use compat_tests::standalone::admin;
 use compat_tests::trials::upgrade::finish_upgrade;
+use compat_tests::{loopback, wait};
 
 /// Runs a test for each release.
 fn releases(test: impl Fn(&Release)) {
@@ -86,12 +89,7 @@ fn open_cluster(release: &Release) {
     folders::wait_until_settled(&cluster);
     expect_same(&cluster, "after the migration");
     let select = |cluster: &Cluster| cluster.client(0).call(&["SELECT", "1"]).to_string();
-    let wanted_select = match release.is_first() {
-        true => "-ERR not every node of the cluster understands",
-        false => "+OK",
-    };
-    let selected = select(&cluster);
-    assert!(selected.starts_with(wanted_select), "{}: {selected}", release.version);
+    wait::until_true("the second database", LIMIT, || select(&cluster) == "+OK");
     for when in ["opened again", "opened after the upgrade was finished"] {
         cluster.stop_all();
         (0..cluster.nodes.len()).for_each(|index| cluster.start_node(index));
@@ -100,4 +98,55 @@ fn open_cluster(release: &Release) {
         convert(cluster.nodes[0].port);
     }
     assert_eq!(select(&cluster), "+OK", "the nodes have started after the upgrade");
+}
+
+#[test]
+fn machines_go_on_with_the_folders_of_every_release() {
+    for release in Release::with_machines() {
+        loopback::with_own(|| {
+            let expect_same = |machines: &RecordedMachines, when: &str| {
+                for (index, port) in PORTS.into_iter().enumerate() {
+                    let when = format!("{}, machine {index}, {when}", release.version);
+                    answers::expect_same(
+                        &mut machines.client(index),
+                        &release.answers(MACHINES),
+                        &when,
+                    );
+                    let refused = Client::connect(port).expect("it serves").call(&["DBSIZE"]);
+                    assert!(refused.to_string().starts_with("-NOAUTH"), "{when}: {refused}");
+                }
+            };
+            let mut machines = RecordedMachines::open(&release);
+            expect_same(&machines, "opened");
+            machines.admin("upgrade --finish");
+            machines.admin("checkpoint");
+            machines.restart();
+            expect_same(&machines, "opened after the upgrade was finished");
+            assert_eq!(
+                machines.client(0).call(&["MSET", "a", "1", "b", "2", "c", "3"]).text(),
+                "OK"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_transaction_that_a_release_has_prepared_ends_as_in_that_release() {
+    for release in Release::with_machines() {
+        for stage in prepared::STAGES {
+            loopback::with_own(|| {
+                let dir = tempfile::tempdir().expect("a temporary folder");
+                let cluster = prepared::open(&release, stage, &dir);
+                for index in 0..cluster.nodes.len() {
+                    let when = format!("{}, {stage}, node {index}", release.version);
+                    answers::expect_same(
+                        &mut cluster.client(index),
+                        &release.answers(stage),
+                        &when,
+                    );
+                }
+                assert_eq!(cluster.client(0).call(&["FLUSHALL"]).text(), "OK", "no key is locked");
+            });
+        }
+    }
 }

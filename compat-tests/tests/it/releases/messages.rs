@@ -105,6 +105,21 @@ const KINDS: &[(&str, Read)] = &[
     ("ringfort.consistency.v1.Consistency.Digest.response", read::<consistency::DigestResponse>),
     ("ringfort.consistency.v1.Consistency.Report.request", read::<consistency::ReportRequest>),
     ("ringfort.consistency.v1.Consistency.Report.response", read::<consistency::ReportResponse>),
+    ("ringfort.admin.v1.Admin.HoldWrites.request", read::<admin::HoldWritesRequest>),
+    ("ringfort.admin.v1.Admin.HoldWrites.response", read::<admin::WritesHeld>),
+    ("ringfort.admin.v1.Admin.GetConfiguration.request", read::<admin::GetConfigurationRequest>),
+    ("ringfort.admin.v1.Admin.GetConfiguration.response", read::<admin::Configuration>),
+    ("ringfort.admin.v1.Admin.SetConfiguration.request", read::<admin::Configuration>),
+    ("ringfort.admin.v1.Admin.SetConfiguration.response", read::<admin::SetConfigurationResponse>),
+    ("ringfort.admin.v1.Admin.GetTopology.request", read::<admin::GetTopologyRequest>),
+    ("ringfort.admin.v1.Admin.GetTopology.response", read::<admin::EncodedTopology>),
+    ("ringfort.consistency.v1.Consistency.Accessed.request", read::<consistency::AccessedRequest>),
+    (
+        "ringfort.consistency.v1.Consistency.Accessed.response",
+        read::<consistency::AccessedResponse>,
+    ),
+    ("ringfort.forward.v1.Forward.FollowChanges.request", read::<forward::FollowChangesRequest>),
+    ("ringfort.forward.v1.Forward.FollowChanges.response", read::<forward::Changes>),
 ];
 
 #[test]
