@@ -5,12 +5,20 @@ use std::time::Duration;
 
 use tls::{Authority, names};
 
+use crate::args::{AdminArgs, AdminCommand};
 use crate::error::{Error, Result};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The id of a cluster of machines, unless it gets another.
 pub(super) const MACHINES_CLUSTER_ID: &str = "main";
+
+impl AdminArgs {
+    /// Whether the command is `certs`.
+    pub fn issues_certificates(&self) -> bool {
+        matches!(self.command, AdminCommand::Certs { .. })
+    }
+}
 
 /// Whose certificates are made.
 #[derive(Clone, Copy)]

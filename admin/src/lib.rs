@@ -15,11 +15,13 @@ mod discovery;
 mod error;
 mod evictions;
 mod import;
+mod large_key;
 mod legacy;
 mod machines;
 mod moment;
 mod names;
 mod progress;
+mod protection;
 pub mod question;
 mod rdb_file;
 mod recover;
@@ -41,6 +43,7 @@ use tls::{Credentials, Wire};
 
 pub use crate::args::AdminArgs;
 use crate::args::AdminCommand;
+pub use crate::backup::copy_all_shards;
 use crate::control::ClusterChange;
 pub use crate::discovery::{Contacts, Identity, Location};
 pub use crate::error::Error;
@@ -192,8 +195,8 @@ async fn status(args: &AdminArgs) -> Result<()> {
     }
     match report.shards.iter().find(|shard| shard.leader.is_none()) {
         Some(shard) => Err(Error::Unavailable(format!(
-            "shard {} has no leader: start its nodes that are down or, if their data are lost, run `ringfort admin \
-             recover`",
+            "shard {} has no leader that answers here: start its nodes that are down, and check their network and \
+             mounts. Only if their data are lost, run `ringfort admin recover`",
             shard.id
         ))),
         None => Ok(()),

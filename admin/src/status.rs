@@ -11,6 +11,7 @@ use cluster::survey::{Survey, Surveyed};
 use serde::Serialize;
 
 use super::machines::report::FleetReport;
+use super::protection::ProtectionReport;
 use super::table::aligned;
 
 /// The cluster, as printed and as JSON.
@@ -32,6 +33,9 @@ pub(super) struct Report {
     /// The keys that transactions across shards keep locked while they wait for another shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) in_doubt: Vec<LockedKeys>,
+    /// What clients and peers need to connect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) protection: Option<ProtectionReport>,
     /// The machines, if `ringfort start` runs the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fleet: Option<FleetReport>,
@@ -128,6 +132,7 @@ pub(super) fn report(survey: &Survey) -> Report {
         shards: shards.collect(),
         differing_settings: differing_settings(survey),
         in_doubt: locked_keys(answers(survey)),
+        protection: ProtectionReport::of(survey),
         fleet: None,
     }
 }
@@ -312,10 +317,11 @@ pub(super) fn render(report: &Report) -> String {
     let led = report.shards.iter().filter(|shard| shard.leader.is_some()).count();
     let moving = report.migration.as_ref().map_or_else(String::new, |moving| format!("{moving}\n"));
     let differences = differences(&report.differing_settings);
+    let protection = report.protection.as_ref().map(ProtectionReport::render).unwrap_or_default();
     let warnings = quorum_warnings(report) + &locks(report);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
-         Ringfort {}, feature level {}\n{warnings}{moving}{differences}\n{}{}",
+         Ringfort {}, feature level {}\n{warnings}{moving}{differences}{protection}\n{}{}",
         report.cluster_id,
         report.epoch,
         versions.join(" and "),

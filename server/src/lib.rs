@@ -11,8 +11,9 @@
 //! | `callbacks`, `serve` | starts, runs and stops a node |
 //! | `connection`, `listener`, `admin_service`, `http` | serve the ports |
 //! | `commands`, `dispatch` | decide what a request does |
-//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel`, `data_copy` | need the
-//! whole node | | `node` | holds the state |
+//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel` | need the whole node |
+//! | `data_copy`, `protection` | the same |
+//! | `node` | holds the state |
 //! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
 //! | `process`, `catalog`, `redis_conf` | import no other module |
 
@@ -39,6 +40,7 @@ pub mod listener;
 mod machine;
 pub mod node;
 mod process;
+mod protection;
 mod pubsub;
 mod readiness;
 mod recovery;
@@ -58,7 +60,7 @@ use settings::Fsync;
 
 use crate::cli::Command;
 use crate::config::{Config, ServeArgs};
-use crate::process::{allocator, daemon, log};
+use crate::process::{allocator, daemon, log, private};
 
 /// Small objects are often allocated on one thread and freed on another, which costs more with the
 /// system's allocator.
@@ -81,6 +83,10 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> Result<(), Box<dyn Error>> {
     if matches!(command, Command::Up(_) | Command::Start(_) | Command::Admin(_)) {
         log::start(None, None)?;
+        // Folders of certificates are made to be handed on, and their files are private anyway.
+        if !matches!(&command, Command::Admin(args) if args.issues_certificates()) {
+            private::begin();
+        }
     }
     match command {
         Command::Serve(args) => serve(&args)?,
@@ -99,6 +105,7 @@ fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
         return Ok(daemon::start()?);
     }
     process::resident::keep_small()?;
+    private::begin();
     log::start(config.startup.logfile.as_deref(), config.startup.loglevel.as_deref())?;
     config.settings.log_settings_without_effect();
     if config.startup.is_redis && config.settings.fsync() != Fsync::Always {

@@ -44,6 +44,11 @@ pub(super) fn check_open_files(id: Id, value: Value) -> Result<Value, InvalidVal
     }
 }
 
+/// Whether the system allows no more clients than `maxclients`, which may thus have been lowered.
+pub(super) fn is_at_limit(settings: &Settings) -> bool {
+    servable(settings.maxclients() + 1) <= settings.maxclients()
+}
+
 /// How many of `clients` can be served, after raising the limit of open files for them.
 fn servable(clients: u64) -> u64 {
     clients_within(raise_limit(clients.saturating_add(RESERVED_MAX)), clients)

@@ -4,8 +4,8 @@
 //! Values are checked as in Redis, so that mistakes are still reported. A setting whose missing effect
 //! would be a problem for security is not in this list.
 
-use super::table::Kind;
 use super::text_row::{INT_MAX, LONG_MAX, TextRow, bytes, flag, number, row, text, word};
+use super::{Kind, Scope};
 
 /// Settings that have no effect for the same reason.
 pub struct Section {
@@ -107,8 +107,10 @@ pub const SECTIONS: &[Section] = &[
             number("repl-ping-replica-period", 1, INT_MAX, "10").or("repl-ping-slave-period"),
             flag("repl-rdb-channel", "yes"),
             number("repl-timeout", 1, INT_MAX, "60"),
-            text("replica-announce-ip", "").or("slave-announce-ip"),
-            number("replica-announce-port", 0, 65535, "0").or("slave-announce-port"),
+            text("replica-announce-ip", "").or("slave-announce-ip").of(Scope::Node),
+            number("replica-announce-port", 0, 65535, "0")
+                .or("slave-announce-port")
+                .of(Scope::Node),
             flag("replica-announced", "yes"),
             bytes("replica-full-sync-buffer-limit", 0, "0"),
             flag("replica-ignore-disk-write-errors", "no"),
@@ -126,16 +128,16 @@ pub const SECTIONS: &[Section] = &[
             flag("cluster-allow-pubsubshard-when-down", "yes"),
             flag("cluster-allow-reads-when-down", "no"),
             flag("cluster-allow-replica-migration", "yes"),
-            number("cluster-announce-bus-port", 0, 65535, "0"),
-            text("cluster-announce-client-ipv4", ""),
-            text("cluster-announce-client-ipv6", ""),
-            number("cluster-announce-client-port", 0, 65535, "0"),
-            number("cluster-announce-client-tls-port", 0, 65535, "0"),
-            text("cluster-announce-hostname", ""),
-            text("cluster-announce-human-nodename", ""),
-            text("cluster-announce-ip", ""),
-            number("cluster-announce-port", 0, 65535, "0"),
-            number("cluster-announce-tls-port", 0, 65535, "0"),
+            number("cluster-announce-bus-port", 0, 65535, "0").of(Scope::Node),
+            text("cluster-announce-client-ipv4", "").of(Scope::Node),
+            text("cluster-announce-client-ipv6", "").of(Scope::Node),
+            number("cluster-announce-client-port", 0, 65535, "0").of(Scope::Node),
+            number("cluster-announce-client-tls-port", 0, 65535, "0").of(Scope::Node),
+            text("cluster-announce-hostname", "").of(Scope::Node),
+            text("cluster-announce-human-nodename", "").of(Scope::Node),
+            text("cluster-announce-ip", "").of(Scope::Node),
+            number("cluster-announce-port", 0, 65535, "0").of(Scope::Node),
+            number("cluster-announce-tls-port", 0, 65535, "0").of(Scope::Node),
             number("cluster-blacklist-ttl", 0, LONG_MAX, "60"),
             number("cluster-compatibility-sample-ratio", 0, 100, "0"),
             text("cluster-config-file", "nodes.conf").at_start(),

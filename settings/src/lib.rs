@@ -9,13 +9,13 @@
 //! Leaves out: addresses and folders, which are fixed when the node starts (`config`); writing
 //! changed values back to the file (`rewrite`).
 
-pub mod databases;
 mod error;
 pub mod files;
 pub mod inert;
 pub mod limits;
 #[cfg(test)]
 mod page;
+mod row;
 pub mod shared;
 mod single_redis;
 pub mod startup;
@@ -39,8 +39,9 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 pub use error::{ConfigureError, InvalidValue, SetError};
+pub use row::{Change, Kind, Row, Scope};
 pub use suggestion::did_you_mean;
-pub use table::{Change, Id, Kind, ROWS, Row, find};
+pub use table::{Id, ROWS, find};
 pub use value::{OutputClass, OutputLimit};
 
 use text_row::TextRow;
@@ -147,6 +148,11 @@ impl CheckedValues {
     /// The new value of a [`TextRow`], if it is among the values.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.texts.iter().find(|(row, _)| row.name == name).map(|(_, text)| text.as_str())
+    }
+
+    /// Whether a setting becomes `yes`.
+    pub fn turns_on(&self, id: Id) -> bool {
+        self.values.iter().any(|(row, value)| row.id == id && *value == Value::Number(1))
     }
 
     /// The default user's new password, if `requirepass` is among the values.
@@ -748,6 +754,11 @@ impl Settings {
         const ORDER: [tls::ClientAuth; 3] =
             [tls::ClientAuth::No, tls::ClientAuth::Optional, tls::ClientAuth::Required];
         ORDER[self.number(Id::TlsAuthClients) as usize]
+    }
+
+    /// Whether a server may follow one of several shards of a single Redis by PSYNC.
+    pub fn psync_one_shard(&self) -> bool {
+        self.number(Id::PsyncOneShard) == 1
     }
 
     /// Whether clients must use TLS.

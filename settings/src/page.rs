@@ -1,7 +1,6 @@
 //! Writes `docs/reference/settings.md` from the tables.
 
-use super::table::{Change, Kind, ROWS, Row};
-use super::{TextRow, inert, startup};
+use super::{Change, Kind, ROWS, Row, Scope, TextRow, inert, startup};
 
 /// Begins the section about files in Redis' format.
 const STARTUP: &str = "
@@ -10,8 +9,8 @@ const STARTUP: &str = "
 `ringfort redis.conf --port 6380` reads the configuration of Redis and Valkey: every setting on this page as a line
 `name value`, and these. Where a TOML file has its own keys for addresses and folders, these are Redis' names for them.
 
-| name | default | |
-|---|---|---|
+| name | default | scope | |
+|---|---|---|---|
 ";
 
 /// Ends that section: lines that are no settings.
@@ -61,14 +60,19 @@ fn values(row: &Row) -> String {
     }
 }
 
+fn scope(scope: Scope) -> String {
+    format!("{scope:?}").to_lowercase()
+}
+
 /// The expected content of `docs/reference/settings.md`.
 fn markdown() -> String {
     let mut page = String::from(
         "# Settings\n\nGenerated from the table in `settings/src/table.rs`; change it \
          there.\n\nA setting can be given in the configuration file under `[settings]`, on the \
          command line as `--set name=value`, and, where the table says *live*, by `CONFIG SET` \
-         while the node runs.\n\n| name | values | default | changes | \
-         |\n|---|---|---|---|---|\n",
+         while the node runs. Its [scope](../operate/configure.md#scopes) says what growth, a new node \
+         and a restart do with it.\n\n| name | values | default | changes | scope | \
+         |\n|---|---|---|---|---|---|\n",
     );
     for row in ROWS {
         let changes = match row.change {
@@ -79,11 +83,12 @@ fn markdown() -> String {
         let default =
             if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
         page.push_str(&format!(
-            "| `{}` | {} | {} | {} | {} |\n",
+            "| `{}` | {} | {} | {} | {} | {} |\n",
             row.name,
             values(row),
             default,
             changes,
+            scope(row.scope),
             row.about
         ));
     }
@@ -112,7 +117,11 @@ fn startup_section() -> String {
     for (row, about) in startup::ROWS {
         let default =
             if row.default.is_empty() { String::new() } else { format!("`{}`", row.default) };
-        section.push_str(&format!("| `{}` | {default} | {about} |\n", row.name));
+        section.push_str(&format!(
+            "| `{}` | {default} | {} | {about} |\n",
+            row.name,
+            scope(row.scope)
+        ));
     }
     section.push_str(LINES);
     section

@@ -6,9 +6,8 @@
 
 use std::path::PathBuf;
 
-use super::Settings;
-use super::table::Kind;
 use super::text_row::{TextRow, flag, number, row, text, word};
+use super::{Kind, Scope, Settings};
 
 /// The words of `loglevel`, from the most lines to none.
 pub const LOG_LEVELS: &[&str] = &["debug", "verbose", "notice", "warning", "nothing"];
@@ -16,57 +15,66 @@ pub const LOG_LEVELS: &[&str] = &["debug", "verbose", "notice", "warning", "noth
 /// Each with its description.
 pub const ROWS: &[(TextRow, &str)] = &[
     (
-        text("bind", "* -::*").at_start(),
+        text("bind", "* -::*").at_start().of(Scope::Access),
         "Addresses for clients. `*` and `::*` are all of the machine; one after a minus may be missing.",
     ),
     (
-        number("port", 0, 65535, "6379").at_start(),
+        number("port", 0, 65535, "6379").at_start().of(Scope::Access),
         "Port for clients, with and without TLS; 0: none, only `tls-port` or `unixsocket`.",
     ),
-    (number("tls-port", 0, 65535, "0").at_start(), "Port for clients that use TLS; 0: none."),
     (
-        flag("protected-mode", "yes"),
+        number("tls-port", 0, 65535, "0").at_start().of(Scope::Access),
+        "Port for clients that use TLS; 0: none.",
+    ),
+    (
+        flag("protected-mode", "yes").of(Scope::Access),
         "Whether clients from other machines are refused while the default user needs no password.",
     ),
-    (text("unixsocket", "").at_start(), "Unix socket for clients; empty: none."),
+    (text("unixsocket", "").at_start().of(Scope::Node), "Unix socket for clients; empty: none."),
     (
-        row("unixsocketperm", Kind::Permissions, "0").at_start(),
+        row("unixsocketperm", Kind::Permissions, "0").at_start().of(Scope::Node),
         "Permissions of the Unix socket, such as 770; 0: as the umask leaves them.",
     ),
-    (text("unixsocketgroup", "").at_start(), "Group that owns the Unix socket, by name or number."),
     (
-        text("dir", "").at_start(),
+        text("unixsocketgroup", "").at_start().of(Scope::Node),
+        "Group that owns the Unix socket, by name or number.",
+    ),
+    (
+        text("dir", "").at_start().of(Scope::Node),
         "The working folder, from which relative paths start. The data are in `ringfort-data` in it.",
     ),
-    (flag("daemonize", "no").at_start(), "Whether the node runs in the background."),
     (
-        text("pidfile", "").at_start(),
+        flag("daemonize", "no").at_start().of(Scope::Node),
+        "Whether the node runs in the background.",
+    ),
+    (
+        text("pidfile", "").at_start().of(Scope::Node),
         "File with the id of the running process; with `daemonize yes` always, by default `/var/run/redis.pid`.",
     ),
     (
-        text("logfile", "").at_start(),
+        text("logfile", "").at_start().of(Scope::Node),
         "File for the log; empty: standard error. It can be moved away at any time, as logrotate does.",
     ),
     (
-        word("loglevel", LOG_LEVELS, "notice"),
+        word("loglevel", LOG_LEVELS, "notice").of(Scope::Replicas),
         "The least important lines to log. The environment variable `RUST_LOG` overrides it.",
     ),
     (
-        text("tls-cert-file", "").at_start(),
+        text("tls-cert-file", "").at_start().of(Scope::Access),
         "Certificate for clients that use TLS, followed by intermediate certificates.",
     ),
-    (text("tls-key-file", "").at_start(), "The certificate's private key."),
+    (text("tls-key-file", "").at_start().of(Scope::Access), "The certificate's private key."),
     (
-        row("tls-key-file-pass", Kind::Secret, "").at_start(),
+        row("tls-key-file-pass", Kind::Secret, "").at_start().of(Scope::Node),
         "Must be empty: a key with a passphrase cannot be read.",
     ),
     (
-        text("tls-ca-cert-file", "").at_start(),
+        text("tls-ca-cert-file", "").at_start().of(Scope::Access),
         "Authorities that sign the certificates of clients, see `tls-auth-clients`.",
     ),
-    (text("tls-ca-cert-dir", "").at_start(), "The same, as a folder of files."),
+    (text("tls-ca-cert-dir", "").at_start().of(Scope::Access), "The same, as a folder of files."),
     (
-        text("tls-protocols", "").at_start(),
+        text("tls-protocols", "").at_start().of(Scope::Access),
         "`TLSv1.3` refuses clients with TLS 1.2. Older versions are always refused.",
     ),
 ];

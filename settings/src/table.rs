@@ -4,6 +4,8 @@
 //! Invariant: `ROWS[id as usize].id == id`, checked at compile time. A setting has Redis' name if
 //! it has the same meaning.
 
+use super::row::{Change, Kind, Row, Scope};
+
 /// Identifies a row, and is the index of its value. The row's `about` describes the setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each is described in its row")]
@@ -28,6 +30,7 @@ pub enum Id {
     IoThreads,
     ReadConsistency,
     SingleRedis,
+    PsyncOneShard,
     Redirect,
     ForwardTimeoutMs,
     SentinelMasterNames,
@@ -68,84 +71,6 @@ pub enum Id {
     LatencyTrackingInfoPercentiles,
     EnableDebugCommand,
     SkipEntry,
-}
-
-/// What a value may be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// `yes` or `no`.
-    Bool,
-    /// A decimal number within inclusive bounds.
-    Integer {
-        /// Smallest.
-        min: u64,
-        /// Largest.
-        max: u64,
-    },
-    /// A number of bytes with an optional unit: `k` 1000, `kb` 1024, `m`, `mb`, `g`, `gb`.
-    Bytes {
-        /// Smallest.
-        min: u64,
-        /// Largest.
-        max: u64,
-    },
-    /// One of these words.
-    Choice(&'static [&'static str]),
-    /// `class hard soft seconds` for one or more of the classes normal, replica and pubsub.
-    OutputLimits,
-    /// A file's name; empty: none.
-    Path,
-    /// Letters for the classes of keyspace notifications.
-    Events,
-    /// A password: shown by CONFIG GET, never in a log.
-    Secret,
-    /// Any text.
-    Text,
-    /// A file's permissions as an octal number.
-    Permissions,
-    /// Pairs of seconds and changes, at which Redis writes its file.
-    SavePoints,
-    /// Numbers from 0 to 100, which may have fractions.
-    Percentiles,
-    /// Up to [`super::value::MASTERS_MAX`] different names, separated by spaces.
-    MasterNames,
-    /// A text of one line, up to [`super::value::ZONE_BYTES_MAX`] bytes.
-    Zone,
-    /// A decimal number, or -1 for none.
-    OrNone {
-        /// Largest.
-        max: u64,
-    },
-    /// Redis' name for another row.
-    Alias(Id),
-}
-
-/// When a value may change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// At any time, by CONFIG SET.
-    Live,
-    /// By the configuration file or `--set`, before the node starts.
-    AtStart,
-    /// Never: it only reports a state of the node.
-    Never,
-}
-
-/// One setting.
-#[derive(Clone, Copy, Debug)]
-pub struct Row {
-    /// Its identifier.
-    pub id: Id,
-    /// Its name in files, on the command line and in CONFIG.
-    pub name: &'static str,
-    /// Which values it takes.
-    pub kind: Kind,
-    /// The default, in the form in which a user would write it.
-    pub default: &'static str,
-    /// When it may change.
-    pub change: Change,
-    /// Description for the documentation.
-    pub about: &'static str,
 }
 
 /// Redis' bounds for buffer limits: below 1 MiB a client could not send ordinary requests.
@@ -191,6 +116,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Secret,
         default: "",
         change: Change::Live,
+        scope: Scope::Users,
         about: "The default user's password for AUTH and HELLO; empty: no password is needed.",
     },
     Row {
@@ -199,6 +125,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 1, max: u32::MAX as u64 },
         default: "10000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most client connections at once; further ones get an error and are closed. Lowered \
                 at the start if the system's limit of open files is too small.",
     },
@@ -208,6 +135,7 @@ pub const ROWS: &[Row] = &[
         kind: SECONDS,
         default: "0",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Seconds after which an idle client is closed; 0: never.",
     },
     Row {
@@ -216,6 +144,7 @@ pub const ROWS: &[Row] = &[
         kind: SECONDS,
         default: "300",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Seconds without traffic after which TCP probes a client's connection; 0: never. \
                 Applies to new connections.",
     },
@@ -225,6 +154,7 @@ pub const ROWS: &[Row] = &[
         kind: SECONDS,
         default: "10",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Seconds that a stopping node gives its clients to move to another node; idle \
                 clients are closed sooner.",
     },
@@ -234,6 +164,7 @@ pub const ROWS: &[Row] = &[
         kind: BUFFER_BYTES,
         default: "512mb",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "The longest single argument; no string can exceed 512mb.",
     },
     Row {
@@ -242,6 +173,7 @@ pub const ROWS: &[Row] = &[
         kind: BUFFER_BYTES,
         default: "1gb",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Bytes of incomplete requests buffered for a client before it is closed.",
     },
     Row {
@@ -252,6 +184,7 @@ pub const ROWS: &[Row] = &[
         // These are Redis' limits for replicas, which get replies of similar size.
         default: "normal 256mb 64mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Limits on unread replies for each class of clients: a client is closed at once \
                 above the hard limit in bytes, or after the given seconds above the soft limit. \
                 Replies to normal clients wait in the socket: a client that reads nothing for \
@@ -263,6 +196,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "1000000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most keys that a node tracks for client-side caching (CLIENT TRACKING); beyond \
                 that it invalidates some early. 0: no limit.",
     },
@@ -272,6 +206,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Events,
         default: "",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Keyspace notifications to publish, as letters like in Redis: K and E choose the \
                 channels, the others the events; empty: none. Each node notifies its own clients.",
     },
@@ -281,6 +216,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(EVENTS_FROM),
         default: "shard",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whose keyspace notifications a client gets: those of its node's shard, or, if all \
                 nodes are set to cluster, those of every shard on one connection.",
     },
@@ -290,6 +226,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bytes { min: 0, max: i64::MAX as u64 },
         default: "0",
         change: Change::Live,
+        scope: Scope::Cluster,
         about: "Memory limit for data in bytes, at which maxmemory-policy applies; 0: no limit.",
     },
     Row {
@@ -298,6 +235,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(MEMORY_POLICY),
         default: "noeviction",
         change: Change::Live,
+        scope: Scope::Cluster,
         about: "Which keys the shard's leader evicts at maxmemory. allkeys considers all keys, \
                 volatile only those with a time to live; lru evicts the least recently used, lfu \
                 the least frequently used, ttl those that expire soonest. With noeviction, \
@@ -309,6 +247,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bytes { min: 0, max: i64::MAX as u64 },
         default: "0",
         change: Change::Live,
+        scope: Scope::Cluster,
         about: "Memory limit for the replies that ONCE keeps, beside maxmemory; at it, ONCE with a new token is \
                 refused. 0: an eighth of maxmemory and at least 1mb, or no limit without maxmemory.",
     },
@@ -318,6 +257,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(FSYNC),
         default: "always",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "When writes are synced to disk. always: before they are acknowledged. everysec: \
                 about once a second, so a power failure of a quorum's machines can lose about a \
                 second of acknowledged writes. no: when the kernel decides, so it can lose \
@@ -329,6 +269,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Alias(Id::Fsync),
         default: "",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Redis' name for fsync. CONFIG SET succeeds, and changes nothing, if the running node \
                 loses no more than that value allows.",
     },
@@ -338,6 +279,7 @@ pub const ROWS: &[Row] = &[
         kind: DATABASES,
         default: "16",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Number of databases of a standalone node; it can be raised for an existing data \
                 folder, but never lowered. A cluster has `cluster-databases`.",
     },
@@ -348,6 +290,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: 128 },
         default: "0",
         change: Change::AtStart,
+        scope: Scope::Node,
         about: "I/O threads that serve clients; 0: one for every two cores. With a single one, \
                 Raft's thread serves all clients of a standalone node, and the first 256 of a \
                 node in a cluster.",
@@ -358,6 +301,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(READ_CONSISTENCY),
         default: "lease",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "How a leader confirms before a read that it still leads: lease relies on clocks \
                 that run at about the same rate, read-index asks a quorum each time.",
     },
@@ -367,10 +311,21 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::AtStart,
+        scope: Scope::Mode,
         about: "Whether the nodes of a cluster answer as a single Redis does, for programs that \
                 know no cluster. Set it on every node. It changes four defaults: `redirect` to forward, \
                 `cluster-databases` to `databases`, `notify-keyspace-events-from` to cluster, and \
                 `forward-timeout-ms` to 30000.",
+    },
+    Row {
+        id: Id::PsyncOneShard,
+        name: "psync-one-shard",
+        kind: Kind::Bool,
+        default: "no",
+        change: Change::Live,
+        scope: Scope::Cluster,
+        about: "Whether a server may follow one shard by PSYNC while a single Redis has several. It then gets only a \
+                part of the keys. A cluster that was formed before 0.4.0 allows that anyway, with a warning.",
     },
     Row {
         id: Id::Redirect,
@@ -378,6 +333,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(REDIRECT),
         default: "moved",
         change: Change::Live,
+        scope: Scope::Cluster,
         about: "How a node handles a command for another shard's key: moved redirects the client, \
                 forward sends the command to that shard and returns the reply. With forward, a cluster of one \
                 shard takes keys of any slots in one command.",
@@ -390,6 +346,7 @@ pub const ROWS: &[Row] = &[
         // send a command again.
         default: "1500",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Milliseconds that a command waits while its shard has no leader, or the leader no \
                 quorum.",
     },
@@ -399,6 +356,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::MasterNames,
         default: "mymaster",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Names under which SENTINEL announces a master. All of them have the same data; each \
                 stands for the leader of another shard, as long as there are enough.",
     },
@@ -408,6 +366,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "yes",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether clients have to log in before they may ask SENTINEL for a master and \
                 subscribe to its events. They learn the nodes' addresses, but no data.",
     },
@@ -417,6 +376,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::Never,
+        scope: Scope::Mode,
         about: "Whether this node was started as part of a cluster, and without `single-redis`.",
     },
     Row {
@@ -425,6 +385,7 @@ pub const ROWS: &[Row] = &[
         kind: DATABASES,
         default: "1",
         change: Change::AtStart,
+        scope: Scope::Mode,
         about: "Number of databases of a cluster. Set it to the same number on every node: the cluster has the \
                 highest, and as many as have keys.",
     },
@@ -434,6 +395,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Alias(Id::RaftElectionMs),
         default: "",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Redis' name for raft-election-ms. CONFIG SET succeeds, but changes nothing.",
     },
     Row {
@@ -442,6 +404,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "yes",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether CLUSTER INFO reports fail while any shard has no leader; the other shards \
                 serve either way.",
     },
@@ -451,6 +414,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Zone,
         default: "",
         change: Change::Live,
+        scope: Scope::Node,
         about: "The zone in which this node runs. Clients learn it from INFO, HELLO, CLUSTER SLOTS and CLUSTER \
                 SHARDS, so that they can read from replicas of their own zone.",
     },
@@ -460,6 +424,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i32::MAX as u64 },
         default: "0",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Milliseconds that a replica's data may lag behind for READONLY clients. Beyond that, and without \
                 news from its leader for as long, the replica forwards their reads to the leader. 0: no limit.",
     },
@@ -471,6 +436,7 @@ pub const ROWS: &[Row] = &[
         // late or lost, as happens when the processors are saturated.
         default: "75",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Milliseconds between a leader's heartbeats.",
     },
     Row {
@@ -480,6 +446,7 @@ pub const ROWS: &[Row] = &[
         // With this a shard is unavailable for about half a second after its leader fails.
         default: "450",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Election timeout: milliseconds without a leader after which a shard's replicas \
                 elect another. Must exceed two heartbeat intervals, also those of nodes that still \
                 run with an older value.",
@@ -490,6 +457,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 10, max: i64::MAX as u64 },
         default: "100000",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Log entries (batches of commands) after which a checkpoint is written and the log \
                 is purged, once the log is about as large as the last checkpoint.",
     },
@@ -500,6 +468,7 @@ pub const ROWS: &[Row] = &[
         // Four segments of the log: a restart replays them in about a second.
         default: "256mb",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Bytes of log after which a checkpoint is written, if that comes first.",
     },
     Row {
@@ -509,6 +478,7 @@ pub const ROWS: &[Row] = &[
         // A quarter of what gRPC takes in one message, so that several batches fit.
         default: "1mb",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Bytes at which a batch of writes is closed; a larger command forms its own batch.",
     },
     Row {
@@ -518,6 +488,7 @@ pub const ROWS: &[Row] = &[
         // Three times what 50 clients with pipelines of 64 have in flight.
         default: "10000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Commands at which a batch of writes is closed.",
     },
     Row {
@@ -526,6 +497,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 2, max: 10_000_000 },
         default: "1000000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Keys of one command, transaction or script across shards.",
     },
     Row {
@@ -535,6 +507,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bytes { min: 1024, max: 384 << 20 },
         default: "256mb",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Bytes that one command, transaction or script across shards may send to them, and copy between them.",
     },
     Row {
@@ -543,6 +516,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "5000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Milliseconds that writes wait for a running script before they are refused with \
                 BUSY; 0: for ever. Reads never wait.",
     },
@@ -552,6 +526,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Alias(Id::BusyReplyThreshold),
         default: "",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "The name of busy-reply-threshold before Redis 7.",
     },
     Row {
@@ -560,6 +535,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Path,
         default: "",
         change: Change::AtStart,
+        scope: Scope::Users,
         about: "File with users. It applies until users are changed; after that, the first node \
                 that starts with a new version of the file imports it. ACL LOAD and ACL SAVE use \
                 it.",
@@ -570,6 +546,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(ACL_PUBSUB_DEFAULT),
         default: "resetchannels",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether new users may use all Pub/Sub channels.",
     },
     Row {
@@ -578,6 +555,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "128",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most entries in ACL LOG.",
     },
     Row {
@@ -586,6 +564,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "yes",
         change: Change::AtStart,
+        scope: Scope::Mode,
         about: "Whether the peer port requires TLS and a certificate that names the cluster; \
                 without it, anyone who reaches the port can change the data.",
     },
@@ -595,6 +574,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(TLS_AUTH_CLIENTS),
         default: "no",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether clients that use TLS must present a certificate signed by ca.crt.",
     },
     Row {
@@ -603,8 +583,9 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::Live,
-        about: "Whether clients must use TLS. Otherwise TLS is optional, on the same port, if the \
-                node has certificates.",
+        scope: Scope::Replicas,
+        about: "Whether clients must use TLS, for which the node needs certificates. Otherwise TLS is optional, on \
+                the same port.",
     },
     Row {
         id: Id::SlowlogLogSlowerThan,
@@ -612,6 +593,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::OrNone { max: i64::MAX as u64 },
         default: "10000",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Execution time in microseconds above which SLOWLOG logs a command. Below 1000 \
                 every command is timed individually, which slows long pipelines by some percent.",
     },
@@ -622,6 +604,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "128",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most entries in SLOWLOG; the latest are kept.",
     },
     Row {
@@ -630,6 +613,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Alias(Id::SlowlogLogSlowerThan),
         default: "",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Valkey's name for slowlog-log-slower-than.",
     },
     Row {
@@ -638,6 +622,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Alias(Id::SlowlogMaxLen),
         default: "",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Valkey's name for slowlog-max-len.",
     },
     Row {
@@ -646,6 +631,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::OrNone { max: i64::MAX as u64 },
         default: "1048576",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Bytes from which COMMANDLOG logs a request as large.",
     },
     Row {
@@ -654,6 +640,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "128",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most large requests in COMMANDLOG; the latest are kept.",
     },
     Row {
@@ -662,6 +649,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::OrNone { max: i64::MAX as u64 },
         default: "1048576",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Bytes from which COMMANDLOG logs a command for its large reply.",
     },
     Row {
@@ -670,6 +658,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "128",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Most commands with large replies in COMMANDLOG; the latest are kept.",
     },
     Row {
@@ -678,6 +667,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "0",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Execution time in milliseconds from which LATENCY records a command; 0: none.",
     },
     Row {
@@ -686,6 +676,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "no",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether CLUSTER SLOT-STATS also returns execution time and traffic, estimated from samples.",
     },
     Row {
@@ -694,6 +685,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Bool,
         default: "yes",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "Whether execution times are counted per command, for LATENCY HISTOGRAM and INFO.",
     },
     Row {
@@ -702,6 +694,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Percentiles,
         default: "50 99 99.9",
         change: Change::Live,
+        scope: Scope::Replicas,
         about: "The percentiles that INFO latencystats shows.",
     },
     Row {
@@ -710,6 +703,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Choice(ACCESS),
         default: "no",
         change: Change::AtStart,
+        scope: Scope::Replicas,
         about: "Who may use DEBUG, which only tests need: no one, everyone, or clients on the same \
                 machine (local).",
     },
@@ -719,6 +713,7 @@ pub const ROWS: &[Row] = &[
         kind: Kind::Integer { min: 0, max: i64::MAX as u64 },
         default: "0",
         change: Change::AtStart,
+        scope: Scope::Node,
         about: "The number of a log entry that is not executed, from the message of a node that cannot start because \
                 of it; 0: none. Every replica of the shard needs it.",
     },

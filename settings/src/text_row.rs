@@ -1,9 +1,8 @@
 //! A setting that is stored as the text it was given: one that only matters when the node starts
 //! ([`startup`]), or one of Redis without effect here ([`inert`]).
 
-use super::table::{Change, Kind};
 use super::value::{self, Value};
-use super::{inert, startup};
+use super::{Change, Kind, Scope, inert, startup};
 
 /// One such setting.
 #[derive(Clone, Copy, Debug)]
@@ -18,13 +17,15 @@ pub struct TextRow {
     pub default: &'static str,
     /// When it may change.
     pub change: Change,
+    /// What growth, a new node and a restart do with it.
+    pub scope: Scope,
 }
 
 pub(super) const INT_MAX: u64 = i32::MAX as u64;
 pub(super) const LONG_MAX: u64 = i64::MAX as u64;
 
 pub(super) const fn row(name: &'static str, kind: Kind, default: &'static str) -> TextRow {
-    TextRow { name, alias: None, kind, default, change: Change::Live }
+    TextRow { name, alias: None, kind, default, change: Change::Live, scope: Scope::Replicas }
 }
 
 pub(super) const fn flag(name: &'static str, default: &'static str) -> TextRow {
@@ -63,6 +64,10 @@ impl TextRow {
 
     pub(super) const fn at_start(self) -> TextRow {
         TextRow { change: Change::AtStart, ..self }
+    }
+
+    pub(super) const fn of(self, scope: Scope) -> TextRow {
+        TextRow { scope, ..self }
     }
 
     /// Its names.

@@ -4,7 +4,7 @@
 
 use keyspace::events::Classes;
 
-use super::table::Kind;
+use super::Kind;
 use crate::InvalidValue;
 
 /// A checked value.

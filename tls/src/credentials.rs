@@ -144,6 +144,21 @@ impl Credentials {
         Ok(true)
     }
 
+    /// Whether both trust the same authorities, and so accept the same certificates.
+    pub fn trusts_the_same(&self, other: &Credentials) -> bool {
+        let trusted = |own: &Credentials| -> std::collections::BTreeSet<Vec<u8>> {
+            let loaded = own.current.read();
+            let all = CertificateDer::pem_slice_iter(&loaded.contents.authorities);
+            all.flatten().map(|authority| authority.to_vec()).collect()
+        };
+        trusted(self) == trusted(other)
+    }
+
+    /// Whether clients with TLS 1.2 are refused.
+    pub fn refuses_tls12(&self) -> bool {
+        self.files.refuses_tls12
+    }
+
     /// When the certificate or an intermediate one expires, in Unix time; `None`: never.
     pub fn ends_at_s(&self) -> Option<u64> {
         self.current.read().ends_at_s

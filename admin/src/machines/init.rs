@@ -14,9 +14,12 @@ use futures::future::join_all;
 use settings::{Id, Settings};
 use tls::Wire;
 
-use super::{POLL_INTERVAL, TROUBLE_MAX, counted, done, is_as_wanted, too_few_machines, wait};
+use super::{
+    POLL_INTERVAL, TROUBLE_MAX, copies, counted, done, is_as_wanted, too_few_machines, wait,
+};
 use crate::args::{AdminArgs, InitArgs};
 use crate::error::{Error, Result};
+use crate::protection::ProtectionReport;
 
 /// How long machines that have just been started may take to answer.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +37,7 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
             REBUILD_AFTER_MIN.as_secs()
         )));
     }
-    let (settings, wire) = (settings(init)?, crate::wire(args)?);
+    let (mut settings, wire) = (settings(init)?, crate::wire(args)?);
     let password =
         init.password_file.as_deref().map(read_password).transpose()?.unwrap_or_default();
     let first = args.machine.clone().or(args.node.first().cloned());
@@ -50,6 +53,7 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         return Ok(());
     }
     let (machines, standalone) = found_machines?;
+    let copies = copies::read(init, &mut settings).await?;
     let founder = machines[standalone.unwrap_or(0)].address.clone();
     let fleet = Fleet {
         version: 1,
@@ -61,14 +65,12 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         machines,
         drained: Vec::new(),
     };
-    let is_open = password.is_empty() && standalone.is_none();
-    found(&fleet, &founder, password, &wire).await?;
-    if is_open {
-        eprintln!(
-            "the cluster has no password, so everyone who reaches it can use it: CONFIG SET requirepass sets one"
-        );
-    }
+    found(&fleet, &founder, &password, &wire).await?;
     wait(args, first_survey(&founder, &wire).await?, is_as_wanted).await?;
+    if let Some(copies) = &copies {
+        copies::restore(args, init, copies, &founder).await?;
+    }
+    report_protection(&first_survey(&founder, &wire).await?, !password.is_empty())?;
     let (shards, replicas) = (counted(init.shards, "shard"), counted(init.replicas, "replica"));
     let redirects =
         if standalone.is_some() || fleet.settings.contains_key(Id::SingleRedis.row().name) {
@@ -105,15 +107,50 @@ fn settings(init: &InitArgs) -> Result<BTreeMap<String, String>> {
     Ok(named)
 }
 
-fn read_password(file: &Path) -> Result<String> {
-    let text = std::fs::read_to_string(file).map_err(|error| Error::file("read", file, error))?;
-    match text.trim_end_matches(['\r', '\n']) {
-        password if password.is_empty() || password.contains('\n') => Err(Error::Usage(format!(
-            "{} has to have the password, as its only line",
-            file.display()
-        ))),
-        password => Ok(password.to_owned()),
+/// Says what the nodes ask of those who connect. Fails if one lacks the password that was given.
+fn report_protection(survey: &Survey, has_password: bool) -> Result<()> {
+    eprint!("{}", ProtectionReport::of(survey).map(|report| report.render()).unwrap_or_default());
+    let answers = survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok());
+    for answer in answers.filter(|answer| answer.ready && !answer.needs_login) {
+        if has_password {
+            return Err(Error::Refused(format!(
+                "the cluster was created, but node {} lets clients in without the password: check each machine's \
+                 aclfile, and send CONFIG SET requirepass",
+                answer.node_id
+            )));
+        } else if !answer.protection.is_some_and(|has| has.needs_client_certificate) {
+            eprintln!(
+                "the cluster has no password, so everyone who reaches it can use it: CONFIG SET requirepass sets one"
+            );
+            break;
+        }
     }
+    Ok(())
+}
+
+fn read_password(file: &Path) -> Result<String> {
+    let bytes = std::fs::read(file).map_err(|error| Error::file("read", file, error))?;
+    let refused = |why: &str| Error::Usage(format!("{} {why}", file.display()));
+    let text = str::from_utf8(&bytes).map_err(|_| refused("is not UTF-8 text: save it as that"))?;
+    // Editors add both the byte order mark and the end of the line.
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if password.is_empty() || password.contains('\n') {
+        Err(refused("has to have the password, as its only line"))
+    } else if password.trim() != password {
+        Err(refused("has white space before or after the password: remove it"))
+    } else if let Some(hidden) = password.chars().find(|letter| is_invisible(*letter)) {
+        Err(refused(&format!("has the invisible character U+{:04X}: remove it", u32::from(hidden))))
+    } else {
+        Ok(password.to_owned())
+    }
+}
+
+/// Control characters, unusual spaces, and the marks that come with text from a web page.
+fn is_invisible(letter: char) -> bool {
+    letter.is_control()
+        || (letter.is_whitespace() && letter != ' ')
+        || matches!(letter, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+        || matches!(letter, '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
 /// The machines that `first` joins, with itself, and the index of the one with a standalone node.
@@ -204,9 +241,10 @@ fn expect_enough(found: usize, silent: &[String], listed: usize, replicas: u32) 
 }
 
 /// Claims all machines, and lets one begin the cluster. If that is refused, they are free again.
-async fn found(fleet: &Fleet, founder: &Address, password: String, wire: &Wire) -> Result<()> {
+async fn found(fleet: &Fleet, founder: &Address, password: &str, wire: &Wire) -> Result<()> {
     let claim = async |machine: &Machine, releases| {
-        let request = ClaimRequest { fleet_id: fleet.id.clone(), releases };
+        let request =
+            ClaimRequest { fleet_id: fleet.id.clone(), releases, password: password.into() };
         MachineClient::connect(&machine.address, wire).await?.claim(request).await
     };
     // In one order for all callers, so that one of two succeeds.
@@ -218,7 +256,7 @@ async fn found(fleet: &Fleet, founder: &Address, password: String, wire: &Wire) 
         }
         MachineClient::connect(founder, wire)
             .await?
-            .found(FoundRequest { fleet: Some(fleet.to_message()), password })
+            .found(FoundRequest { fleet: Some(fleet.to_message()), password: password.into() })
             .await
     };
     let founded = founded.await;

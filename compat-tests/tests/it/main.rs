@@ -24,6 +24,7 @@ mod moving;
 mod once;
 mod operation;
 mod programs;
+mod protection;
 mod psync;
 mod pubsub;
 mod releases;

@@ -59,30 +59,53 @@ pub struct Configured {
     pub list: UserList,
     /// Set if only `requirepass` is configured, which changes the default user alone.
     pub password: Option<String>,
+    /// Whether the file or the lines have the default user, which then overrides `requirepass`.
+    pub names_default: bool,
 }
 
 impl Configured {
     /// Reads the settings.
     pub fn of(catalog: &'static Catalog, settings: &Settings) -> Result<Configured, LoadError> {
-        let lines = settings.users();
-        if let Some(path) = settings.aclfile() {
-            if !lines.is_empty() {
-                return Err(LoadError::TwoSources);
-            }
-            return Ok(Configured {
-                list: load(catalog, &path, settings.all_channels_by_default())?,
+        let (lines, password) = (settings.users(), settings.password());
+        match settings.aclfile() {
+            Some(_) if !lines.is_empty() => Err(LoadError::TwoSources),
+            Some(path) => load(catalog, &path, settings.all_channels_by_default(), &password),
+            None if lines.is_empty() => Ok(Configured::of_password(catalog, password)),
+            None => Ok(Configured {
+                list: of_lines(catalog, settings, &lines)?,
                 password: None,
-            });
+                names_default: lines.iter().any(|words| words[0] == DEFAULT_USER),
+            }),
         }
-        if !lines.is_empty() {
-            return Ok(Configured { list: of_lines(catalog, settings, &lines)?, password: None });
-        }
-        let password = settings.password();
+    }
+
+    /// A configuration with nothing but `requirepass`; empty: not even that.
+    pub fn of_password(catalog: &'static Catalog, password: String) -> Configured {
         let users = Arc::new(vec![User::default_user(catalog, &password).to_record()]);
-        let taken_in =
-            if password.is_empty() { vec![] } else { vec![digest_of_password(&password)] };
-        let list = UserList { version: 0, users, taken_in };
-        Ok(Configured { list, password: (!password.is_empty()).then_some(password) })
+        let password = (!password.is_empty()).then_some(password);
+        let taken_in = password.as_deref().map(digest_of_password).into_iter().collect();
+        Configured {
+            list: UserList { version: 0, users, taken_in },
+            password,
+            names_default: false,
+        }
+    }
+
+    /// Whether it says anything about the default user.
+    pub fn defines_default(&self, catalog: &'static Catalog) -> bool {
+        self.names_default || !self.default_user(catalog).is_open()
+    }
+
+    /// Whether a cluster's default user still needs and accepts this password after the import.
+    pub fn keeps_password(&self, catalog: &'static Catalog, password: &str) -> bool {
+        let default = self.default_user(catalog);
+        !self.defines_default(catalog)
+            || (!default.is_open() && default.accepts_password(password.as_bytes()))
+    }
+
+    fn default_user(&self, catalog: &'static Catalog) -> User {
+        let record = self.list.users.iter().find(|user| user.name == DEFAULT_USER);
+        User::of_record(catalog, record.expect("every configuration has it"))
     }
 }
 
@@ -126,12 +149,13 @@ fn of_lines(
 }
 
 /// Loads a file; the error is Redis' text with all mistakes in the file, without anything that
-/// could be a password.
+/// could be a password. If the file lacks the default user, that gets `password`.
 pub fn load(
     catalog: &'static Catalog,
     path: &Path,
     all_channels: bool,
-) -> Result<UserList, LoadError> {
+    password: &str,
+) -> Result<Configured, LoadError> {
     let shown = path.display();
     let text = std::fs::read(path).map_err(|error| LoadError::Open(path.to_owned(), error))?;
     let mut users: Vec<User> = Vec::new();
@@ -151,12 +175,17 @@ pub fn load(
     if !errors.is_empty() {
         return Err(LoadError::Mistakes(errors));
     }
-    if !users.iter().any(|user| user.name == DEFAULT_USER) {
-        users.push(User::default_user(catalog, ""));
+    let names_default = users.iter().any(|user| user.name == DEFAULT_USER);
+    if !names_default {
+        users.push(User::default_user(catalog, password));
     }
     let mut users: Vec<UserRecord> = users.iter().map(User::to_record).collect();
     users.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(UserList { version: 0, users: Arc::new(users), taken_in: vec![sha256_u64(&text)] })
+    let of_password =
+        (!names_default && !password.is_empty()).then(|| digest_of_password(password));
+    let taken_in = of_password.into_iter().chain([sha256_u64(&text)]).collect();
+    let list = UserList { version: 0, users: Arc::new(users), taken_in };
+    Ok(Configured { list, password: None, names_default })
 }
 
 /// Parses `user <name> <rule> ...`; `None`: the line is empty or a comment.
@@ -226,11 +255,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("users.acl");
         std::fs::write(&path, text).unwrap();
-        let list = load(catalog(), &path, false)
+        let list = load(catalog(), &path, false, "")
+            .map(|loaded| loaded.list)
             .map_err(|why| why.to_string().replace(&path.display().to_string(), "FILE"))?;
         save(&path, &list.users).unwrap();
         assert_eq!(
-            load(catalog(), &path, false).unwrap().users,
+            load(catalog(), &path, false, "").unwrap().list.users,
             list.users,
             "what is saved is loaded"
         );

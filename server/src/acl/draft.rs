@@ -62,12 +62,16 @@ impl UsersDraft {
         configured.taken_in.iter().for_each(|digest| self.list.take_in(*digest));
     }
 
-    /// Applies a node's configuration.
-    pub fn apply_configuration(&mut self, configured: &Configured) {
+    /// Applies a node's configuration. With `keeps_default`, users that do not include the default user leave it as it
+    /// is, where Redis would let everyone in.
+    pub fn apply_configuration(&mut self, configured: &Configured, keeps_default: bool) {
+        let is_kept = |_: &User| keeps_default && !configured.defines_default(self.catalog);
+        let kept = self.user(DEFAULT_USER).filter(is_kept);
         match &configured.password {
             Some(password) => self.set_password(password),
             None => self.replace(&configured.list),
         }
+        kept.iter().for_each(|default| self.put(default));
     }
 
     /// Sets the default user's only password, as `requirepass` does; empty: no password is needed.
@@ -97,7 +101,7 @@ impl UsersDraft {
 /// Whether the current users match this configuration.
 pub fn is_in_force(catalog: &'static Catalog, configured: &Configured, now: &UserList) -> bool {
     let mut draft = UsersDraft { catalog, list: now.clone(), all_channels: false };
-    draft.apply_configuration(configured);
+    draft.apply_configuration(configured, true);
     // Other versions may have written the same rules in other words.
     let users = |list: &UserList| -> Vec<User> {
         list.users.iter().map(|user| User::of_record(catalog, user)).collect()

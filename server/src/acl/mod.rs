@@ -1,7 +1,7 @@
 //! Users: authentication and permissions.
 //!
 //! In a cluster the meta group replicates the users with the topology; a standalone node keeps them
-//! in a file. Until they are changed for the first time, every node uses its own configuration
+//! in its record. Until they are changed for the first time, every node uses its own configuration
 //! (`configured`). `shared_config` changes them, and `authorize` checks what a connection may do.
 //!
 //! Invariants: [`Acl::generation`] is raised after the users were replaced, so a reader that sees a
@@ -9,6 +9,7 @@
 //! only digests.
 
 mod absent;
+mod blocked;
 mod configured;
 mod draft;
 mod log;
@@ -17,8 +18,6 @@ mod sha256;
 mod user;
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -39,18 +38,15 @@ use crate::catalog::Catalog;
 use crate::clients::{Client, Clients};
 use crate::pubsub::{Kind, PubSub};
 
-/// The file with a standalone node's users, in its data folder.
-const FILE: &str = "users";
-
 /// Why a node cannot start with its users.
 #[derive(Debug, thiserror::Error)]
 pub enum AclError {
     /// Correct the configuration.
     #[error("cannot load the configured users: {0}")]
     Configured(#[from] configured::LoadError),
-    /// Repair the file. Without it, users that were deleted or restricted would get access again.
-    #[error("cannot read the users from {path}: {1}", path = .0.display())]
-    Saved(PathBuf, io::Error),
+    /// Repair the data folder. Without them, users that were deleted or restricted would get access again.
+    #[error("cannot read the users in the data folder: {0}")]
+    Saved(prost::DecodeError),
 }
 
 /// The users in force.
@@ -117,8 +113,8 @@ pub struct Acl {
     pub applied_epoch: watch::Sender<u64>,
     /// Serializes the changes that are requested on this node.
     pub changing: tokio::sync::Mutex<()>,
-    /// The file in which a standalone node stores its users.
-    pub file: Option<PathBuf>,
+    /// The clients that have to notice a change while they wait.
+    pub blocked: blocked::BlockedClients,
     /// ACL LOG.
     pub log: Mutex<Log>,
     /// The commands that rules may name.
@@ -134,15 +130,10 @@ impl Acl {
         catalog: &'static Catalog,
         settings: &Settings,
         replicated: Option<UserList>,
-        data_dir: &Path,
+        record: &raft::NodeRecord,
     ) -> Result<Acl, AclError> {
         let configured = Configured::of(catalog, settings)?;
-        let (saved, file) = match (replicated, data_dir.join(FILE)) {
-            (Some(users), _) => (users, None),
-            (None, file) => {
-                (read(&file).map_err(|error| AclError::Saved(file.clone(), error))?, Some(file))
-            }
-        };
+        let saved = replicated.map_or_else(|| read(record), Ok)?;
         let list = if saved.version == 0 { configured.list.clone() } else { saved };
         Ok(Acl {
             // New connections start with generation 0, so the first check always loads the user.
@@ -151,7 +142,7 @@ impl Acl {
             configured,
             applied_epoch: watch::Sender::new(0),
             changing: tokio::sync::Mutex::default(),
-            file,
+            blocked: blocked::BlockedClients::default(),
             log: Mutex::default(),
             catalog,
             sentinel_guest: User::sentinel_guest(catalog),
@@ -214,12 +205,9 @@ impl Acl {
     }
 }
 
-/// The users in a standalone node's file; none if there is no file.
-fn read(file: &Path) -> io::Result<UserList> {
-    let saved = match std::fs::read(file) {
-        Ok(bytes) => proto::Users::decode(&*bytes).map_err(io::Error::other)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => proto::Users::default(),
-        Err(error) => return Err(error),
-    };
+/// The users that a standalone node has saved, if any.
+fn read(record: &raft::NodeRecord) -> Result<UserList, AclError> {
+    let bytes = record.get().users.clone().map(|users| users.0).unwrap_or_default();
+    let saved = proto::Users::decode(bytes).map_err(AclError::Saved)?;
     Ok(UserList::of_message(&saved))
 }

@@ -6,7 +6,7 @@ use cluster::admin::proto::{Configuration, NodeSetting};
 use cluster::meta::proto::Users;
 use cluster::topology::UserList;
 use prost::Message;
-use settings::shared::{SHARED, is_shared};
+use settings::shared::{is_shared, shared};
 use tonic::Status;
 
 use crate::legacy;
@@ -16,13 +16,13 @@ use crate::shared_config::{self, settings as shared_settings};
 /// The users and settings in force.
 pub(super) fn get(node: &Node) -> Configuration {
     let settings = &node.config.settings;
-    let settings = SHARED.map(|id| {
+    let settings = shared().map(|id| {
         let value = settings.value(id);
         let is_default = value == settings.default_value(id);
         NodeSetting { name: id.row().name.into(), value, is_default }
     });
     let users = node.acl.users().list.to_message().encode_to_vec().into();
-    Configuration { users, settings: settings.into() }
+    Configuration { users, settings: settings.collect() }
 }
 
 /// Applies them, except for settings that had their defaults.

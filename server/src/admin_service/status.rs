@@ -12,7 +12,7 @@ use shard::SlotState;
 
 use super::{SUPERVISOR, in_doubt};
 use crate::node::Node;
-use crate::readiness;
+use crate::{protection, readiness};
 
 /// The node's own answer to a request for its status.
 pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
@@ -53,6 +53,8 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         problem: node.problem().unwrap_or_default(),
         settings: settings(node),
         needs_login: !node.acl.users().default.is_open(),
+        protection: Some(protection::of(node)),
+        settings_left_behind: protection::settings_left_behind(node),
         in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
 }

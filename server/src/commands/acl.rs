@@ -277,13 +277,15 @@ fn load(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>
         Ok(path) => path,
         Err(refusal) => return refusal,
     };
+    let keeps_default =
+        scope.node.router.is_clustered() || !scope.node.config.settings.password().is_empty();
     change_users(
         scope.node,
         |()| Reply::OK,
         move |draft| {
-            let users = acl::load(draft.catalog, &path, draft.all_channels)
+            let users = acl::load(draft.catalog, &path, draft.all_channels, "")
                 .map_err(UpdateError::refused)?;
-            draft.replace(&users);
+            draft.apply_configuration(&users, keeps_default);
             Ok(())
         },
     )

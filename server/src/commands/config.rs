@@ -13,14 +13,14 @@ use keyspace::{Args, Spec};
 use proto::forward::ConfigureRequest;
 use resp::Reply;
 use routing::configure_others;
-use settings::{CheckedValues, Settings, limits as names, shared};
+use settings::{CheckedValues, Id, SetError, Settings, limits as names, shared};
 use tokio::sync::oneshot;
 
 use super::server::BASE;
 use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
+use crate::config::NO_CERTIFICATES;
 use crate::legacy;
 use crate::node::Node;
-use crate::process::log;
 use crate::shared_config::{self, UpdateError, settings as shared_settings};
 
 /// The container.
@@ -115,10 +115,6 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// changes are refused.
 const PROTECTED: [&str; 2] = ["dir", "dbfilename"];
 
-/// Prefixes of the settings that CONFIG SET never sends to other nodes. The password is replicated with the users.
-const NOT_SHARED: [&str; 4] =
-    ["requirepass", "availability-zone", "cluster-announce-", "replica-announce-"];
-
 fn get(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let node = scope.node;
     let mut reply =
@@ -173,7 +169,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
     let client = scope.session.client.id;
     // Only the names are logged: a value may be a secret.
     let shown = names_in(&args[2..]);
-    let change = change(&node.config.settings, &args[2..]);
+    let change = change_at(&node, &args[2..]);
     let shared = for_other_nodes(&args[2..]);
     async move {
         let Change { own, sizes } = match change {
@@ -195,7 +191,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
                 return error.into();
             }
         }
-        apply(&node, own);
+        shared_settings::apply_here(&node, own);
         tracing::info!(client, settings = %shown.join(" "), "CONFIG SET");
         if let Some(sharing) = share(&node, &shown)
             && let Ok(Err(error)) = sharing.await
@@ -225,10 +221,8 @@ fn names_in(args: Args<'_>) -> Vec<String> {
 /// describe this node.
 fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
     let is_shared = |pair: &&[&[u8]]| {
-        let name = String::from_utf8_lossy(pair[0]).to_ascii_lowercase();
-        names::find(&name).is_none()
-            && !shared::is_shared(&name)
-            && !NOT_SHARED.iter().any(|start| name.starts_with(start))
+        let scope = shared::scope_of(&String::from_utf8_lossy(pair[0]));
+        matches!(scope, Some(settings::Scope::Replicas | settings::Scope::Access))
     };
     let words = args.chunks_exact(2).filter(is_shared).flatten();
     ConfigureRequest {
@@ -239,16 +233,15 @@ fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
 
 /// Changes settings that a client has changed at another node. Fails with the error for that client.
 pub fn set_for_peer(node: &Node, settings: Args<'_>) -> Result<(), Reply<'static>> {
-    apply(node, change(&node.config.settings, settings)?.own);
+    shared_settings::apply_here(node, change_at(node, settings)?.own);
     Ok(())
 }
 
 /// CONFIG SET inside MULTI, which cannot wait for a log entry.
 fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let settings = &scope.node.config.settings;
-    match change(settings, &args[2..]) {
+    match change_at(scope.node, &args[2..]) {
         Ok(Change { own, sizes }) if sizes.is_empty() && own.password().is_none() => {
-            apply(scope.node, own);
+            shared_settings::apply_here(scope.node, own);
             share(scope.node, &names_in(&args[2..]));
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.config.settings.is_single_redis() {
@@ -265,12 +258,14 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     }
 }
 
-fn apply(node: &Node, own: CheckedValues) {
-    if let Some(level) = own.text("loglevel") {
-        log::set_level(level);
+/// Checks CONFIG SET for this node.
+fn change_at(node: &Node, args: Args<'_>) -> Result<Change, Reply<'static>> {
+    let change = change(&node.config.settings, args)?;
+    if change.own.turns_on(Id::TlsRequired) && node.config.tls.is_none() {
+        let refusal = SetError::Invalid(Id::TlsRequired.row().name.into(), NO_CERTIFICATES.into());
+        return Err(Reply::Error(refusal.to_string().into()));
     }
-    node.config.settings.apply(own);
-    node.settings_changed();
+    Ok(change)
 }
 
 /// The checked changes of a CONFIG SET.
@@ -353,9 +348,15 @@ fn resetstat(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     Reply::OK
 }
 
+const STOPPING: Reply<'static> = Reply::error("ERR Rewriting config file: the server is stopping");
+
 fn rewrite(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     let node = scope.node.clone();
     async move {
+        if node.router.topology().fleet().is_some() {
+            let saved = node.tasks.spawn_with_result(shared_settings::save(node.clone())).await;
+            return saved.map_or(STOPPING, |saved| saved.map_or_else(Reply::from, |()| Reply::OK));
+        }
         let Some(path) = node.config.file.clone() else {
             return Reply::error("ERR The server is running without a config file");
         };
@@ -367,11 +368,11 @@ fn rewrite(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'stat
         });
         match written.await {
             Ok(Ok(())) => {
-                shared_settings::file_was_rewritten(&node);
+                shared_settings::file_was_rewritten(&node).await;
                 Reply::OK
             }
             Ok(Err(why)) => Reply::Error(format!("ERR Rewriting config file: {why}").into()),
-            Err(_) => Reply::error("ERR Rewriting config file: the server is stopping"),
+            Err(_) => STOPPING,
         }
     }
     .boxed()

@@ -1,5 +1,6 @@
 //! The flags of `ringfort serve`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -58,6 +59,14 @@ pub(crate) struct RedisArgs {
 }
 
 impl ServeArgs {
+    /// The names of the settings among these arguments, in lower case.
+    pub(super) fn setting_names(&self) -> BTreeSet<String> {
+        let flags = self.set.iter().filter_map(|pair| Some(pair.split_once('=')?.0.as_bytes()));
+        let directives = self.redis.iter().flat_map(|redis| &redis.directives);
+        let names = flags.chain(directives.filter_map(|words| Some(&words.first()?[..])));
+        names.map(|name| String::from_utf8_lossy(name).to_ascii_lowercase()).collect()
+    }
+
     /// Parses the arguments of redis-server: a file, `-` for standard input, and `--name value ...`.
     pub(crate) fn of_redis_server(arguments: &[OsString]) -> ServeArgs {
         let is_input = |argument: &&OsString| *argument == "-";

@@ -10,7 +10,7 @@ use settings::startup::{self, REDIS_DEFAULTS};
 
 use super::cluster_section::{FileCluster, validate_cluster};
 use super::reader::{Reader, read_file};
-use super::{ClusterConfig, ConfigError, Mistake, RedisArgs, Renamed, ServeArgs};
+use super::{ClusterConfig, ConfigError, Mistake, RENAME_COMMAND, RedisArgs, Renamed, ServeArgs};
 use crate::catalog::Catalog;
 use crate::redis_conf;
 
@@ -52,7 +52,10 @@ impl Given {
         let mut reader = Reader::new(settings, catalog);
         match (toml, args.config.as_deref().zip(text.as_deref())) {
             (Some((path, text)), _) => {
-                (given.file, given.cluster) = read_toml(path, text, settings)?
+                (given.file, given.cluster) = read_toml(path, text, settings)?;
+                let pairs = given.file.settings.get(RENAME_COMMAND).and_then(setting_text);
+                reader.renamed = Renamed::of_text(catalog, &pairs.unwrap_or_default())
+                    .map_err(|what| ConfigError::File { path: path.to_owned(), what })?;
             }
             (None, Some((path, text))) => reader.file(path, text)?,
             (None, None) => {}
@@ -110,7 +113,9 @@ fn read_toml(
         let value = setting_text(value).ok_or_else(|| {
             wrong(Mistake(format!("setting '{name}' must be a string, a number or a boolean")))
         })?;
-        settings.configure(name, &value).map_err(|why| wrong(Mistake(why.to_string())))?;
+        if name != RENAME_COMMAND {
+            settings.configure(name, &value).map_err(|why| wrong(Mistake(why.to_string())))?;
+        }
     }
     let folder = path.parent().unwrap_or(Path::new(""));
     for dir in [&mut file.data_dir, &mut file.tls_dir].into_iter().flatten() {

@@ -31,7 +31,7 @@ pub(crate) use self::cluster_section::{
 };
 use self::given::Given;
 pub(crate) use self::given::describe_toml_error;
-pub(crate) use self::renamed::{Meaning, Renamed};
+pub(crate) use self::renamed::{Meaning, RENAME_COMMAND, Renamed};
 pub(crate) use self::rewrite::rewrite;
 use self::startup::{ClientAddress, Startup, certificates, client_addresses};
 use crate::catalog::Catalog;
@@ -198,6 +198,9 @@ impl From<&str> for Mistake {
     }
 }
 
+/// Why `tls-required` is refused.
+pub(crate) const NO_CERTIFICATES: &str = "there are no certificates for TLS: start with --tls-dir";
+
 const AWAIT_PLACE_IN_CLUSTER: &str =
     "--await-place cannot be used with a [cluster] section in the configuration file";
 
@@ -225,6 +228,7 @@ impl Config {
         settings.complete(clustered).map_err(|why| ConfigError::Combination(why.to_string()))?;
         let mut startup = Startup::of(&settings, &names, is_redis);
         (startup.ignored, startup.renamed) = (ignored, renamed);
+        startup.overridden = args.setting_names();
         if startup.daemonize && args.redis.as_ref().is_some_and(|redis| redis.reads_input) {
             return Err(ConfigError::Flag(INPUT_IN_BACKGROUND.into()));
         }
@@ -280,6 +284,9 @@ fn load_credentials(
         Some(dir) => Some(Credentials::load(&dir)),
         None => certificates(settings)?.map(Credentials::load_files),
     };
+    if loaded.is_none() && settings.tls_required() {
+        return Err(ConfigError::Combination(format!("setting 'tls-required': {NO_CERTIFICATES}")));
+    }
     loaded.transpose().map_err(|error| ConfigError::Combination(error.to_string()))
 }
 
@@ -304,7 +311,8 @@ fn derived_addresses(
 /// the node must not start without its data.
 fn default_data_dir(folder: &Path) -> PathBuf {
     let inside = folder.join(DEFAULT_DATA_DIR);
-    let holds_data = ["log", "databases"].iter().all(|name| folder.join(name).exists());
+    let holds_data = raft::Storage::exists(folder)
+        && ["packs", "databases"].iter().any(|name| folder.join(name).exists());
     if holds_data && !inside.exists() { folder.to_owned() } else { inside }
 }
 

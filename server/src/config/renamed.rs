@@ -4,12 +4,18 @@ use std::collections::BTreeMap;
 
 use super::Mistake;
 use crate::catalog::Catalog;
+use crate::redis_conf;
+
+/// Among the settings of a TOML file it has all pairs of names, as words of one text.
+pub const RENAME_COMMAND: &str = "rename-command";
 
 /// The commands of this node that clients know by another name, or cannot call at all.
 #[derive(Clone, Debug, Default)]
 pub struct Renamed {
     /// For each name in lower case the command's own name; `None`: there is no such command.
     names: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The old and new names as they were given, quoted.
+    words: Vec<String>,
 }
 
 /// What a name means here.
@@ -25,6 +31,7 @@ pub enum Meaning<'a> {
 impl Renamed {
     /// Renames a command; without a new name, it cannot be called any more.
     pub(super) fn add(&mut self, catalog: &Catalog, old: &str, new: &str) -> Result<(), Mistake> {
+        self.words.extend([old, new].map(redis_conf::quoted));
         let [old, new] = [old, new].map(|name| name.to_ascii_lowercase().into_bytes());
         let own = match self.meaning(&old) {
             Meaning::Own if catalog.named(&old).is_some() && !old.contains(&b'|') => old.clone(),
@@ -47,6 +54,23 @@ impl Renamed {
         }
         self.names.insert(new, Some(own));
         Ok(())
+    }
+
+    /// Reads what [`Renamed::to_text`] returns.
+    pub(super) fn of_text(catalog: &Catalog, text: &str) -> Result<Renamed, Mistake> {
+        let words = redis_conf::words(text.as_bytes()).filter(|words| words.len() % 2 == 0);
+        let words = words.ok_or("rename-command takes pairs of an old and a new name")?;
+        let mut renamed = Renamed::default();
+        for pair in words.chunks_exact(2) {
+            let [old, new] = [&pair[0], &pair[1]].map(|name| String::from_utf8_lossy(name));
+            renamed.add(catalog, &old, &new)?;
+        }
+        Ok(renamed)
+    }
+
+    /// The value of [`RENAME_COMMAND`].
+    pub fn to_text(&self) -> String {
+        self.words.join(" ")
     }
 
     /// Whether every command has its own name.

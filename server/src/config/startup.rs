@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use settings::Settings;
 use tls::CredentialFiles;
@@ -40,6 +40,8 @@ pub struct Startup {
     pub renamed: Renamed,
     /// What was given but has no effect, other than single settings.
     pub ignored: Vec<&'static str>,
+    /// The settings that the command line names, in lower case.
+    pub overridden: BTreeSet<String>,
 }
 
 /// An address for clients.
@@ -151,6 +153,12 @@ pub(super) fn certificates(settings: &Settings) -> Result<Option<CredentialFiles
 }
 
 impl Startup {
+    /// The files that programs of other users may need.
+    pub(crate) fn public_files(&self) -> Vec<&Path> {
+        let socket = self.unix_socket.as_ref().map(|socket| socket.path.as_path());
+        [socket, self.pidfile.as_deref(), self.logfile.as_deref()].into_iter().flatten().collect()
+    }
+
     /// Reads the settings of those names; `is_redis`: whether the others have Redis' defaults.
     pub(super) fn of(settings: &Settings, given: &BTreeSet<&str>, is_redis: bool) -> Startup {
         let path = |name: &str| settings.path(name).filter(|_| given.contains(name));

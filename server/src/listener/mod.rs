@@ -203,13 +203,18 @@ async fn accept_all(node: &Node, listener: Listener, threads: &[IoThread]) -> io
     }
 }
 
+const NO_TLS: &[u8] = b"-ERR the cluster requires TLS: start this machine with --tls-dir\r\n";
+
 /// Passes a connection to the shared thread or to the one with the fewest, or refuses it.
 async fn admit(node: &Node, accepted: Accepted, threads: &[IoThread]) -> io::Result<()> {
     count(&node.metrics.stats.connections, 1);
     // Connections that no thread has taken yet count too: each holds an open file.
     let connected: usize = threads.iter().map(|thread| thread.count.load(Ordering::Relaxed)).sum();
+    // The other machines may have saved the setting.
+    let lacks_certificates = node.config.settings.tls_required() && node.config.tls.is_none();
     let refusal = match connected as u64 >= node.config.settings.maxclients() {
         true => Some(TOO_MANY),
+        false if lacks_certificates => Some(NO_TLS),
         false => node.is_protected_from(accepted.addr.ip()).then_some(PROTECTED),
     };
     if let Some(refusal) = refusal {

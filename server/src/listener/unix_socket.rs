@@ -12,6 +12,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::BindError;
 use crate::config::startup::UnixSocket;
+use crate::process::private;
 
 /// The file with the system's groups.
 const GROUPS: &str = "/etc/group";
@@ -39,6 +40,8 @@ pub fn bind(wanted: &UnixSocket) -> Result<Socket, BindError> {
     }
     if let Some(mode) = mode {
         std::fs::set_permissions(path, PermissionsExt::from_mode(*mode)).map_err(cannot)?;
+    } else {
+        private::exempt(path, 0o777).map_err(cannot)?;
     }
     socket.set_nonblocking(true).map_err(cannot)?;
     Ok(socket)

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use super::Machine;
 use crate::acl::Configured;
-use crate::config::{FIRST_EPOCH, STANDALONE_NODE_ID};
+use crate::config::{FIRST_EPOCH, NO_CERTIFICATES, STANDALONE_NODE_ID};
 use crate::serve::{assignment, growth};
 
 /// How long a claim lasts. By then the machine has found the new cluster, or `init` has died.
@@ -74,7 +74,7 @@ impl MachineService for Service {
         &self,
         request: Request<proto::ClaimRequest>,
     ) -> Result<Response<proto::ClaimResponse>, Status> {
-        let proto::ClaimRequest { fleet_id, releases } = request.into_inner();
+        let proto::ClaimRequest { fleet_id, releases, password } = request.into_inner();
         let mut claim = self.claim.try_lock().map_err(|_| refused(OTHER_INIT))?;
         self.expect_no_cluster()?;
         if claim
@@ -82,6 +82,9 @@ impl MachineService for Service {
             .is_some_and(|(other, since)| *other != fleet_id && since.elapsed() < CLAIM_LIFE)
         {
             return Err(refused(OTHER_INIT));
+        }
+        if !releases && !password.is_empty() {
+            self.machine.expect_to_keep(&password).map_err(refused)?;
         }
         *claim = (!releases).then(|| (fleet_id, Instant::now()));
         Ok(Response::new(proto::ClaimResponse {}))
@@ -112,6 +115,19 @@ fn refused(why: impl ToString) -> Status {
 }
 
 impl Machine {
+    /// Fails if this machine's nodes would replace the password when they start.
+    fn expect_to_keep(&self, password: &str) -> Result<(), String> {
+        let (catalog, settings) = (crate::commands::catalog(), Settings::default());
+        for (name, value) in &self.identity.settings {
+            settings.configure(name, value).map_err(|why| why.to_string())?;
+        }
+        match Configured::of(catalog, &settings).map_err(|why| why.to_string())? {
+            own if own.keeps_password(catalog, password) => Ok(()),
+            _ => Err("its aclfile or requirepass would replace the password of the user `default`: remove that user \
+                      or setting there, or leave out --password-file".into()),
+        }
+    }
+
     /// Assigns the first node. An error is a sentence for the user.
     async fn found(&self, fleet: Fleet, password: String) -> Result<(), String> {
         let (identity, settings) = (&self.identity, Settings::default());
@@ -119,6 +135,9 @@ impl Machine {
             settings.configure(name, value).map_err(|why| why.to_string())?;
         }
         settings.complete(true).map_err(|why| why.to_string())?;
+        if settings.tls_required() && identity.tls_dir.is_none() {
+            return Err(format!("setting 'tls-required': {NO_CERTIFICATES}"));
+        }
         let cluster_id = identity.cluster_id.clone().unwrap_or_else(|| fleet.id.clone());
         let (dir, grows) = {
             let folder = self.folder.lock();
@@ -137,6 +156,11 @@ impl Machine {
                 address: identity.address.to_string(),
                 listen: identity.listen.to_string(),
                 tls_dir: tls_dir.map(|dir| dir.display().to_string()).unwrap_or_default(),
+                client_tls_dir: identity
+                    .tls_dir
+                    .iter()
+                    .map(|dir| dir.display().to_string())
+                    .collect(),
                 password,
             };
             growth::request(&dir, &request).await?;
@@ -155,9 +179,10 @@ impl Machine {
                 vec![Shard { id: META_SHARD, weight: 1, replicas }],
             );
             let first = first.expect("it has a replica").for_fleet(fleet, &users, Values::new(), 1);
-            let stored = std::fs::create_dir_all(&dir)
-                .and_then(|()| assignment::store_first(&dir, &first, false));
-            stored.map_err(|error| format!("cannot write into {}: {error}", dir.display()))?;
+            std::fs::create_dir_all(&dir)
+                .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
+            let record = raft::NodeRecord::open(&dir).map_err(|why| why.to_string())?;
+            assignment::store_first(&record, &first, false).map_err(|why| why.to_string())?;
         }
         self.folder.lock().read_first_topology().map_err(|why| why.to_string())
     }

@@ -5,18 +5,21 @@
 //! (`planner`). Clients never talk to this process.
 
 mod args;
+mod copies;
+mod disposal;
 mod error;
 mod folder;
 mod founding;
 mod identity;
 mod membership;
 mod planner;
+mod record;
 mod replicas;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use admin::Contacts;
@@ -25,7 +28,7 @@ use cluster::fleet::{self, State};
 use cluster::machine::MACHINE_PORT_OFFSET;
 use cluster::topology::Topology;
 use parking_lot::Mutex;
-use tls::{Credentials, Wire};
+use tls::{Credentials, Resolver, Wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -36,7 +39,7 @@ use self::identity::Identity;
 use self::replicas::Replicas;
 use crate::listener;
 use crate::process::child::TargetState;
-use crate::process::{Signals, systemd};
+use crate::process::{Signals, private, systemd};
 use crate::serve::growth;
 
 /// Between rounds while something changes, and while nothing does.
@@ -54,6 +57,7 @@ struct Machine {
     folder: Mutex<Folder>,
     /// The last line about its state, which is logged only when it changes.
     said: Mutex<String>,
+    warned_of_other_folder: Once,
 }
 
 /// Runs the machine until it is asked to stop.
@@ -62,9 +66,17 @@ pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
     // One thread: a child's death signal is tied to the thread that started it.
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
-    let identity = Identity::of(args)?;
+    let earlier = record::read(&args.data_dir)?.unwrap_or_default().0;
+    Resolver::current().remember(&earlier.resolved);
+    let identity = Identity::of(args, earlier.address.parse().ok())?;
     let folder = Mutex::new(Folder::open(&args.data_dir, &identity)?);
-    let machine = Arc::new(Machine { identity, folder, said: Mutex::default() });
+    private::close_folder(&args.data_dir, &[]);
+    let machine = Arc::new(Machine {
+        identity,
+        folder,
+        said: Mutex::default(),
+        warned_of_other_folder: Once::new(),
+    });
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let mut signals = Signals::listen().map_err(cannot_start)?;
         machine.begin().await?;
@@ -91,7 +103,12 @@ pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
 
 /// How `ringfort admin` reaches the cluster of a machine; `None`: the folder is no machine's.
 pub(crate) fn contacts(dir: &Path) -> Result<Option<Contacts>, MachineError> {
-    let Some((record, topology)) = folder::read_record(dir)? else { return Ok(None) };
+    let Some((record, topology)) = record::read(dir)? else { return Ok(None) };
+    if !record.refusal.is_empty() {
+        // Its addresses lead to the original's cluster.
+        return Err(MachineError::Copy(record.refusal));
+    }
+    Resolver::current().remember(&record.resolved);
     let tls_dir = Some(Path::new(&record.tls_dir)).filter(|dir| !dir.as_os_str().is_empty());
     let wire = tls_dir.map(Credentials::load).transpose()?.map_or(Wire::Plain, Wire::Tls);
     let machine = record.address.parse::<cluster::Address>().ok();
@@ -123,15 +140,15 @@ impl Machine {
                 known.cluster_id()
             )));
         }
+        self.ask_other_machines().await?;
+        self.expect_no_copy().await?;
         let at = SocketAddr::new(*listen, address.higher(MACHINE_PORT_OFFSET).port);
         let socket = listener::listen(listener::available(at, listener::has_ipv6()))
             .and_then(tokio::net::TcpListener::from_std);
         let socket =
             socket.map_err(|error| MachineError::System(format!("listen on {at}"), error))?;
-        self.ask_other_machines().await?;
         let folder = self.folder.lock();
         folder.save()?;
-        folder.leftovers().into_iter().for_each(replicas::delete);
         growth::withdraw(folder.dir());
         if let Wire::Tls(credentials) = wire {
             tokio::spawn(Credentials::follow(Arc::downgrade(credentials)));
@@ -161,7 +178,12 @@ impl Machine {
             }
         };
         let others = async {
-            tokio::join!(looking_after, planner::run(self.identity.wire.clone(), leads)).0
+            tokio::join!(
+                looking_after,
+                planner::run(self.identity.wire.clone(), leads),
+                self.dispose()
+            )
+            .0
         };
         tokio::select! {
             error = self.follow(&leader) => error,
@@ -183,11 +205,16 @@ impl Machine {
                     asked_at = Instant::now();
                     self.ask_other_machines().await?;
                 }
-                Ok::<_, MachineError>(self.enrol().await && own.all_are_ready)
+                self.folder
+                    .lock()
+                    .update(|record| record.resolved = Resolver::current().remembered())?;
+                Ok::<_, MachineError>(self.enrol().await? && own.all_are_ready)
             };
             let is_calm = match round.await {
                 Ok(is_calm) => is_calm,
-                Err(fatal @ MachineError::RecoveredTwice(..)) => return fatal,
+                Err(fatal @ (MachineError::RecoveredTwice(..) | MachineError::Copy(_))) => {
+                    return fatal;
+                }
                 Err(error) => {
                     self.say(error.to_string());
                     true

@@ -47,6 +47,8 @@ pub struct Node {
     pub bound: Bound,
     /// Whether clients can connect.
     pub is_open: AtomicBool,
+    /// Until it is open: whether that is because the cluster has not finished its previous upgrade.
+    pub awaits_upgrade: AtomicBool,
     /// Whether the node is being taken out of service.
     pub drain: Drain,
     /// Users and their permissions.
@@ -86,6 +88,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// What the node keeps on disk besides its data.
+    pub fn record(&self) -> &Arc<raft::NodeRecord> {
+        self.shard.group().storage().record()
+    }
+
     /// Passes the settings to the components that keep copies of them. Called at the start and after every
     /// change.
     pub fn settings_changed(&self) {

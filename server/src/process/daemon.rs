@@ -74,7 +74,11 @@ impl RunFile {
 
     /// Writes the process id. As with Redis, the node also runs without the file.
     pub fn pidfile(path: &Path) -> Option<RunFile> {
-        match std::fs::write(path, format!("{}\n", std::process::id())) {
+        let is_new = !path.exists();
+        let written = std::fs::write(path, format!("{}\n", std::process::id()));
+        match written
+            .and_then(|()| if is_new { super::private::exempt(path, 0o666) } else { Ok(()) })
+        {
             Ok(()) => Some(RunFile::of(path)),
             Err(error) => {
                 tracing::warn!("cannot write the pidfile {}: {error}", path.display());

@@ -47,6 +47,7 @@ pub fn start(file: Option<&Path>, level: Option<&str>) -> Result<(), LogError> {
             let file = LogFile(path.to_owned());
             file.open().map_err(|error| LogError::File(path.to_owned(), error))?;
             format(log, move || file.clone(), false)?;
+            super::private::close_log(path);
         }
     }
     FILTER.get_or_init(|| handle);

@@ -6,6 +6,7 @@ pub mod allocator;
 pub mod child;
 pub mod daemon;
 pub mod log;
+pub mod private;
 pub mod resident;
 pub mod restart;
 mod signals;

@@ -24,6 +24,7 @@ pub fn restart() -> io::Error {
     let args: Vec<CString> = std::env::args_os().map(c_string).collect();
     let mut pointers: Vec<*const libc::c_char> = args.iter().map(|arg| arg.as_ptr()).collect();
     pointers.push(std::ptr::null());
+    super::private::end();
     // SAFETY: the program and the arguments are C strings that live until the call returns, and the array of
     // pointers ends with null.
     unsafe { libc::execv(program.as_ptr(), pointers.as_ptr()) };

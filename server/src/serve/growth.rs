@@ -27,15 +27,15 @@ use keyspace::limits::LIMITS;
 use prost::Message as _;
 use raft::{GroupOptions, Groups};
 use settings::Id;
-use settings::shared::{SHARED, is_shared};
+use settings::shared::shared;
 use tls::{Credentials, Wire};
 
 use super::start::start_meta_group;
 use super::{ServeError, assignment, upkeep};
 use crate::config::{FIRST_EPOCH, STANDALONE_NODE_ID};
-use crate::listener;
 use crate::node::Node;
 use crate::node::shared_settings::entry;
+use crate::{listener, protection};
 
 const REQUEST: &str = "grow";
 const TAKEN: &str = "grow.taken";
@@ -116,9 +116,6 @@ fn check(node: &Node, request: GrowRequest) -> Result<Growth, String> {
     let fleet =
         Fleet::of_message(&request.fleet.unwrap_or_default()).map_err(drop).map_err(malformed)?;
     let (default, client) = (node.acl.users().default.clone(), node.bound.client);
-    let is_private = |ip: std::net::IpAddr| ip.is_loopback();
-    let is_guarded = is_private(client.ip())
-        || (node.config.startup.may_protect && node.config.settings.is_protected());
     if node.drain.has_begun() {
         return Err("the standalone node is stopping: repeat the command".into());
     } else if client.port() != address.port {
@@ -138,13 +135,15 @@ fn check(node: &Node, request: GrowRequest) -> Result<Growth, String> {
             --password-file, or first send it CONFIG SET requirepass"
                 .into(),
         );
-    } else if default.is_open() && is_guarded && !is_private(listen) {
-        return Err("the standalone node has no password and accepts only local clients, but its replicas would accept \
-                    all: first send it CONFIG SET requirepass".into());
     }
-    let tls_dir = Some(Path::new(&request.tls_dir)).filter(|dir| !dir.as_os_str().is_empty());
-    let credentials =
-        tls_dir.map(Credentials::load).transpose().map_err(|error| error.to_string())?;
+    let load = |dir: &str| {
+        let loaded = (!dir.is_empty()).then(|| Credentials::load(Path::new(dir)));
+        loaded.transpose().map_err(|error| error.to_string())
+    };
+    let credentials = load(&request.tls_dir)?;
+    let for_clients = load(&request.client_tls_dir)?.or(credentials.clone());
+    protection::check_growth(node, listen, for_clients.as_deref())
+        .map_err(|why| format!("the standalone node {why}"))?;
     Ok(Growth {
         cluster_id: request.cluster_id,
         fleet,
@@ -202,8 +201,8 @@ pub(super) async fn grow(
     let host = start_meta_group(options, known, group.storage(), peers).await?;
     groups.insert(&host.group);
     router.meta().set_host(host);
-    node.shared_settings.file.lock().clear();
-    known.keep_in(&node.config.data_dir);
+    node.shared_settings.forget_configuration(&node.config.settings);
+    known.keep_in(node.record());
     upkeep::start_for_cluster(node, first, Vec::new());
     if let Some(credentials) = &growth.credentials {
         node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));
@@ -218,9 +217,9 @@ async fn commit(node: &Node, growth: &Growth, first: &Topology) -> Result<TcpLis
     let socket = listener::listen(address)
         .map_err(|error| format!("cannot listen on {address}: {error}"))?;
     routing::upgrade::finish(&node.router).await.map_err(|why| why.to_string())?;
-    let (dir, first) = (node.config.data_dir.clone(), first.clone());
+    let (record, first) = (node.record().clone(), first.clone());
     let stored =
-        tokio::task::spawn_blocking(move || assignment::store_first(&dir, &first, true)).await;
+        tokio::task::spawn_blocking(move || assignment::store_first(&record, &first, true)).await;
     stored
         .expect("a panic ends the process")
         .map_err(|error| format!("cannot store the assignment: {error}"))?;
@@ -232,15 +231,10 @@ fn first_topology(node: &Node, growth: &Growth) -> Topology {
     let settings = &node.config.settings;
     let is_changed =
         |id: &Id| *id != Id::Redirect && settings.value(*id) != settings.default_value(*id);
-    let shared = SHARED.into_iter().filter(is_changed).map(|id| entry(settings, id)).collect();
+    let shared = shared().filter(is_changed).map(|id| entry(settings, id)).collect();
     let mut fleet = growth.fleet.clone();
-    for (name, value, is_default) in settings.comparable() {
-        if !is_default
-            && !is_shared(name)
-            && ![Id::TlsCluster, Id::SkipEntry].map(|id| id.row().name).contains(&name)
-        {
-            fleet.settings.entry(name.to_owned()).or_insert(value);
-        }
+    for (name, value) in protection::settings_for_replicas(node) {
+        fleet.settings.entry(name.to_owned()).or_insert(value);
     }
     let limits = node.shard.keyspace().limits();
     for row in LIMITS.iter().filter(|row| limits.get(row.limit) != row.default) {

@@ -1,9 +1,11 @@
 //! `ringfort serve`: starts a node's components, runs them, and shuts them down in order.
 
 pub(crate) mod assignment;
+mod data_folder;
 mod drain;
 mod error;
 pub(crate) mod growth;
+mod opening;
 mod start;
 mod unready;
 mod upkeep;
@@ -14,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use base::long_work;
-use raft::{Group, Groups, Storage};
+use raft::{Group, Groups};
 use settings::files;
 
 pub use self::error::ServeError;
@@ -25,7 +27,7 @@ use crate::listener::{self, ClientSocket, IoThread, Sockets, bind_sockets};
 use crate::node::Node;
 use crate::process::daemon::{self, RunFile};
 use crate::process::restart::restart;
-use crate::process::{Signals, systemd};
+use crate::process::{Signals, private, systemd};
 use crate::{admin_service, http, recovery, shared_config};
 
 /// Threads for Raft, gRPC and apply. A single one handles all steps of an entry without waking another. During long
@@ -83,6 +85,7 @@ async fn serve(config: Config, mut signals: Signals) -> Result<(), ServeError> {
     daemon::detach();
     let _pidfile = config.startup.pidfile.as_deref().and_then(RunFile::pidfile);
     let _socket = config.startup.unix_socket.as_ref().map(|socket| RunFile::of(&socket.path));
+    private::close_folder(&config.data_dir, &config.startup.public_files());
     let starting = Arc::<Starting>::default();
     if !config.awaits_assignment {
         // Before the first probe is answered, which would report that the node awaits its assignment.
@@ -111,19 +114,9 @@ async fn load(
     bound: Bound,
     starting: &Starting,
 ) -> Result<(Arc<Node>, Groups), ServeError> {
-    if let Some(why) = recovery::was_given_up(&config.data_dir) {
-        return Err(ServeError::Stopped(why));
-    }
     starting.loads(config.assignment());
-    let options = storage_options(&config);
-    let databases = config.cluster.is_none().then(|| config.settings.databases());
-    let opened = tokio::task::spawn_blocking(move || {
-        let storage = Storage::open(&options)?;
-        let storage =
-            if recovery::is_pending(&options.dir) { storage.of_survivor() } else { storage };
-        databases.map_or(Ok(()), |count| settings::databases::provide(&options.dir, count))?;
-        Ok::<_, ServeError>(storage)
-    });
+    let opening = config.clone();
+    let opened = tokio::task::spawn_blocking(move || data_folder::open(&opening, bound));
     let storage = opened.await.map_err(io::Error::other)??;
     start(config, bound, storage, starting.metrics.clone()).await
 }
@@ -140,14 +133,24 @@ pub async fn run_node(
     upkeep::start(node);
     let peers = serve_peers(node, groups, sockets.peer);
     let http = http::serve(node.clone(), sockets.http);
-    let clients = serve_clients(node, sockets.clients, threads);
+    let clients = async {
+        node.shard.group().storage().accepted().await;
+        match opening::wait(node).await {
+            Ok(()) => ended_with(
+                "the client listener",
+                serve_clients(node, sockets.clients, threads).await,
+            ),
+            Err(why) => why.to_string(),
+        }
+    };
     let stopped = |sentence| Err(ServeError::Stopped(sentence));
     let ended = tokio::select! {
         sentence = failed(node.shard.group()) => stopped(sentence),
         sentence = meta_failed(node) => stopped(sentence),
         sentence = recovery::given_up(node) => stopped(sentence),
+        sentence = node.router.identity().found_to_be_copy() => stopped(sentence),
         ended = recovery::run(node) => ended.map_or_else(stopped, |()| Err(ServeError::Recovers)),
-        ended = clients => stopped(ended_with("the client listener", ended)),
+        sentence = clients => stopped(sentence),
         ended = peers => stopped(ended_with("the peer listener", ended)),
         ended = http => stopped(ended_with("the HTTP listener", ended)),
         // The node keeps serving while it drains, since the branches above are still polled.
@@ -157,13 +160,12 @@ pub async fn run_node(
     ended
 }
 
-/// Accepts clients once the node can serve them, and has the cluster's users and settings.
+/// Reports the node's settings to its cluster, and then accepts clients.
 async fn serve_clients(
     node: &Arc<Node>,
     sockets: Vec<ClientSocket>,
     threads: Vec<IoThread>,
 ) -> io::Result<()> {
-    tokio::join!(node.router.wait_until_usable(), shared_config::sync_before_serving(node));
     if node.router.is_clustered() {
         // A new cluster has reached its feature level only now.
         let _ =

@@ -52,11 +52,7 @@ pub async fn start(
     metrics: Arc<Metrics>,
 ) -> Result<(Arc<Node>, Groups), ServeError> {
     let assignment = NodeAssignment::of(&config, bound);
-    let (tasks, peers) = (Tasks::on_current_runtime(), peers(&config, &assignment)?);
-    // Before any of them can call.
-    peers
-        .identity()
-        .give_up(recovery::pending(&config.data_dir)?.into_iter().flat_map(|it| it.given_up));
+    let (tasks, peers) = (Tasks::on_current_runtime(), peers(&config, &assignment, &storage)?);
     let Messaging { pubsub, cluster_broadcast, notifications, tracking } =
         Messaging::new(&config, &peers, &tasks);
     let options = ShardOptions {
@@ -70,11 +66,11 @@ pub async fn start(
             notifications: notifications.clone(),
         }),
     };
-    let shard = Shard::start(options, &storage, &peers, tasks.supervisor()).await?;
-    let meta = start_meta(&config, &assignment, &storage, &peers).await?;
+    let (shard, meta) =
+        load_groups(options, (&config, &assignment), &storage, &peers, &tasks).await?;
     let clustered = config.cluster.is_some();
     let replicated = clustered.then(|| meta.topology.now().users().clone());
-    let acl = Acl::open(commands::catalog(), &config.settings, replicated, &config.data_dir)?;
+    let acl = Acl::open(commands::catalog(), &config.settings, replicated, storage.record())?;
     let node = Arc::new_cyclic(|node: &Weak<Node>| {
         let (settings, clients) = (config.settings.clone(), node.clone());
         let options = RouterOptions {
@@ -83,7 +79,7 @@ pub async fn start(
             settings,
             metrics: metrics.clone(),
             clients,
-            awaits_restore: recovery::awaits_restore(&config),
+            awaits_restore: storage.record().get().life == raft::Life::AwaitsRestore,
         };
         Node {
             router: Router::start(options, tasks.supervisor()),
@@ -102,6 +98,7 @@ pub async fn start(
             cluster_broadcast,
             metrics,
             is_open: AtomicBool::new(false),
+            awaits_upgrade: AtomicBool::new(false),
             is_saving: AtomicBool::new(false),
             pause: Default::default(),
             monitors: Default::default(),
@@ -116,6 +113,21 @@ pub async fn start(
     });
     let groups = connect(&node)?;
     Ok((node, groups))
+}
+
+/// Starts the node's replicas. Other nodes learn of this start only if all their data can be read.
+async fn load_groups(
+    options: ShardOptions,
+    (config, assignment): (&Config, &NodeAssignment),
+    storage: &Storage,
+    peers: &Peers,
+    tasks: &Tasks,
+) -> Result<(Arc<Shard>, Meta), ServeError> {
+    storage.set_loading(true);
+    let shard = Shard::start(options, storage, peers, tasks.supervisor()).await?;
+    let meta = start_meta(config, assignment, storage, peers).await?;
+    storage.set_loading(false);
+    Ok((shard, meta))
 }
 
 /// Applies the settings, and gives the components what needs the finished node. Returns its Raft groups.
@@ -139,11 +151,20 @@ fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
 }
 
 /// The connections to the nodes that the configuration names.
-fn peers(config: &Config, assignment: &NodeAssignment) -> raft::StorageResult<Peers> {
+fn peers(
+    config: &Config,
+    assignment: &NodeAssignment,
+    storage: &Storage,
+) -> Result<Peers, ServeError> {
+    tls::Resolver::current().remember(&storage.record().get().resolved);
     let peers = Peers::new(Identity::new(&assignment.cluster, assignment.id)?, config.wire());
     for (id, address) in &assignment.all_nodes {
         peers.set(*id, address)?;
     }
+    // Before any of them can call.
+    peers
+        .identity()
+        .give_up(recovery::pending(storage.record())?.into_iter().flat_map(|it| it.given_up));
     Ok(peers)
 }
 
@@ -180,7 +201,7 @@ async fn start_meta(
 ) -> raft::StorageResult<Meta> {
     let (configured, clustered) = (assignment.topology.clone(), config.cluster.is_some());
     let known = Arc::new(match clustered {
-        true => TopologyCache::open(configured, peers.clone(), &config.data_dir)?,
+        true => TopologyCache::open(configured, peers.clone(), storage.record())?,
         false => TopologyCache::alone(configured, peers.clone()),
     });
     let mut host = None;

@@ -2,6 +2,7 @@
 //! the meta group sends. A standalone node keeps its users in a file.
 
 mod acknowledge;
+mod saved;
 pub mod settings;
 mod users;
 
@@ -43,6 +44,7 @@ pub async fn follow(node: Arc<Node>) {
         let topology = changes.borrow_and_update().clone();
         if node.router.meta().topology.is_confirmed() {
             settings::apply(&node, &topology);
+            node.acl.blocked.recheck(node.acl.generation()).await;
             node.acl.applied_epoch.send_replace(topology.epoch());
         }
         if changes.changed().await.is_err() {

@@ -6,18 +6,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::fleet::Fleet;
 use cluster::meta::proto;
 use cluster::topology::{Change, SharedSettings, Topology, UserList, Values};
 use prost::Message as _;
 use routing::{ChangeError, UPGRADE_UNFINISHED};
-use settings::shared::SHARED;
-use settings::{Id, Settings};
+use settings::shared::{Texts, shared};
+use settings::{CheckedValues, Id, Settings};
 
-use super::UpdateError;
 use super::acknowledge::wait_for_all_nodes;
+use super::{UpdateError, saved};
 use crate::legacy;
 use crate::node::Node;
-use crate::node::shared_settings::{USERS, entry};
+use crate::node::shared_settings::{USERS, entry, own_values};
+use crate::process::log;
 
 /// How often a change is tried after conflicts, which are common when all nodes start at once.
 const ATTEMPTS_MAX: usize = 50;
@@ -28,16 +30,41 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Between attempts to report the file.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Bytes of a value that machines save. Every node receives them with each change of the topology.
+const SAVED_BYTES_MAX: usize = 4_096;
+
 /// The cluster's settings once it knows this node's file.
 fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
     let prevails = |name: &str, own: &[u8], in_force: &[u8]| {
         legacy::own_setting_prevails(node, name, own, in_force)
     };
-    topology.settings().with_file(
-        node.router.node_id(),
-        &node.shared_settings.file.lock(),
-        prevails,
-    )
+    let (own, before) = (node.router.node_id(), topology.settings());
+    let mut next = before.with_file(own, &node.shared_settings.file.lock(), prevails);
+    let Some(fleet) = topology.fleet() else { return next };
+    let flags = machine_flags(node, fleet);
+    // Nobody edits a machine's files. One differs from the last only by a flag, or since 0.3.0 has rewritten that.
+    for name in shared().map(|id| id.row().name) {
+        let counts = flags.contains_key(name) || saved::had_flag(&before.values, own, name);
+        if let Some(in_force) = before.values.get(name).filter(|_| !counts) {
+            next.values.insert(name.into(), in_force.clone());
+        }
+    }
+    saved::note_flags(&mut next.values, own, &flags);
+    saved::forget(&mut next.values, |id| topology.has_removed(id));
+    next
+}
+
+/// The live settings in a machine's file that are not those of `ringfort admin init`.
+fn machine_flags(node: &Node, fleet: &Fleet) -> Texts {
+    let of_init = Settings::default();
+    for (name, value) in &fleet.settings {
+        // Only `rename-command` fails, which is no setting.
+        let _ = of_init.configure(name, value);
+    }
+    let (of_init, mut flags) =
+        (of_init.live_configured(), node.shared_settings.configured.lock().clone());
+    flags.retain(|name, value| of_init.get(name) != Some(value));
+    flags
 }
 
 /// Applies the users and settings of a topology.
@@ -46,22 +73,43 @@ pub fn apply(node: &Node, topology: &Topology) {
     let mut applied = state.applied.lock();
     let mut values = state.file.lock().clone();
     values.extend(with_own_file(node, topology).values);
-    for id in
-        SHARED.into_iter().filter(|id| values.get(id.row().name) != applied.get(id.row().name))
-    {
-        let name = id.row().name;
-        let value = values.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
-        let value = value.unwrap_or_else(|| settings.default_value(id));
-        match settings.set(name, &value) {
-            Ok(()) => tracing::info!("{name} is {value}, as in the whole cluster"),
-            Err(why) => tracing::error!("cannot take the cluster's {name}: {why}"),
+    for id in shared().filter(|id| values.get(id.row().name) != applied.get(id.row().name)) {
+        take(node, id.row().name, values.get(id.row().name), &settings.default_value(id));
+    }
+    if topology.fleet().is_some() {
+        for (name, at_start) in state.at_start.lock().iter() {
+            let [before, now] =
+                [&*applied, &values].map(|all| saved::value(all, node.router.node_id(), name));
+            if before != now {
+                take(node, name, now, at_start);
+            }
         }
-        node.settings_changed();
     }
     let configured = values.get(USERS).and_then(|users| proto::Users::decode(&users[..]).ok());
     let configured = configured.map(|users| UserList::of_message(&users));
     node.acl.apply(topology.users(), configured.as_ref(), &node.clients, &node.pubsub);
     *applied = values;
+}
+
+/// Sets one setting to the cluster's value, or to `otherwise`.
+fn take(node: &Node, name: &str, value: Option<&Arc<[u8]>>, otherwise: &str) {
+    let value = value.map_or(otherwise.into(), |value| String::from_utf8_lossy(value));
+    match node.config.settings.check(&[(name, &value)]) {
+        Ok(checked) => {
+            tracing::info!("{name} is {value}, as the cluster has it");
+            apply_here(node, checked);
+        }
+        Err(why) => tracing::error!("cannot take the cluster's {name}: {why}"),
+    }
+}
+
+/// Puts values in force on this node.
+pub fn apply_here(node: &Node, values: CheckedValues) {
+    if let Some(level) = values.text("loglevel") {
+        log::set_level(level);
+    }
+    node.config.settings.apply(values);
+    node.settings_changed();
 }
 
 /// Changes the cluster's settings, and returns the epoch after that.
@@ -110,22 +158,55 @@ pub async fn set(node: Arc<Node>, values: Values) -> Result<(), UpdateError> {
 /// The current values of the named settings, as far as they belong to the cluster.
 pub fn current_values(settings: &Settings, names: &[String]) -> Values {
     let is_named = |id: &Id| names.iter().any(|name| name.eq_ignore_ascii_case(id.row().name));
-    SHARED.into_iter().filter(is_named).map(|id| entry(settings, id)).collect()
+    shared().filter(is_named).map(|id| entry(settings, id)).collect()
+}
+
+/// CONFIG REWRITE on a machine: saves the values that a restart would change.
+pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
+    let (own, settings) = (node.router.node_id(), &node.config.settings);
+    let applied = node.shared_settings.applied.lock().clone();
+    let at_start = node.shared_settings.at_start.lock().clone();
+    let mut changed = own_values(settings);
+    changed.retain(|name, now| match saved::value(&applied, own, name) {
+        Some(saved) => **saved != *now.as_bytes(),
+        None => at_start.get(name) != Some(now),
+    });
+    if changed.is_empty() {
+        return Ok(());
+    } else if let Some((name, _)) = changed.iter().find(|(_, value)| value.len() > SAVED_BYTES_MAX)
+    {
+        return Err(UpdateError::Refused(format!(
+            "Rewriting config file: '{name}' has more than {SAVED_BYTES_MAX} bytes: shorten it"
+        )));
+    }
+    let edit = |topology: &Topology| {
+        let nodes: Vec<_> = topology.replicas().map(|(_, replica)| replica.node_id).collect();
+        let mut next = with_own_file(&node, topology);
+        saved::save(&mut next.values, own, &changed, &nodes, settings.is_single_redis());
+        next
+    };
+    let unknown =
+        |why| UpdateError::Unknown(format!("the settings may not have been saved: {why}"));
+    wait_for_all_nodes(&node, change(&node, edit).await.map_err(unknown)?).await;
+    Ok(())
 }
 
 /// CONFIG REWRITE has written the values in force to the file. They must not count as a change at the next start,
-/// when the cluster may have others.
-pub fn file_was_rewritten(node: &Arc<Node>) {
+/// when the cluster may have others. Nor must those of the command line, which will override the file again.
+pub async fn file_was_rewritten(node: &Arc<Node>) {
     if !node.router.is_clustered() {
         return;
     }
-    let (settings, mut file) = (&node.config.settings, node.shared_settings.file.lock());
-    for id in SHARED {
+    let (settings, overridden) = (&node.config.settings, &node.config.startup.overridden);
+    for id in shared().filter(|id| !overridden.contains(id.row().name)) {
+        let mut file = node.shared_settings.file.lock();
         if file.contains_key(id.row().name) || settings.value(id) != settings.default_value(id) {
             file.extend([entry(settings, id)]);
         }
     }
-    node.tasks.spawn(keep_reporting_file(node.clone()));
+    let reported = node.tasks.spawn_with_result(keep_reporting_file(node.clone()));
+    // Without a quorum of shard 0 the report follows later.
+    let _ = tokio::time::timeout(REPORT_INTERVAL, reported).await;
 }
 
 /// Tells the cluster what this node's file says, unless it knows that already. Returns whether the cluster knows it.

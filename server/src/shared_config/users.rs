@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::atomic_file::{self, Readers};
 use cluster::topology::{Change, USERS_BYTES_MAX, UserList};
 use prost::Message as _;
 use routing::ChangeError;
@@ -76,7 +75,7 @@ async fn make_change<T>(
     Err(UpdateError::refused("the users were not changed: too many concurrent changes, try again"))
 }
 
-/// Saves a standalone node's users to its file, then applies them.
+/// Saves a standalone node's users in its record, then applies them.
 async fn save_and_apply(node: &Node, seen: u64, users: UserList) -> Result<(), UpdateError> {
     if users.bytes() > USERS_BYTES_MAX {
         return Err(UpdateError::Refused(format!(
@@ -85,13 +84,10 @@ async fn save_and_apply(node: &Node, seen: u64, users: UserList) -> Result<(), U
     }
     let list = UserList { version: seen + 1, ..users };
     let bytes = list.to_message().encode_to_vec();
-    if let Some(path) = node.acl.file.clone() {
-        let write = move || atomic_file::write(&path, &bytes, Readers::Owner);
-        let written = tokio::task::spawn_blocking(write).await;
-        let written = written.map_err(UpdateError::refused)?;
-        written.map_err(|error| UpdateError::Refused(format!("cannot save the users: {error}")))?;
-    }
+    let saved = node.record().save(|state| state.users = Some(bytes.into())).await;
+    saved.map_err(|error| UpdateError::Refused(format!("cannot save the users: {error}")))?;
     node.acl.apply(&list, None, &node.clients, &node.pubsub);
+    node.acl.blocked.recheck(node.acl.generation()).await;
     Ok(())
 }
 
@@ -101,7 +97,22 @@ pub async fn sync_before_serving(node: &Arc<Node>) {
     if node.router.is_clustered() && !fetch_before_serving(node).await {
         return;
     }
-    let configured = node.acl.configured.clone();
+    let (configured, settings) = (&node.acl.configured, &node.config.settings);
+    import(node, configured.clone()).await;
+    let password = settings.password();
+    if !password.is_empty() && !configured.keeps_password(node.acl.catalog, &password) {
+        tracing::warn!(
+            "requirepass is not in force, since the configured users include `default`: set its password there"
+        );
+    } else if settings.aclfile().is_some() && !configured.names_default {
+        // It may have changed while the file has not.
+        import(node, Configured::of_password(node.acl.catalog, password)).await;
+    }
+}
+
+/// Imports a configuration, unless that was done before.
+async fn import(node: &Arc<Node>, configured: Configured) {
+    let is_clustered = node.router.is_clustered();
     let now = &node.acl.users().list;
     let Some(digest) = configured.list.taken_in.last().copied() else { return };
     if now.version == 0 {
@@ -115,7 +126,7 @@ pub async fn sync_before_serving(node: &Arc<Node>) {
     }
     let imported = change_users(node, move |draft| {
         if !draft.list.taken_in.contains(&digest) {
-            draft.apply_configuration(&configured);
+            draft.apply_configuration(&configured, is_clustered);
         }
         Ok(())
     });

@@ -28,8 +28,8 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::admin_service::SUPERVISOR;
-use crate::process::Signals;
 use crate::process::child::{self, TargetState};
+use crate::process::{Signals, private};
 pub(crate) use args::{UP_DIR, UpArgs};
 use change::Changer;
 use error::Result;
@@ -166,6 +166,7 @@ async fn supervise(layout: Layout, changes: Vec<ClusterChange>) -> Result<()> {
 impl Supervisor {
     fn spawn(&self, node: &NodeLayout) -> Result<()> {
         let control = self.layout.borrow().control();
+        private::close_folder(&node.dir, &[]);
         let log = std::fs::File::options().create(true).append(true).open(node.log());
         let process = log.and_then(|log| {
             let mut command = child::node_command(&node.config());

@@ -1,10 +1,13 @@
 //! Waits for a command that may block (BLPOP), and watches its client meanwhile.
 
+mod permission;
+
 use std::time::Duration;
 
 use shard::{Blocking, Ending, Hangups, Outcome, Segment, Ticket};
 use tokio::time::{Instant, timeout};
 
+use self::permission::Permission;
 use super::Connection;
 use super::stream::End;
 use crate::dispatch::Dispatch;
@@ -30,7 +33,9 @@ impl Connection {
         let client = self.dispatch.session.client.clone();
         client.set_ticket(Some(ticket.clone()));
         let sent_at = Instant::now();
-        let mut segment = self.wait(segment, &ticket).await;
+        let mut permission = Permission::of(&self.dispatch.node, &self.dispatch.session, &segment);
+        let mut segment = self.wait(segment, &ticket, &mut permission).await;
+        permission.finish(&self.dispatch.node, &mut segment);
         client.set_ticket(None);
         let Dispatch { node, shard, .. } = &self.dispatch;
         // The router resets the ticket's flag when it looks for a new leader. A command that was never blocked ends
@@ -65,7 +70,12 @@ impl Connection {
 
     /// Executes a segment that may block. Its client may disconnect meanwhile. It may also close only
     /// its sending side (`echo ... | nc -N`): then it gets the reply if the command need not wait.
-    async fn wait(&mut self, segment: Box<Segment>, ticket: &Ticket) -> Box<Segment> {
+    async fn wait(
+        &mut self,
+        segment: Box<Segment>,
+        ticket: &Ticket,
+        permission: &mut Permission,
+    ) -> Box<Segment> {
         let Connection { stream, sink, dispatch, .. } = self;
         let Dispatch { node, shard, out, session, .. } = dispatch;
         let mailbox = session.mailbox().cloned();
@@ -87,6 +97,11 @@ impl Connection {
             tokio::select! {
                 biased;
                 segment = &mut executing => return segment,
+                () = permission.may_have_changed(END_WAIT_RETRY) => {
+                    if let Some(ending) = permission.check(node, session) {
+                        node.router.end_wait(ticket, ending);
+                    }
+                }
                 () = arriving, if !has_ended => {
                     // An invalidation caused by this command has to follow its reply, which is
                     // about to come.
