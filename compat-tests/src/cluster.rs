@@ -82,6 +82,20 @@ impl Cluster {
         settings: &[&str],
         site_of: impl Fn(usize) -> Site,
     ) -> Cluster {
+        let mut cluster = Cluster::configure_at(first, shards, replicas, settings, site_of);
+        (0..shards * replicas).for_each(|index| cluster.start_node(index));
+        cluster.wait_until_ready();
+        cluster
+    }
+
+    /// The same without starting any node.
+    pub fn configure_at(
+        first: u16,
+        shards: usize,
+        replicas: usize,
+        settings: &[&str],
+        site_of: impl Fn(usize) -> Site,
+    ) -> Cluster {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let count = shards * replicas;
         let own_settings: Vec<String> = settings.iter().map(|&setting| setting.into()).collect();
@@ -110,12 +124,7 @@ impl Cluster {
             })
             .collect();
         let (settings, next_node_id) = (own_settings, count + 1);
-        let mut cluster = Cluster { nodes, shards, replicas, settings, next_node_id, dir };
-        for index in 0..count {
-            cluster.start_node(index);
-        }
-        cluster.wait_until_ready();
-        cluster
+        Cluster { nodes, shards, replicas, settings, next_node_id, dir }
     }
 
     /// Starts the nodes of another shard, which owns no slots yet, and waits until it has joined.
@@ -290,9 +299,26 @@ impl Cluster {
 
     /// A hash tag for each shard, in the shards' order.
     pub fn tags(&self) -> Vec<String> {
+        if self.settings.iter().any(|setting| setting == "single-redis=yes") {
+            return self.tags_by_status();
+        }
         let client = self.cluster_client();
         let shard_of = |port| self.nodes.iter().find(|node| node.port == port).map(|n| n.shard);
         tags_for(self.shards, |slot| shard_of(client.ports_of(slot)[0]).expect("a node's port"))
+    }
+
+    /// The same without CLUSTER SLOTS, which a single Redis refuses.
+    fn tags_by_status(&self) -> Vec<String> {
+        let page = crate::http::get(self.ports()[0], "/status.json").expect("the node is running");
+        let (_, body) = page.split_once(": ").expect("a status line");
+        let status: serde_json::Value = serde_json::from_str(body).expect("JSON");
+        let owns = |shard: usize, slot: u64| {
+            let mut ranges = status["shards"][shard]["ranges"].as_array().into_iter().flatten();
+            ranges.any(|range| (range[0].as_u64()..=range[1].as_u64()).contains(&Some(slot)))
+        };
+        tags_for(self.shards, |slot| {
+            (0..self.shards).find(|shard| owns(*shard, slot.into())).expect("an owner")
+        })
     }
 
     /// The ports of all running nodes.

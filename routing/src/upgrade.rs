@@ -1,16 +1,23 @@
 //! Raises the feature level of this node's groups once every node of the cluster understands it; decision 0022.
+//!
+//! Invariant: no client is served below [`SERVED_MIN`]. A group rises to that level with a quorum alone.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::Backoff;
+use base::{Backoff, level};
 use cluster::admin::proto::admin_client::AdminClient;
 use cluster::admin::proto::{StatusRequest, StatusResponse};
 use cluster::topology::Shard;
 use futures::future::join_all;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
 
+use crate::meta::META_SHARD;
 use crate::router::Router;
+
+/// The lowest level at which clients are served. Below it, commands over several shards are not atomic.
+pub const SERVED_MIN: Level = level::TRANSACTIONS;
 
 /// A node that has run a version for this long is not likely to be downgraded.
 const STAYS_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
@@ -22,13 +29,11 @@ const CHECK_DELAY_MAX: Duration = Duration::from_secs(60);
 const NEW_CHECK_DELAY_MAX: Duration = Duration::from_millis(400);
 /// Timeout for a node's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same while a node waits to be admitted. Shorter, since that node soon times out itself.
+/// The same while a node waits to be admitted, or clients wait for [`SERVED_MIN`].
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a new cluster refuses clients until it is at its final level: a few of the checks above.
+/// How long a new cluster at [`SERVED_MIN`] refuses clients until it is at its final level: a few of the checks above.
 const FIRST_RISE_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same for a single Redis, which lacks its databases and refuses keys of several slots until then.
-const SINGLE_REDIS_RISE_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_RISE_POLL: Duration = Duration::from_millis(5);
 
 /// What a leader has to know of every node before it raises the feature level.
@@ -69,10 +74,10 @@ impl From<StatusResponse> for UpgradeStatus {
 /// Periodically tries to raise the groups that this node leads, until all its groups are at the highest level.
 pub async fn run(router: Arc<Router>) {
     let mut backoff = Backoff::new(CHECK_DELAY, CHECK_DELAY_MAX);
+    let mut is_urgent = true;
     loop {
-        let group = router.shard.group();
         let mut delay = backoff.next_delay();
-        if group.began_empty() && group.level() == 0 && delay > NEW_CHECK_DELAY_MAX {
+        if is_urgent && delay > NEW_CHECK_DELAY_MAX {
             delay = NEW_CHECK_DELAY_MAX;
             backoff.reset();
         }
@@ -80,7 +85,15 @@ pub async fn run(router: Arc<Router>) {
         if router.groups().all(|group| group.level() >= LEVEL_MAX) {
             return;
         }
-        if let Err(why) = raise(&router, |status| status.stays).await {
+        let mut raised = raise_to_served(&router).await;
+        let is_too_low = router.groups().any(|group| group.level() < SERVED_MIN);
+        if !is_too_low || raised.is_err() {
+            raised = raise(&router, |status| status.stays).await;
+        }
+        let takes_long =
+            matches!(raised, Err(UpgradeError::NotUpgraded(..) | UpgradeError::MayDowngrade(_)));
+        is_urgent = is_too_low || (router.shard.group().began_empty() && !takes_long);
+        if let Err(why) = raised {
             tracing::debug!("the feature level is not raised yet: {why}");
         }
     }
@@ -104,6 +117,18 @@ pub enum UpgradeError {
     /// Upgrade this member, which runs this version.
     #[error("node {0} runs Ringfort {1}: upgrade it first")]
     NotUpgraded(NodeId, String),
+    /// This member runs a version that cannot reach [`SERVED_MIN`].
+    #[error(
+        "node {0} runs Ringfort {1}, which cannot share a cluster with this version: upgrade all nodes to 0.3.0 and \
+         run `ringfort admin upgrade --finish`, or stop them all before you start this version"
+    )]
+    SkipsRelease(NodeId, String),
+    /// This member, of this older version, serves below [`SERVED_MIN`].
+    #[error(
+        "node {0} runs Ringfort {1} below feature level {SERVED_MIN}: start all nodes and run `ringfort admin upgrade \
+         --finish`, or stop them all and start this version"
+    )]
+    Unfinished(NodeId, String),
     /// Upgrade this node before it joins.
     #[error(
         "node {0} runs Ringfort {1}, which does not understand what this cluster writes: start it with {ours}",
@@ -132,25 +157,89 @@ pub enum StatusError {
     OtherNode(NodeId, NodeId),
 }
 
-/// Waits until a node that began empty is at the highest level, so that its first clients can use every command.
+/// Waits until the shard is at [`SERVED_MIN`], however long that takes. A node that began empty then waits briefly for
+/// the highest level, so that its first clients can use every command.
 pub async fn wait_for_first_rise(router: &Router) {
-    if !router.shard.group().began_empty() {
-        return;
-    }
-    if !router.is_clustered()
+    let group = router.shard.group();
+    if group.began_empty()
+        && !router.is_clustered()
         && let Err(why) = finish(router).await
     {
         tracing::debug!("the feature level is not raised yet: {why}");
     }
-    let risen = async {
-        while router.shard.group().level() < LEVEL_MAX {
+    let reached = async |level| {
+        while group.level() < level {
             tokio::time::sleep(FIRST_RISE_POLL).await;
         }
     };
-    // A replica that joins a cluster of an older version continues without.
-    let is_single_redis = router.settings.is_single_redis();
-    let limit = if is_single_redis { SINGLE_REDIS_RISE_TIMEOUT } else { FIRST_RISE_TIMEOUT };
-    let _ = tokio::time::timeout(limit, risen).await;
+    reached(SERVED_MIN).await;
+    if group.began_empty() {
+        // A node may be absent, or run the previous release.
+        let _ = tokio::time::timeout(FIRST_RISE_TIMEOUT, reached(LEVEL_MAX)).await;
+    }
+}
+
+/// Fails if nodes of an older release keep this node's shard below [`SERVED_MIN`].
+pub async fn check_older_nodes(router: &Router) -> Result<(), UpgradeError> {
+    match router.shard.group().level() < SERVED_MIN {
+        true => check_statuses(&answering(router).await, |_| true),
+        false => Ok(()),
+    }
+}
+
+/// Fails if a node cannot reach [`SERVED_MIN`], or if one that `counts` may be serving below it.
+fn check_statuses(
+    statuses: &[(NodeId, UpgradeStatus)],
+    counts: impl Fn(NodeId) -> bool,
+) -> Result<(), UpgradeError> {
+    // Then the cluster has decided, and the other groups follow.
+    if statuses.iter().any(|(_, status)| status.level >= SERVED_MIN) {
+        return Ok(());
+    }
+    if let Some((id, status)) = statuses.iter().find(|(_, status)| status.level_max < SERVED_MIN) {
+        return Err(UpgradeError::SkipsRelease(*id, status.version.clone()));
+    }
+    let older = statuses.iter().find(|(id, status)| status.level_max == SERVED_MIN && counts(*id));
+    older.map_or(Ok(()), |(id, status)| Err(UpgradeError::Unfinished(*id, status.version.clone())))
+}
+
+/// Raises each group that this node leads to [`SERVED_MIN`], if a majority of its voters understands that.
+async fn raise_to_served(router: &Router) -> Result<(), UpgradeError> {
+    let is_due = |group: &&Group| group.leads() && group.level() < SERVED_MIN;
+    let (led, topology) = (router.groups().filter(is_due).collect::<Vec<_>>(), router.topology());
+    if led.is_empty() {
+        return Ok(());
+    } else if topology.shard(META_SHARD).is_none() {
+        return Err(UpgradeError::NoTopology);
+    }
+    let statuses = answering(router).await;
+    // Older leaders of other shards would go on serving below it. Older followers rise with their group.
+    let is_of_other_shard =
+        |id| topology.replica(id).is_some_and(|(shard, _)| shard.id != router.shard.id());
+    check_statuses(&statuses, is_of_other_shard)?;
+    let understands = |voter: &NodeId| {
+        statuses.iter().any(|(id, status)| id == voter && status.level_max >= SERVED_MIN)
+    };
+    for group in led {
+        let (able, unknown): (Vec<_>, Vec<_>) =
+            group.status().voters.into_iter().partition(understands);
+        if let Some(silent) = unknown.first().filter(|_| unknown.len() >= able.len()) {
+            return Err(StatusError::NoAnswer(*silent).into());
+        }
+        let raised = group.raise_level(SERVED_MIN).await;
+        raised.map_err(|error| UpgradeError::NotRaised(group.id(), error.to_string()))?;
+    }
+    Ok(())
+}
+
+/// The statuses of the nodes that answer, of the cluster and of this node's shard, which may not have joined yet.
+async fn answering(router: &Router) -> Vec<(NodeId, UpgradeStatus)> {
+    let mut nodes: BTreeSet<NodeId> =
+        router.groups().flat_map(|group| group.status().voters).collect();
+    nodes.extend(router.topology().replicas().map(|(_, replica)| replica.node_id));
+    let asked =
+        nodes.into_iter().map(|id| tokio::time::timeout(ADMISSION_TIMEOUT, ask(router, id)));
+    join_all(asked).await.into_iter().flatten().flatten().collect()
 }
 
 /// Raises the groups that this node leads now, if every node understands a higher level. Downgrades are then
@@ -242,4 +331,25 @@ pub async fn admit_shard(
         admit(router, replica.node_id, &replica.peer.to_string(), group).await
     });
     join_all(admitted).await.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checked(nodes: &[(Level, Level)]) -> Result<(), UpgradeError> {
+        let status = |&(level, level_max)| UpgradeStatus { level, level_max, ..Default::default() };
+        check_statuses(&(1..).zip(nodes.iter().map(status)).collect::<Vec<_>>(), |_| true)
+    }
+
+    #[test]
+    fn only_older_nodes_that_run_keep_a_cluster_below_the_served_level() {
+        assert!(checked(&[(0, 4), (2, 4)]).is_ok());
+        assert!(matches!(checked(&[(2, 4), (2, 3)]), Err(UpgradeError::Unfinished(2, _))));
+        assert!(matches!(
+            checked(&[(2, 4), (2, 3), (2, 2)]),
+            Err(UpgradeError::SkipsRelease(3, _))
+        ));
+        assert!(checked(&[(0, 4), (3, 3), (2, 2)]).is_ok(), "one outdated node stops no other");
+    }
 }

@@ -24,6 +24,10 @@ pub(crate) enum NotReady {
     DiskHangs,
     #[error("waits for its shard's data from a backup")]
     AwaitsRestore,
+    #[error("waits for the previous upgrade: run `ringfort admin upgrade --finish`")]
+    AwaitsUpgrade,
+    #[error("has a copied or moved data folder, which the other replicas have not accepted")]
+    Moved,
     #[error("is starting")]
     Starting,
     #[error("is stopping")]
@@ -50,8 +54,12 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
     if node.router.awaits_restore() {
         return Err(NotReady::AwaitsRestore);
     }
+    if node.shard.group().storage().is_moved() {
+        return Err(NotReady::Moved);
+    }
     if !node.is_open.load(Ordering::Relaxed) {
-        return Err(NotReady::Starting);
+        let awaits_upgrade = node.awaits_upgrade.load(Ordering::Relaxed);
+        return Err(if awaits_upgrade { NotReady::AwaitsUpgrade } else { NotReady::Starting });
     }
     if node.drain.has_begun() {
         return Err(NotReady::Stopping);

@@ -4,17 +4,22 @@
 //! In the middle of each pass, with nodes of both versions, one node is killed. No acknowledged write may be
 //! lost. A planned restart must not fail any command; a kill may leave the outcome of commands in flight
 //! unknown.
+//!
+//! A release before 0.3.0 cannot share a cluster with this version: its nodes are stopped together.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::{REPLICAS, TrialOptions};
+use crate::client::Client;
 use crate::cluster::{Cluster, Site};
+use crate::golden::Release;
 use crate::histories::Histories;
 use crate::load::{Load, Record};
-use crate::ports;
+use crate::machines::LIMIT;
 use crate::random::Random;
 use crate::standalone::{admin, program};
+use crate::{ports, wait};
 
 /// The environment variable that names the older program.
 const OLDER: &str = "RINGFORT_OLD_BIN";
@@ -41,9 +46,24 @@ pub fn finish_upgrade(port: u16) -> bool {
     is_known
 }
 
+/// The lowest feature level of the nodes that answer.
+pub fn feature_level(port: u16) -> u64 {
+    let (_, said) = admin(port, &["status"]);
+    let level = said.lines().find_map(|line| line.split_once("feature level ")?.1.parse().ok());
+    level.unwrap_or_else(|| panic!("no level in {said}"))
+}
+
 pub(super) fn run(options: TrialOptions) -> String {
     let started = Instant::now();
     let older = older_program().expect("the caller checked that there is one");
+    if !Release::of(&older).has_machines() {
+        let mut upgrade = Upgrade::start(&older, options.seed);
+        upgrade.skip_releases();
+        return upgrade.finish();
+    }
+    if Release::of(&older).version == "0.3.0" {
+        join_unfinished_cluster(&older);
+    }
     let mut upgrade = Upgrade::start(&older, options.seed);
     for round in 0..options.rounds {
         for (pass, to) in [program(), older.clone(), program()].iter().enumerate() {
@@ -57,6 +77,26 @@ pub(super) fn run(options: TrialOptions) -> String {
         }
     }
     upgrade.finish()
+}
+
+/// A cluster of 0.3.0 stays at level 0 if a founder is absent and another restarts. A node of this version says so, and
+/// serves once the operator has followed its advice.
+fn join_unfinished_cluster(older: &Path) {
+    let site = |index| Site { program: (index < 2).then(|| older.to_owned()), ..Site::default() };
+    let mut cluster = Cluster::configure_at(ports::free_block(3), 1, 3, &[], site);
+    (0..2).for_each(|index| cluster.start_node(index));
+    cluster.wait_until_ready();
+    cluster.kill_node(1);
+    cluster.start_node(1);
+    cluster.wait_until_ready();
+    cluster.start_node(2);
+    wait::until_true("the advice", LIMIT, || {
+        cluster.admin(&["status"]).1.contains("upgrade --finish")
+    });
+    assert!(Client::connect(cluster.nodes[2].port).is_err(), "it serves at level 0");
+    let (_, said) = cluster.admin(&["upgrade", "--finish"]);
+    assert_eq!(feature_level(cluster.nodes[0].port), 3, "{said}");
+    cluster.wait_for_node(2);
 }
 
 struct Upgrade {
@@ -88,6 +128,27 @@ impl Upgrade {
             restarts: 0,
             kills: 0,
         }
+    }
+
+    /// One node of this version refuses to run among the others. All together start.
+    fn skip_releases(&mut self) {
+        let (record, _) = self.under_load("refused", |cluster| {
+            cluster.stop_node(0);
+            let older = std::mem::replace(&mut cluster.nodes[0].program, program());
+            cluster.start_node(0);
+            wait::until_true("the node to refuse", LIMIT, || cluster.has_ended(0));
+            assert!(cluster.log(0).contains("upgrade all nodes to 0.3.0"), "{}", cluster.log(0));
+            cluster.nodes[0].program = older;
+            cluster.start_node(0);
+            cluster.wait_for_node(0);
+        });
+        self.add_expected(record);
+        self.cluster.stop_all();
+        for index in 0..REPLICAS {
+            self.cluster.nodes[index].program = program();
+            self.cluster.start_node(index);
+        }
+        self.cluster.wait_until_ready();
     }
 
     /// Restarts every node with this program, one after the other, beginning with a random one.

@@ -15,8 +15,8 @@ const RESTART_AT_NS: u64 = 60 * MS;
 /// Time for the level to rise after the last fault was repaired.
 const RISE_NS: u64 = 20_000 * MS;
 
-/// Keeps a new cluster at the lowest feature level, by restarting a node: a node that recently started with
-/// existing data may still be downgraded, so leaders do not raise the level.
+/// Keeps a new cluster at the level of the previous release, by restarting a node: a node that recently started with
+/// existing data may still be downgraded, so leaders raise it no further.
 pub fn begin(world: &mut World) -> Result<(), String> {
     world.run(RESTART_AT_NS)?;
     let now_ns = world.now_ns;
@@ -36,9 +36,14 @@ pub fn finish(world: &mut World) {
     }
 }
 
-/// Fails if a group is already above the lowest level.
+/// Fails if a group is already above the level of the previous release.
 pub fn expect_old(world: &World) -> Result<(), String> {
-    match world.servers().iter().flat_map(|server| levels(server)).all(|level| level == 0) {
+    match world
+        .servers()
+        .iter()
+        .flat_map(|server| levels(server))
+        .all(|level| level <= upgrade::SERVED_MIN)
+    {
         true => Ok(()),
         false => Err("too little was tested: the cluster began at a higher feature level".into()),
     }

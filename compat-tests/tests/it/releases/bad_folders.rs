@@ -11,7 +11,6 @@ use compat_tests::disk::Disk;
 use compat_tests::golden::folders::STANDALONE;
 use compat_tests::golden::{Release, answers, folders};
 use compat_tests::standalone::{Standalone, admin, program};
-use compat_tests::trials::upgrade::finish_upgrade;
 use compat_tests::{ports, wait};
 
 /// Offsets in the header of a log file. The checksum covers everything after it.
@@ -128,10 +127,9 @@ fn without_room_for_new_checkpoints_a_node_goes_on_with_those_of_the_release() {
     let home = tempfile::tempdir().expect("a temporary folder");
     folders::unpack_standalone(&release, &disk.path().join("data"));
     std::os::unix::fs::symlink(disk.path().join("data"), home.path().join("data")).expect("a link");
-    let mut node = Standalone::start_in(home, &[], &[]);
     let filler = disk.path().join("filler");
     leave_little(disk.path(), &filler);
-    assert!(finish_upgrade(node.port));
+    let mut node = Standalone::start_in(home, &[], &[]);
     wait::until_true("the node to say that it lacks room", Duration::from_secs(30), || {
         node.process.log().contains("no room to move the checkpoints to their new format")
     });

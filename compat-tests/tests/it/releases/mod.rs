@@ -3,5 +3,6 @@
 mod backups;
 mod bad_folders;
 mod folders;
+mod levels;
 mod messages;
 mod surface;
