@@ -20,7 +20,7 @@ use crate::across::{Mode, Scope};
 use crate::long_commands::encode_reply;
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
-use crate::receipts::{self, Expectation};
+use crate::receipts::Expectation;
 use crate::request::{
     Admission, BlockedNote, Deliveries, Ending, Hangups, Outcome, Receipt, Request, Segment,
     SegmentReceiver, Ticket, UnknownCause,

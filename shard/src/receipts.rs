@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use keyspace::entry::RequestId;
 use parking_lot::Mutex;
-use raft::Level;
 use resp::Protocol;
 
 use crate::request::{Receipt, Request, Response, Segment};

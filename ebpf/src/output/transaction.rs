@@ -145,7 +145,7 @@ mod tests {
             (Action::Run(all), "read-lock the shard"),
             (Action::Prepare(Prepare { home: 0, epoch: 3 }), "prepare, home s0"),
             (
-                Action::Commit(Commit { prepared: vec![1, 2], epoch: 3 }),
+                Action::Commit(Commit { prepared: vec![1, 2], epoch: 3, is_awaited: false }),
                 "commit, prepared at s1 s2",
             ),
             (Action::Finish(Finish { is_committed: false }), "finish as aborted"),

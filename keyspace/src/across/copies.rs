@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use resp::Reply;
 
 use super::plan::key_indexes;
-use super::remote::{Remote, Sent};
+use super::remote::{Interrupted, Remote, Sent};
 use crate::command::{Flags, Group, KeyAccess, lookup};
 use crate::entry::EntryWriter;
 use crate::events::{Class, Event};
@@ -38,12 +38,14 @@ pub(super) fn run(remote: &mut Remote, call: &Call<'_>, scratch: &Keyspace, now_
         let command = lookup(args).expect("it is the call's, or an internal one");
         run_here(&Call { command, args, db: call.db }, scratch, now_ms)
     });
-    // RENAME takes no memory in one Redis, but here it moves a value to another shard.
+    // RENAME takes no memory in one Redis, but here it moves a value to another shard. No client expects that it
+    // fails after the earlier commands of its transaction, so those are refused with it.
     if remote.shards.state().is_full
         && !changes.keys.is_empty()
         && !call.command.spec.flags.has(Flags::DENYOOM)
     {
-        return Ok(crate::OUT_OF_MEMORY);
+        remote.lacks_memory = true;
+        return Err(Interrupted);
     }
     let mut parts = EntryWriter::default();
     for key @ (db, name) in &changes.keys {

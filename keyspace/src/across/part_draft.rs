@@ -11,10 +11,14 @@ use super::Spread;
 use crate::argument::SYNTAX;
 use crate::command::{Args, Flags, Group, Run, lookup};
 use crate::entry::EntryWriter;
+use crate::expired::expired_len;
 use crate::keyspace::{Call, Clock, Keyspace};
 use crate::long_work::LongWork;
 use crate::once::{KEPT_REPLIES, reply_codec};
+use crate::packed::Packed;
 use crate::script::Draft;
+use crate::slot::slot_of;
+use crate::slot_data::is_live;
 use crate::wire::{Fault, WireReader};
 
 /// See the module's documentation. It is large, so it is meant to be used again.
@@ -37,6 +41,24 @@ impl PartDraft {
     /// The time of its commands, at which its effects have to be applied.
     pub fn now_ms(&self) -> u64 {
         self.draft.now_ms()
+    }
+
+    /// Whether a key of this name, or a field of it, has expired in any database between the draft's time and
+    /// `now_ms`. Unless it was locked all that time, a client may have found it absent, and the draft would revive it.
+    pub fn has_missed_expiry(&self, key: &[u8], now_ms: u64) -> bool {
+        let then_ms = self.now_ms();
+        let state = |packed: &Packed, ms| (is_live(packed, ms), expired_len(packed, ms));
+        (0..self.base.databases()).any(|db| {
+            let data = self.base.lock_slot(db, slot_of(key));
+            let packed = data.as_ref().and_then(|data| data.get(self.base.hashed(key)));
+            packed.is_some_and(|packed| state(packed, then_ms) != state(packed, now_ms))
+        })
+    }
+
+    /// Whether any key or field has an expiry.
+    pub fn has_expiries(&self) -> bool {
+        let expires = |db| self.base.volatile_len(db) > 0 || self.base.hashes_with_expiries(db) > 0;
+        (0..self.base.databases()).any(expires)
     }
 
     /// The size of its effects.

@@ -27,14 +27,14 @@ pub trait Shards: Send {
     fn state(&self) -> ShardsState;
 }
 
-/// The state of a batch's shards together.
+/// What a transaction knows of its shards.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShardsState {
-    /// The size of their effects.
+    /// The size of the whole batch's effects.
     pub effects_bytes: usize,
-    /// One of them is at `maxmemory`.
+    /// A shard of the transaction's keys is at `maxmemory`.
     pub is_full: bool,
-    /// One of them is at `once-maxmemory`.
+    /// A shard of its last parts is at `once-maxmemory`. ONCE asks right after it has looked for its reply.
     pub keeps_no_replies: bool,
     /// Tokens of ONCE up to this time may have lost their replies.
     pub tokens_lost_ms: u64,
@@ -52,6 +52,8 @@ pub(crate) struct Remote {
     pub(crate) shards: Box<dyn Shards>,
     /// What the current transaction may still send and copy; `None`: it has exceeded its limit.
     pub(crate) bytes_left: Option<usize>,
+    /// The current transaction has to be refused as a whole, because of `maxmemory`.
+    pub(crate) lacks_memory: bool,
     pub(crate) random: u64,
     /// Whether the draft has the shards' libraries.
     pub(crate) has_libraries: bool,

@@ -108,6 +108,11 @@ impl Engine {
         self.context.borrow().draft.is_too_large()
     }
 
+    /// Whether they were interrupted because of `maxmemory`.
+    pub fn lacks_memory(&self) -> bool {
+        self.context.borrow().draft.lacks_memory()
+    }
+
     /// Starts a draft of the keyspace's current state, with the time and the seed of `clock`.
     pub fn begin(&mut self, clock: Clock) {
         self.begin_after(clock, &EntriesInFlight::default());

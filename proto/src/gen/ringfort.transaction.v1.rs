@@ -110,6 +110,9 @@ pub struct Commit {
     /// Of a topology that has these shards.
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
+    /// The coordinator asks for the outcome however long home is away, so home keeps it longer. From feature level 4 on.
+    #[prost(bool, tag = "3")]
+    pub is_awaited: bool,
 }
 /// Ends the session. DONE says that it held its locks until now.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -173,6 +176,9 @@ pub struct Answer {
     /// The last entry that the leader has applied.
     #[prost(uint64, tag = "11")]
     pub index: u64,
+    /// The shard's feature level; 0 from version 0.3.0.
+    #[prost(uint32, tag = "12")]
+    pub level: u32,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -267,7 +273,7 @@ pub enum Status {
     Unavailable = 2,
     /// A slot is not served here.
     Moved = 3,
-    /// Another session has a key.
+    /// Another session has a key, or a key has expired between the session's time and its lock.
     Conflict = 4,
     /// A key is locked by a batch whose home does not answer.
     InDoubt = 5,

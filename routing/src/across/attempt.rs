@@ -11,8 +11,9 @@ use keyspace::slot::SLOTS;
 use parking_lot::Mutex;
 use proto::transaction::step::Action;
 use proto::transaction::{Answer, Finish, Id, KeepAlive, Mode, Run, Status, Step};
+use raft::Level;
 use resp::Reply;
-use shard::WatchFlag;
+use shard::{Flaw, WatchFlag};
 
 use super::steps::step;
 use crate::router::Router;
@@ -33,6 +34,11 @@ pub(super) struct Session {
     /// 0: the shard has no slots.
     pub(super) number: u64,
     pub(super) effects_bytes: usize,
+    pub(super) level: Level,
+    /// As when the session was opened, so that nothing is refused in the middle of a transaction.
+    is_full: bool,
+    keeps_no_replies: bool,
+    tokens_lost_ms: u64,
     keys: BTreeSet<KeyId>,
     /// How many slots it has locked as a whole.
     slots: Option<u32>,
@@ -69,7 +75,6 @@ pub(super) struct Attempt<'r> {
     pub(super) sessions: BTreeMap<u32, Session>,
     /// Every shard that was sent a step, and so may have a session.
     pub(super) asked: BTreeSet<u32>,
-    pub(super) state: ShardsState,
     /// The latest time that a shard has told.
     pub(super) now_ms: u64,
     pub(super) pulse: Arc<Pulse>,
@@ -84,7 +89,6 @@ impl<'r> Attempt<'r> {
             mode: if writes { Mode::Exclusive } else { Mode::Shared },
             sessions: BTreeMap::new(),
             asked: BTreeSet::new(),
-            state: ShardsState::default(),
             now_ms: 0,
             pulse: Arc::default(),
         }
@@ -204,18 +208,39 @@ impl<'r> Attempt<'r> {
 
     fn note(&mut self, shard: u32, (keys, locks_all): (Vec<u64>, bool), answer: &Answer) {
         let session = self.sessions.entry(shard).or_default();
+        if session.number == 0 {
+            (session.is_full, session.level) = (answer.is_full, answer.level);
+        }
         session.number = answer.session;
         session.keys.extend(keys.into_iter().map(KeyId));
         if locks_all {
             session.slots = Some(answer.slots);
         }
-        let effects_bytes = usize::try_from(answer.effects_bytes).unwrap_or(usize::MAX);
-        self.state.effects_bytes += effects_bytes.saturating_sub(session.effects_bytes);
-        session.effects_bytes = effects_bytes;
-        self.state.is_full |= answer.is_full;
-        self.state.keeps_no_replies |= answer.keeps_no_replies;
-        self.state.tokens_lost_ms = self.state.tokens_lost_ms.max(answer.tokens_lost_ms);
+        session.effects_bytes = usize::try_from(answer.effects_bytes).unwrap_or(usize::MAX);
+        session.keeps_no_replies = answer.keeps_no_replies;
+        session.tokens_lost_ms = answer.tokens_lost_ms;
         self.now_ms = self.now_ms.max(answer.now_ms);
+    }
+
+    /// The size of the effects at all shards.
+    pub(super) fn effects_bytes(&self) -> usize {
+        self.sessions.values().map(|session| session.effects_bytes).fold(0, usize::saturating_add)
+    }
+
+    /// The limits of the shards that have these keys. The batch's other shards concern other members.
+    pub(super) fn state_of(&self, reach: &Reach) -> ShardsState {
+        let mut state =
+            ShardsState { effects_bytes: self.effects_bytes(), ..ShardsState::default() };
+        for key in &reach.keys {
+            let Some(session) = self.sessions.get(&self.router.owner(key.slot())) else { continue };
+            state.is_full |= session.is_full;
+            state.keeps_no_replies |= session.keeps_no_replies;
+            state.tokens_lost_ms = state.tokens_lost_ms.max(session.tokens_lost_ms);
+        }
+        if Flaw::FullForAll.is_planted() {
+            state.is_full = self.sessions.values().any(|session| session.is_full);
+        }
+        state
     }
 
     /// Runs parts, and returns their replies.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use base::random::random_u64;
 use futures::future::{join, join_all};
-use keyspace::across::Reach;
+use keyspace::across::{Reach, ShardsState};
 use keyspace::entry::EntryWriter;
 use keyspace::script::Published;
 use keyspace::{Clock, OUT_OF_MEMORY};
@@ -77,16 +77,26 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
         } => prepared,
         never = pulse.beat(router, id) => match never {},
     };
-    let Batch { mut attempt, seats, progress, runner } = batch;
+    let Batch { mut attempt, mut seats, mut progress, runner } = batch;
     if let Some((runner, _)) = runner {
         let mut spare = router.coordinator.runners.lock();
         spare.push(runner);
         spare.truncate(SPARE_RUNNERS_MAX);
     }
-    let decision = match prepared {
-        Ok(prepared) => commit::decide(&mut attempt, prepared).await.map_err(Stop::Shard),
+    let is_awaited = seats.iter().any(|seat| seat.member.awaits_outcome);
+    let mut decision = match prepared {
+        Ok(prepared) => {
+            commit::decide(&mut attempt, prepared, is_awaited).await.map_err(Stop::Shard)
+        }
         Err(stop) => Err(stop),
     };
+    let mut running = Some(running);
+    if is_awaited && let Ok(Decision::Unknown(doubt)) = decision {
+        // However long this takes, it holds up neither other batches nor other members.
+        drop(running.take());
+        (seats, progress) = keep_awaiting(seats, progress);
+        decision = commit::await_outcome(&mut attempt, doubt).await.map_err(Stop::Shard);
+    }
     match decision {
         Ok(Decision::Committed(committed)) => {
             count(&stats.batches, 1);
@@ -105,7 +115,9 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
                 finish.await;
             }
         }
-        Ok(Decision::Unknown) => seats.into_iter().for_each(|seat| seat.answer(Verdict::Unknown)),
+        Ok(Decision::Unknown(_)) => {
+            seats.into_iter().for_each(|seat| seat.answer(Verdict::Unknown))
+        }
         Err(stop) => {
             count(&stats.aborted_batches, 1);
             // The steps go out first, so that the next attempt does not meet this one's sessions.
@@ -116,6 +128,14 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
             .await;
         }
     }
+}
+
+/// Answers the members that do not wait for an unknown outcome, and returns the others.
+fn keep_awaiting(seats: Vec<Seat>, progress: Vec<Progress>) -> (Vec<Seat>, Vec<Progress>) {
+    let (awaiting, others): (Vec<_>, Vec<_>) =
+        seats.into_iter().zip(progress).partition(|(seat, _)| seat.member.awaits_outcome);
+    others.into_iter().for_each(|(seat, _)| seat.answer(Verdict::Unknown));
+    awaiting.into_iter().unzip()
 }
 
 fn answer(router: &Router, mut seat: Seat, progress: Progress) {
@@ -148,7 +168,10 @@ fn answer_aborted(seats: Vec<Seat>, stop: &Stop) {
         let member = &mut seat.member;
         let verdict = match *stop {
             Stop::Member(cause, ref verdict) if cause == index => verdict.clone(),
-            Stop::Member(..) => Verdict::Again,
+            Stop::Member(..) => {
+                member.is_alone = true;
+                Verdict::Again
+            }
             Stop::Shard(Failure { shard, status }) => {
                 let is_involved =
                     seat.shards.contains(&shard) || (!is_declared && member.planned.is_none());
@@ -159,7 +182,7 @@ fn answer_aborted(seats: Vec<Seat>, stop: &Stop) {
                     }
                     Status::Conflict | Status::TooLarge | Status::Full => {
                         member.waits |= status == Status::Conflict;
-                        member.is_alone |= status == Status::TooLarge;
+                        member.is_alone |= status != Status::Conflict;
                         Verdict::Again
                     }
                     _ if is_involved => Verdict::Troubled(shard, status),
@@ -174,7 +197,7 @@ fn answer_aborted(seats: Vec<Seat>, stop: &Stop) {
 impl Batch<'_> {
     async fn run_members(&mut self) -> Result<(), Stop> {
         let mut next = self.open().await?;
-        while next < self.seats.len() && self.attempt.state.effects_bytes <= EFFECTS_BYTES_MAX {
+        while next < self.seats.len() && self.attempt.effects_bytes() <= EFFECTS_BYTES_MAX {
             let (parts, end) = self.planned_from(next);
             if end > next {
                 let replies = self.attempt.run(&parts, true).await?;
@@ -266,6 +289,11 @@ impl Batch<'_> {
     async fn run_unplanned(&mut self, index: usize) -> Result<(), Stop> {
         let (attempt, member) = (&mut self.attempt, &mut self.seats[index].member);
         let router = attempt.router;
+        let mut state = attempt.state_of(&member.reach);
+        if state.is_full && member.writes && member.is_pipeline() {
+            // It then runs command by command, each under the limits of its own shards.
+            return Err(Stop::Member(index, Verdict::Refused(OUT_OF_MEMORY)));
+        }
         if self.runner.is_none() {
             let spare = router.coordinator.runners.lock().pop();
             self.runner =
@@ -280,7 +308,7 @@ impl Batch<'_> {
         let keys_max = (attempt.key_count() + router.settings.transaction_keys_max())
             .saturating_sub(member.reach.keys.len());
         let segment = member.segment.take().expect("no runner has it");
-        runner.begin(segment, clock, router.settings.transaction_bytes_max(), attempt.state);
+        runner.begin(segment, clock, router.settings.transaction_bytes_max(), state);
         let mut stop = None;
         let ran = loop {
             let result = match next_event(runner, attempt).await {
@@ -292,23 +320,12 @@ impl Batch<'_> {
                 RunnerEvent::FindScript(sha) => Some(find_script(router, &sha).await),
                 RunnerEvent::Run(_) if attempt.key_count() > keys_max => None,
                 RunnerEvent::Run(parts) => {
-                    let was_full = attempt.state.is_full;
-                    let mut replies = attempt.run(&parts, false).await;
-                    if attempt.state.is_full && !was_full {
-                        // `maxmemory` stops a script only before its first write, so it has to begin again.
-                        replies = replies
-                            .and(Err(Failure { shard: attempt.home, status: Status::Conflict }));
-                    }
-                    Some(replies.inspect_err(|failure| {
-                        if matches!(failure.status, Status::Conflict | Status::InDoubt) {
-                            member.learn(&Reach::of_records(parts.reader()));
-                        }
-                    }))
+                    Some(run_parts(attempt, member, &parts, &mut state).await)
                 }
             };
             runner.answer(
                 result.and_then(|result| result.map_err(|failure| stop = Some(failure)).ok()),
-                attempt.state,
+                state,
             );
         };
         let stop = stop.or(attempt.pulse.failure.lock().take());
@@ -323,6 +340,7 @@ impl Batch<'_> {
                 self.seats[index].shards.insert(failure.shard);
                 Err(failure.into())
             }
+            (Ran::OutOfMemory, _) => Err(Stop::Member(index, Verdict::Refused(OUT_OF_MEMORY))),
             (Ran::Stopped(killed), _) => Err(Stop::Member(index, Verdict::Killed(killed))),
             (Ran::Whole(published), _) => {
                 self.progress[index] = Progress::Ran(published);
@@ -330,6 +348,28 @@ impl Batch<'_> {
             }
         }
     }
+}
+
+/// Runs the next parts of a member, and updates what its runner knows of the shards.
+async fn run_parts(
+    attempt: &mut Attempt<'_>,
+    member: &mut Member,
+    parts: &EntryWriter,
+    state: &mut ShardsState,
+) -> Result<Vec<Reply<'static>>, Failure> {
+    let mut replies = attempt.run(parts, false).await;
+    let met = Reach::of_records(parts.reader());
+    let of_parts = attempt.state_of(&met);
+    if of_parts.is_full && !state.is_full && member.writes {
+        // `maxmemory` stops a script only before its first write, so it has to begin again.
+        replies = replies.and(Err(Failure { shard: attempt.home, status: Status::Conflict }));
+    }
+    *state = ShardsState { is_full: state.is_full, ..of_parts };
+    replies.inspect_err(|failure| {
+        if matches!(failure.status, Status::Conflict | Status::InDoubt) {
+            member.learn(&met);
+        }
+    })
 }
 
 /// Waits for a runner. Kills its script if a client asks for that, or a session has ended.

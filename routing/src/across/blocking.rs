@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::steps::step;
-use crate::coordinator::Waits;
+use crate::coordinator::{Member, Waits};
 use crate::router::{LEADER_POLL, Router};
 
 /// A probe that this client sends for all, until it is dropped.
@@ -51,7 +51,9 @@ impl Router {
         let ending = loop {
             let mut attempt = Segment::of(segment.request.empty_piece());
             attempt.request.write(db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>(), false);
-            let response = self.transact(sink, attempt, &[]).await;
+            let mut member = Member::new(attempt, &[]);
+            member.awaits_outcome = blocking.writes() && self.settings.is_single_redis();
+            let response = self.transact(sink, member).await;
             let response = response.unwrap_or_else(|refused| refused.answer(self)).response;
             let is_null = response.out.len() <= b"*-1\r\n".len()
                 && response.first_reply() == Some(Value::Null);

@@ -23,7 +23,7 @@ use base::Supervisor;
 use metrics::stats::count;
 use proto::transaction::Status;
 use resp::Reply;
-use shard::{Outcome, ReplySink, Segment, UnknownCause, Watch, lost_segment};
+use shard::{Outcome, ReplySink, Segment, TaskReplySink, UnknownCause, Watch, lost_segment};
 use tokio::time::{Instant, sleep};
 
 pub use self::hold::HoldError;
@@ -72,22 +72,28 @@ impl Router {
     ) -> Box<Segment> {
         match segment.request.blocking() {
             Some(_) => self.block_across(sink, segment).await,
-            None => match self.transact(sink, segment, watches).await {
+            None => match self.transact(sink, Member::new(segment, watches)).await {
                 Ok(segment) => segment,
                 Err(refused) => Box::pin(self.execute_apart(sink, refused)).await,
             },
         }
     }
 
+    /// Executes a request although its shards are at `maxmemory`.
+    pub(crate) async fn execute_beyond_memory(&self, segment: Box<Segment>) -> Box<Segment> {
+        let mut member = Member::new(segment, &[]);
+        member.needs_memory = false;
+        self.transact(&TaskReplySink, member).await.unwrap_or_else(|refused| refused.answer(self))
+    }
+
     async fn transact(
         &self,
         sink: &impl ReplySink,
-        mut segment: Box<Segment>,
-        watches: &[Watch],
+        mut member: Member,
     ) -> Result<Box<Segment>, Refused> {
         let (begun, stats) = (Instant::now(), &self.metrics.transactions);
-        segment.response.clear_replies();
-        let segment = self.try_until_deadline(sink, Member::new(segment, watches)).await;
+        member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
+        let segment = self.try_until_deadline(sink, member).await;
         stats.latency.record(begun.elapsed());
         let is_done =
             segment.as_ref().is_ok_and(|segment| segment.response.outcome == Outcome::Done);

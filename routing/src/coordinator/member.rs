@@ -7,7 +7,7 @@ use keyspace::command::Flags;
 use keyspace::{Run, inner_command};
 use proto::transaction::{Key, Status, Watched};
 use resp::Reply;
-use shard::{Home, Planned, Seen, Segment, Watch, WatchFlag};
+use shard::{Home, Part, Planned, Seen, Segment, Watch, WatchFlag};
 
 /// After so many conflicts over keys that it had not declared, a script locks whole shards.
 const CONFLICTS_MAX: u32 = 3;
@@ -26,7 +26,9 @@ pub(crate) struct Member {
     pub(crate) needs_memory: bool,
     /// It has met another session, so its next batch locks in order, and waits.
     pub(crate) waits: bool,
-    /// Its batch has no other members, since they were too large together.
+    /// It waits for its outcome without a deadline, since what it has popped may have to be put back.
+    pub(crate) awaits_outcome: bool,
+    /// Its batch has no other members, since they were too large together, or one of them was refused.
     pub(crate) is_alone: bool,
     conflicts: u32,
 }
@@ -87,6 +89,7 @@ impl Member {
             writes,
             needs_memory,
             waits: false,
+            awaits_outcome: false,
             is_alone: false,
             conflicts: 0,
         }
@@ -101,6 +104,15 @@ impl Member {
 
     pub(crate) fn bytes(&self) -> usize {
         self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
+    }
+
+    /// Whether it has several commands or transactions, which need not run together.
+    pub(crate) fn is_pipeline(&self) -> bool {
+        self.segment.as_ref().is_some_and(|segment| {
+            let mut records =
+                segment.request.parts().filter(|part| matches!(part, Part::Record { .. }));
+            records.nth(1).is_some()
+        })
     }
 
     /// Declares what it has met and found taken.

@@ -18,13 +18,24 @@ impl Router {
     /// Undoes a finished blocking request of `shard`, if it has popped anything. Returns whether it had: then its
     /// reply must not be sent.
     pub async fn put_back(&self, shard: u32, popped: &Segment) -> bool {
-        let deadline = Instant::now() + RETRY_MAX;
+        let (deadline, mut is_full) = (Instant::now() + RETRY_MAX, false);
         let undone = loop {
             let Some(undoing) = undoing(popped) else { return false };
-            let undone = self.execute(&TaskReplySink, shard, undoing).await.response;
+            // A pop over several shards may have been sent to one that is down.
+            let owner =
+                undoing.request.reach().keys.first().map_or(shard, |key| self.owner(key.slot()));
+            let undone = match is_full {
+                true => Box::pin(self.execute_beyond_memory(undoing)).await.response,
+                false => self.execute(&TaskReplySink, owner, undoing).await.response,
+            };
+            let reply = undone.first_reply();
+            let is_error =
+                |code| matches!(&reply, Some(Value::Error(text)) if text.starts_with(code));
+            is_full |= is_error("OOM ");
             // For a moment after a quorum has returned, commands are still refused.
-            let may_retry = Instant::now() < deadline && !self.shard.is_stopping();
-            if undone.outcome != Outcome::Unavailable || !may_retry {
+            let is_refused =
+                undone.outcome == Outcome::Unavailable || is_error("OOM ") || is_error("BUSY ");
+            if !is_refused || Instant::now() >= deadline || self.shard.is_stopping() {
                 break undone;
             }
             sleep(LEADER_POLL).await;

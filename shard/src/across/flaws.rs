@@ -10,6 +10,10 @@ pub enum Flaw {
     ReadPastLock,
     /// Home does not keep the outcome of a batch.
     DecisionForgotten,
+    /// A shard at `maxmemory` counts for all members of a batch.
+    FullForAll,
+    /// A key that is locked late is read at the session's time, although it has expired since.
+    ExpiryOverlooked,
 }
 
 #[cfg(feature = "sim")]
@@ -22,14 +26,15 @@ impl Flaw {
         PLANTED.set(self).expect("a process has one flaw");
     }
 
+    /// Whether this process has it.
     #[cfg(feature = "sim")]
-    pub(super) fn is_planted(self) -> bool {
+    pub fn is_planted(self) -> bool {
         PLANTED.get() == Some(&self)
     }
 
+    /// Whether this process has it: never.
     #[cfg(not(feature = "sim"))]
-    #[expect(clippy::unused_self, reason = "the other variant uses it")]
-    pub(super) fn is_planted(self) -> bool {
+    pub fn is_planted(self) -> bool {
         false
     }
 }

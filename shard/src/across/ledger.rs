@@ -26,6 +26,10 @@ const UNRESOLVED_AFTER: Duration = Duration::from_millis(300);
 /// How long an outcome stays for a coordinator that may have missed it.
 const OUTCOME_KEPT: Duration = Duration::from_secs(60);
 
+/// The same if the coordinator has a popped element that nobody else knows. It outlasts a long partition. Only the
+/// outcomes of the seconds before a failure stay that long: the others are released.
+const AWAITED_KEPT: Duration = Duration::from_secs(6 * 3600);
+
 /// How long it stays after its coordinator has released it. A restore to a moment needs it until every Finish is before
 /// that moment, also by a clock that is ahead.
 const RELEASED_KEPT: Duration = Duration::from_millis(keyspace::BEHIND_MS_MAX);
@@ -102,7 +106,8 @@ impl Ledger {
             }
             Kind::Committed(Committed { step, effects }) => {
                 let step = step.unwrap_or_default();
-                let (is_delivered, kept_until) = (step.prepared.is_empty(), since + OUTCOME_KEPT);
+                let (is_delivered, kept_until) =
+                    (step.prepared.is_empty(), since + outcome_kept(&step));
                 if !Flaw::DecisionForgotten.is_planted() {
                     self.outcomes.insert(id, Outcome { step, since, is_delivered, kept_until });
                 }
@@ -183,7 +188,7 @@ impl Ledger {
     pub(crate) fn in_doubt(&self) -> Vec<BatchInDoubt> {
         let describe = |batch: &PreparedBatch| {
             let (reach, mut keys) = (reach(&batch.effects), Vec::new());
-            super::records::each_key(&batch.effects, &mut |db, key| {
+            super::records::each_key(&batch.effects.commands, &mut |db, key| {
                 let is_new = keys.len() < NAMED_KEYS_MAX && !keys.iter().any(|known| known == key);
                 if is_new && db < keyspace::DATABASES_MAX {
                     keys.push(key.to_vec());
@@ -234,6 +239,11 @@ impl Ledger {
             .map_err(|bad| format!("the ledger: {bad}"))?;
         records.records.into_iter().try_for_each(|record| self.apply(record, locks).map(drop))
     }
+}
+
+/// How long home keeps the outcome of a Commit, unless its coordinator releases it.
+pub fn outcome_kept(commit: &Commit) -> Duration {
+    if commit.is_awaited { AWAITED_KEPT } else { OUTCOME_KEPT }
 }
 
 fn reach(effects: &Effects) -> Reach {

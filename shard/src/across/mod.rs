@@ -17,7 +17,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use self::flaws::Flaw;
-pub use self::ledger::{BatchInDoubt, Unresolved};
+pub use self::ledger::{BatchInDoubt, Unresolved, outcome_kept};
 pub(crate) use self::ledger::{LEDGER_UNIT, Ledger};
 pub(crate) use self::locks::{Claim, Locks, Mode, Patience, Refusal, Scope};
 pub(crate) use self::records::{Queued, Records, Stored, each_key};

@@ -4,7 +4,7 @@ use keyspace::entry::RecordReader;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::transaction::record::Kind;
-use proto::transaction::{Effects, Forget, Record};
+use proto::transaction::{Forget, Record};
 use tokio::sync::oneshot;
 
 use super::{BatchId, batch_id, id_message};
@@ -90,9 +90,9 @@ impl Records {
     }
 }
 
-/// Calls `look` with the keys that effects name.
-pub(crate) fn each_key(effects: &Effects, look: &mut dyn FnMut(u8, &[u8])) {
-    let mut records = RecordReader::new(&effects.commands);
+/// Calls `look` with the keys that records name.
+pub(crate) fn each_key(records: &[u8], look: &mut dyn FnMut(u8, &[u8])) {
+    let mut records = RecordReader::new(records);
     while let Ok(Some(record)) = records.next_record() {
         record.each_command(&mut |db, args| {
             let Some(command) = keyspace::lookup(args) else { return };

@@ -35,7 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::migration::Step;
 use keyspace::Keyspace;
-use raft::{Group, Identity, Level, Peers};
+use raft::{Group, Identity, Peers};
 
 pub(crate) use self::driver::run;
 pub use self::host::{MigrationHost, Plan, PlannedMove, ReportError, WriteHold};

@@ -14,7 +14,6 @@ use proto::transaction::step::Action;
 use proto::transaction::{Answer, Id, KeepAlive, Status, Step};
 
 use crate::across::{BatchId, BatchInDoubt, Unresolved, batch_id};
-use crate::receipts;
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
 
@@ -50,6 +49,7 @@ impl Shard {
         answer.set_status(result.err().unwrap_or(Status::Done));
         answer.now_ms = self.now_ms().max(self.keyspace.last_now_ms());
         answer.index = self.reached_index();
+        answer.level = self.group.level();
         answer
     }
 

@@ -1,5 +1,6 @@
 //! The step Run: opens a session, locks keys, and runs commands on its draft.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use base::random::random_u64;
@@ -10,7 +11,7 @@ use proto::transaction::{self as message, Answer, Run, Status, Watched};
 use tokio::time::Instant;
 
 use super::SessionKey;
-use crate::across::{Claim, Mode, Patience, Refusal, Scope};
+use crate::across::{Claim, Flaw, Mode, Patience, Refusal, Scope, each_key};
 use crate::eviction::room_bytes;
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
@@ -26,9 +27,10 @@ impl Shard {
         flags: &[Arc<WatchFlag>],
         answer: &mut Answer,
     ) -> Result<(), Status> {
-        let is_first = key.1 == 0;
+        let (is_first, mut locked_ms) = (key.1 == 0, 0);
         if is_first || run.locks_all || !run.keys.is_empty() {
-            let claim = self.lock(key, &run).await?;
+            let claim;
+            (claim, locked_ms) = self.lock(key, &run).await?;
             if run.locks_all {
                 answer.slots = self.gate().served_count().ok_or(Status::Moved)? as u32;
                 if answer.slots == 0 {
@@ -36,7 +38,7 @@ impl Shard {
                 }
             }
             if is_first {
-                key.1 = self.open_session(key)?;
+                key.1 = self.open_session(key, locked_ms)?;
             }
             let kept = self.across.sessions.with(key, |session| {
                 session.claims.push(claim);
@@ -64,7 +66,11 @@ impl Shard {
             watched.term == key.2 && !flag.is_set() && !self.has_expired(watched, draft.now_ms())
         };
         answer.watches_hold = run.watches.iter().zip(flags).map(holds).collect();
-        let replies = run_commands(&mut draft, &run.commands);
+        let replies = match has_missed_expiry(&draft, &run, locked_ms) {
+            // The next attempt locks these keys before its time is fixed.
+            true => Err(Status::Conflict),
+            false => run_commands(&mut draft, &run.commands),
+        };
         answer.effects_bytes = draft.effects_bytes() as u64;
         self.across
             .sessions
@@ -74,8 +80,13 @@ impl Shard {
         Ok(())
     }
 
-    /// Locks a step's keys, and waits until no write to them is in flight.
-    async fn lock(&self, (id, number, term): SessionKey, run: &Run) -> Result<Claim, Status> {
+    /// Locks a step's keys, and waits until no write to them is in flight. Also returns the latest time at
+    /// which another client may have read them.
+    async fn lock(
+        &self,
+        (id, number, term): SessionKey,
+        run: &Run,
+    ) -> Result<(Claim, u64), Status> {
         let mode = match run.mode() {
             message::Mode::Shared => Mode::Shared,
             message::Mode::Exclusive => Mode::Exclusive,
@@ -100,23 +111,21 @@ impl Shard {
             Refusal::Conflict => Status::Conflict,
             Refusal::InDoubt => Status::InDoubt,
         })?;
-        let is_settled = self.batcher.wait_for_writes_to(&scope, &self.group).await;
+        let in_flight_ms = self.batcher.wait_for_writes_to(&scope, &self.group).await;
+        let in_flight_ms = in_flight_ms.ok_or(Status::Unavailable)?;
         // An entry that sets the time back would change locked keys.
-        if !is_settled
-            || self.group.term() != term
-            || self.slots.sets_time_back(&self.keyspace, self.now_ms())
-        {
+        if self.group.term() != term || self.slots.sets_time_back(&self.keyspace, self.now_ms()) {
             return Err(Status::Unavailable);
         }
         match run.keys.iter().all(|key| self.gate().serves(KeyId(*key).slot())) {
-            true => Ok(claim),
+            true => Ok((claim, in_flight_ms.max(self.keyspace.last_now_ms()))),
             false => Err(Status::Moved),
         }
     }
 
-    fn open_session(&self, (id, _, term): SessionKey) -> Result<u64, Status> {
+    fn open_session(&self, (id, _, term): SessionKey, locked_ms: u64) -> Result<u64, Status> {
         let mut draft = self.across.sessions.draft(&self.keyspace);
-        let clock = Clock { now_ms: self.now_ms(), seed: random_u64() };
+        let clock = Clock { now_ms: self.now_ms().max(locked_ms), seed: random_u64() };
         draft.begin(clock, room_bytes(&self.settings, &self.keyspace));
         self.across.sessions.open(id, term, draft).ok_or(Status::Unavailable)
     }
@@ -146,6 +155,19 @@ impl Shard {
             db.is_none_or(|db| self.keyspace.is_over(db, &key.name, now_ms))
         })
     }
+}
+
+/// Whether something that a later step of a session has just locked has expired since the session's time.
+fn has_missed_expiry(draft: &PartDraft, run: &Run, locked_ms: u64) -> bool {
+    if locked_ms <= draft.now_ms() || Flaw::ExpiryOverlooked.is_planted() {
+        return false;
+    }
+    let mut has_missed = run.locks_all && draft.has_expiries();
+    let locked: BTreeSet<u64> = run.keys.iter().copied().collect();
+    each_key(&run.commands, &mut |_, key| {
+        has_missed |= draft.has_missed_expiry(key, locked_ms) && locked.contains(&KeyId::of(key).0);
+    });
+    has_missed
 }
 
 /// Returns the replies.

@@ -56,7 +56,7 @@ impl Batcher {
                 taken.ending.push(queued.id());
                 taken.effects_bytes += effects.commands.len();
                 if self.blocked.any() {
-                    each_key(&effects, &mut |db, key| self.blocked.make_ready(db, key));
+                    each_key(&effects.commands, &mut |db, key| self.blocked.make_ready(db, key));
                 }
             }
             taken.queued.push(queued);
@@ -87,30 +87,32 @@ impl Batcher {
         self.across.locks.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)
     }
 
-    /// Waits until no entry in flight changes what was just locked. `false`: that cannot be known now.
-    pub(crate) async fn wait_for_writes_to(&self, scope: &Scope, group: &Group) -> bool {
+    /// Waits until no entry in flight changes what was just locked. `None`: that cannot be known now.
+    /// Returns the latest time of the entries that stay in flight, whose reads may yet find those keys expired.
+    pub(crate) async fn wait_for_writes_to(&self, scope: &Scope, group: &Group) -> Option<u64> {
         let next_batch = self.queue.lock().next_batch();
         let mut earlier = std::pin::pin!(self.wait_for_batches_before(next_batch));
-        if self.may_change(scope) {
+        let in_flight_ms = self.time_in_flight(scope);
+        if in_flight_ms.is_none() {
             while timeout(CHECK_INTERVAL, &mut earlier).await.is_err() {
                 if !group.leads() || self.quorum.is_silent() {
-                    return false;
+                    return None;
                 }
             }
         }
-        !self.has_abandoned()
+        (!self.has_abandoned()).then_some(in_flight_ms.unwrap_or(0))
     }
 
-    fn may_change(&self, scope: &Scope) -> bool {
+    /// The latest time of the entries in flight, or 0. `None`: one of them may change these keys.
+    fn time_in_flight(&self, scope: &Scope) -> Option<u64> {
         let in_flight = self.queue.lock().batches_in_flight();
         if in_flight == 0 {
-            return false;
+            return Some(0);
         }
         let is_opening = self.opening.load(Ordering::Relaxed) > 0;
         let entries = self.pipeline.lock().entries(in_flight).filter(|_| !is_opening);
         let is_unchanged = self.queue.lock().batches_in_flight() == in_flight;
-        !is_unchanged
-            || entries
-                .is_none_or(|entries| entries.may_change(&|_, key| scope.contains(KeyId::of(key))))
+        let entries = entries.filter(|_| is_unchanged)?;
+        (!entries.may_change(&|_, key| scope.contains(KeyId::of(key)))).then(|| entries.now_ms())
     }
 }

@@ -19,7 +19,6 @@ use super::pipeline::{IN_FLIGHT_MAX, SPACING_MAX, spacing};
 use super::taking::Selection;
 use super::{Batch, Batcher, Contents, Preamble};
 use crate::clock::shard_ms;
-use crate::receipts;
 use crate::request::Deliveries;
 use crate::request::Segment;
 

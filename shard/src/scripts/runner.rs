@@ -36,6 +36,8 @@ pub enum Ran {
     Stopped(Reply<'static>),
     /// It exceeded its limit of bytes.
     TooLarge,
+    /// It would have moved a value while one of its shards is at `maxmemory`.
+    OutOfMemory,
 }
 
 struct Job {
@@ -90,6 +92,7 @@ fn run(engine: &mut Engine, job: &mut Job, host: &ShardScriptHost, metrics: &Arc
     match is_whole {
         true => Ran::Whole(published),
         false if engine.is_too_large() => Ran::TooLarge,
+        false if engine.lacks_memory() => Ran::OutOfMemory,
         false => Ran::Stopped(KILLED),
     }
 }

@@ -31,6 +31,7 @@ impl Draft {
         self.remote = Some(Remote {
             shards,
             bytes_left: None,
+            lacks_memory: false,
             random: 0,
             has_libraries: false,
             earlier_ms: None,
@@ -44,12 +45,19 @@ impl Draft {
 
     /// Lets the next commands send and copy this many bytes.
     pub(crate) fn limit_bytes(&mut self, bytes_max: usize) {
-        self.remote.iter_mut().for_each(|remote| remote.bytes_left = Some(bytes_max));
+        if let Some(remote) = &mut self.remote {
+            (remote.bytes_left, remote.lacks_memory) = (Some(bytes_max), false);
+        }
     }
 
     /// Whether they have tried to exceed that.
     pub(crate) fn is_too_large(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| remote.bytes_left.is_none())
+    }
+
+    /// Whether they were interrupted because of `maxmemory`.
+    pub(crate) fn lacks_memory(&self) -> bool {
+        self.remote.as_ref().is_some_and(|remote| remote.lacks_memory)
     }
 
     /// Runs a command on the shards.

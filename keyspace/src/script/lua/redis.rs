@@ -179,14 +179,16 @@ fn run(
     if writes && script.reads_only {
         return Err(READ_ONLY.into());
     }
-    if script.memory_was_full && !script.wrote && spec.flags.has(Flags::DENYOOM) {
+    let call = Call { command, args, db: script.db };
+    let lacks_memory = script.memory_was_full && !script.wrote && spec.flags.has(Flags::DENYOOM);
+    // With a key of another shard the script begins again, under the limits of the shards that it uses.
+    if lacks_memory && !host.interrupts(&call) {
         return Err(OUT_OF_MEMORY.into());
     }
     if writes && is_full {
         return Err(TOO_MUCH.into());
     }
     script.wrote |= writes;
-    let call = Call { command, args, db: script.db };
     if host.interrupts(&call) {
         draft.interrupt();
     } else if let Some(refusal) = host.refuses(&call) {
