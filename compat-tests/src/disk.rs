@@ -26,7 +26,7 @@ pub fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Copies a folder. Keeps files sparse, since the log's files are long and mostly zeros.
-pub(crate) fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     let mut copy = Command::new("cp");
     copy.args(["--archive", "--sparse=always"]).arg(from).arg(to);
     assert!(copy.status().expect("there is cp").success(), "{copy:?}");

@@ -16,6 +16,7 @@ pub mod golden;
 pub mod histories;
 pub mod http;
 pub mod image;
+mod kept_logs;
 pub mod load;
 pub mod loopback;
 pub mod machines;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::time::ClockId;
 use rustix::process::{Pid, Signal};
 
-use crate::timing;
+use crate::{kept_logs, timing};
 
 /// Lines of a log that a failing test shows, and characters of each.
 const TAIL_LINES: usize = 20;
@@ -31,6 +31,7 @@ impl Process {
     /// Starts it, with its output appended to `<dir>/<name>.log`. The kernel kills it when the calling thread
     /// ends, so that thread must outlive this value.
     pub fn start(name: &str, command: &mut Command, dir: &Path) -> Process {
+        kept_logs::watch(dir);
         let log = dir.join(format!("{name}.log"));
         let open = || File::options().create(true).append(true).open(&log).expect("a log file");
         let child = killed_with_parent(command)

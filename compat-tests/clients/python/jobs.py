@@ -41,6 +41,7 @@ def send_steadily(send: Callable[[int], Callable[[], bool] | None], together: in
         numbers = range(numbers.stop, numbers.stop + groups * together)
         was_held = held
         for number in numbers:
+            say(f"sending {number}")
             try:
                 if is_done := send(number):
                     waiting[number] = is_done

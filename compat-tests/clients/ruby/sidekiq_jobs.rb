@@ -27,6 +27,7 @@ class Work
 end
 
 def send_job(number)
+  puts "sending #{number}"
   Work.set(queue: QUEUES[number % QUEUES.size]).perform_async(number)
   puts "sent #{number}"
 rescue StandardError => error # Any error that an application would get.

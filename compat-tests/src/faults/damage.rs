@@ -10,7 +10,7 @@ use crate::disk::{copy, files};
 use crate::load::Load;
 use crate::random::Random;
 use crate::standalone::is_ready;
-use crate::wait;
+use crate::{http, wait};
 
 /// Bits that are flipped in a round, one after the other.
 const FLIPS: usize = 5;
@@ -51,6 +51,10 @@ pub(super) fn flip_bits(test: &mut FaultTest, load: &Load) {
             test.cluster.start_node(victim);
             test.cluster.wait_for_node(victim);
         }
+        // A node that forwards answers before its own replica has caught up, and the next flip would be a second fault.
+        wait::until_true("the replica to catch up", START_LIMIT, || {
+            http::get(port, "/readyz").is_some_and(|page| page.starts_with("HTTP/1.1 200"))
+        });
         load.wait_for_more(super::WRITES_AFTER);
     }
 }

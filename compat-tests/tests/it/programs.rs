@@ -275,13 +275,7 @@ fn run_through(mut runs: Vec<Run>, event: impl FnOnce()) {
     }
     println!("{:.1?}: all work", started.elapsed());
     // Frameworks that abandon jobs must have none on the way.
-    let signal_senders = |runs: &[Run], signal| {
-        let abandoning = runs.iter().filter(|run| run.framework.abandons_jobs);
-        abandoning
-            .filter_map(|run| run.programs.last())
-            .for_each(|sender| sender.process.signal(signal));
-    };
-    signal_senders(&runs, Signal::STOP);
+    runs.iter().filter(|run| run.framework.abandons_jobs).for_each(Run::stop_sender);
     wait::until_true("the jobs that were sent", LIMIT, || {
         std::thread::sleep(PAUSE);
         runs.iter().all(|run| !run.framework.abandons_jobs || run.missing().is_empty())
@@ -291,7 +285,9 @@ fn run_through(mut runs: Vec<Run>, event: impl FnOnce()) {
         println!("{}: {} jobs wait or run", run.framework.name, run.missing().len());
     }
     event();
-    signal_senders(&runs, Signal::CONT);
+    runs.iter()
+        .filter(|run| run.framework.abandons_jobs)
+        .for_each(|run| run.sender().signal(Signal::CONT));
     println!("{:.1?}: the event is over", started.elapsed());
     for run in runs.iter_mut().filter(|run| run.loses_messages) {
         // Some may have arrived just before the event, and the next ones were lost in it.
@@ -369,6 +365,24 @@ impl Fault {
 }
 
 impl Run {
+    fn sender(&self) -> &Process {
+        &self.programs.last().expect("it has programs").process
+    }
+
+    /// Stops the sender between two jobs. A worker may take a job before its sender has reported it as sent, and
+    /// nobody would wait for that one.
+    fn stop_sender(&self) {
+        wait::until_true("a pause between two jobs", LIMIT, || {
+            self.sender().signal(Signal::STOP);
+            wait::until_true("the sender to stop", LIMIT, || self.sender().is_stopped());
+            let is_between = self.numbers("sending").last() == self.numbers("sent").last();
+            if !is_between {
+                self.sender().signal(Signal::CONT);
+            }
+            is_between
+        });
+    }
+
     /// The numbers after this word in the programs' logs.
     fn numbers(&self, word: &str) -> BTreeSet<usize> {
         let logs: Vec<String> = self.programs.iter().map(|program| program.process.log()).collect();

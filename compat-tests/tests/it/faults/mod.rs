@@ -7,6 +7,7 @@ mod crash;
 mod disk;
 mod hangups;
 mod long_command;
+mod refused_start;
 mod strikes;
 mod trials;
 
