@@ -9,6 +9,8 @@ use futures::StreamExt;
 use keyspace::Record;
 use keyspace::slot::{SLOTS, slot_of};
 use raft::PAYLOAD_BYTES_MAX;
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 
 use super::archive;
 use super::names::NameList;
@@ -16,11 +18,12 @@ use super::rdb_file::{Content, Records, check};
 use super::survey;
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
+use crate::large_key::{self, WHOLE_BYTES_MAX};
 use crate::progress::Bar;
 
 /// Bytes of keys that are restored by one call, unless a single one has more.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// Limit of a key and its value, so that it fits into a log entry. Leaves room for what the entry may also
+/// Limit of a key and its value in a cluster that cannot take it in parts. Leaves room for what its log entry may also
 /// have: evictions and the rest of the key's batch, which takes five times its bytes if the keys are small.
 const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 16 * BATCH_BYTES;
 /// Calls in flight: while one is being replicated, the next is read and sent.
@@ -73,6 +76,15 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
         return Err(Error::Usage(
             "--at, --key-file and --lost-shards need an address such as s3://bucket/folder".into(),
         ));
+    }
+    // A standalone node's folder may also have RDB files, which have always been what it stands for.
+    let is_data_folder =
+        |path| archive::DataFolders::is_one(path) && rdb_files(&[path.to_owned()]).is_err();
+    if options.from.iter().map(PathBuf::as_path).any(is_data_folder) {
+        return archive::DataFolders::read(&options.from, &options.spool)
+            .await?
+            .restore(args, options)
+            .await;
     }
     let options = &RestoreArgs { from: rdb_files(&options.from)?, ..options.clone() };
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
@@ -141,12 +153,14 @@ pub(super) async fn restore(
         .ok_or_else(|| Error::Unavailable("no node is ready".into()))?;
     let admin = survey.connect(node).await?;
     configure.await?;
-    let mut too_large = 0;
+    let mut leaders = survey.nodes.iter().filter(|node| node.leads()).flat_map(|node| &node.answer);
+    let has_parts = leaders.all(|status| status.level >= base::level::INCARNATIONS);
+    let (how, mut too_large) = (Sending { replace: options.replace, has_parts }, 0);
     for (file, content) in files.iter().zip(&contents) {
         let path = &file.path;
         let bar = Bar::new(args.json, format!("restoring {}", path.display()));
         let show = |keys| bar.set(keys, content.keys);
-        let tally = restore_file(&admin, file, options.replace, show).await?;
+        let tally = restore_file(&admin, file, how, show).await?;
         drop(bar);
         too_large += tally.too_large.count();
         if args.json {
@@ -171,7 +185,8 @@ pub(super) async fn restore(
     match too_large {
         0 => Ok(()),
         _ => Err(Error::Incomplete(format!(
-            "{too_large} keys are too large for the log; the others were restored"
+            "{too_large} keys are too large for a cluster whose upgrade is not finished; the others were restored: \
+             run `ringfort admin upgrade --finish`, and restore again"
         ))),
     }
 }
@@ -217,11 +232,11 @@ struct Tally {
 
 impl Tally {
     /// Whether to send a key. Otherwise counts the reason.
-    fn admit(&mut self, key: &[u8], expires_at_ms: Option<u64>, payload: &[u8]) -> bool {
+    fn admit(&mut self, key: &[u8], expires_at_ms: Option<u64>, is_too_large: bool) -> bool {
         if expires_at_ms.is_some_and(|at| at <= unix_ms()) {
             // Restoring it over a newer key would delete that one.
             self.expired += 1;
-        } else if key.len() + payload.len() > KEY_BYTES_MAX {
+        } else if is_too_large {
             self.too_large.push(key.escape_ascii().to_string());
         } else {
             self.restored += 1;
@@ -252,21 +267,39 @@ impl Tally {
     }
 }
 
+/// How keys are sent.
+#[derive(Clone, Copy, Default)]
+struct Sending {
+    replace: bool,
+    /// Whether the cluster takes a key in parts.
+    has_parts: bool,
+}
+
 /// `show` gets the number of keys that are done, after each batch.
 async fn restore_file(
     admin: &Admin,
     file: &Part,
-    replace: bool,
+    how: Sending,
     show: impl Fn(u64),
 ) -> Result<Tally> {
-    let records = Records::open(&file.path)?;
-    let batches = futures::stream::try_unfold(records, async |mut records| {
-        let batch = batch(&mut records, &file.slots, replace)?;
-        Ok::<_, Error>(batch.map(|batch| (batch, records)))
+    let source = (Records::open(&file.path)?, file.slots.clone());
+    // Held while a large key is read or sent, so that no second one is in memory.
+    let large = Mutex::new(());
+    let batches = futures::stream::try_unfold(source, async |(mut records, slots)| {
+        let turn = large.lock().await;
+        // A large key takes so long that the node would close a connection which this thread does not serve.
+        let read = spawn_blocking(move || (batch(&mut records, &slots, how), (records, slots)));
+        let (batch, source) = read.await.expect("reading does not panic");
+        Ok::<_, Error>(batch?.map(|(mut request, tally)| {
+            // It has filled its batch, so it is the last key.
+            let key =
+                request.keys.pop_if(|key| how.has_parts && key.payload.len() > WHOLE_BYTES_MAX);
+            ((request, key.map(|key| (key, turn)), tally), source)
+        }))
     });
     let sent = batches.map(async |batch| {
-        let (request, mut tally) = batch?;
-        let answer = admin.clone().restore(request).await;
+        let (request, large, mut tally) = batch?;
+        let answer = send(admin, request, large.as_ref().map(|(key, _)| key)).await;
         tally.existing = answer.map_err(|error| {
             Error::Incomplete(format!("{error}; the keys that were already restored stay"))
         })?;
@@ -282,11 +315,23 @@ async fn restore_file(
     Ok(all)
 }
 
+/// Restores a batch, and returns how many of its keys existed and were kept.
+async fn send(
+    admin: &Admin,
+    request: proto::RestoreRequest,
+    large: Option<&proto::RestoredKey>,
+) -> Result<u64> {
+    let replace = request.replace;
+    let existing = admin.clone().restore(request).await?;
+    let Some(key) = large else { return Ok(existing) };
+    Ok(existing + u64::from(!large_key::restore(admin, key, replace).await?))
+}
+
 /// The next keys to send, with their counts for the case that none exists yet. `None`: there are no more.
 fn batch(
     records: &mut Records,
     slots: &[bool],
-    replace: bool,
+    Sending { replace, has_parts }: Sending,
 ) -> Result<Option<(proto::RestoreRequest, Tally)>> {
     let mut batch = proto::RestoreRequest { replace, ..proto::RestoreRequest::default() };
     let (mut tally, mut bytes) = (Tally::default(), 0);
@@ -298,7 +343,8 @@ fn batch(
             }
             Some(Record::Key { database, key, expires_at_ms, payload }) => {
                 let is_wanted = slots[usize::from(slot_of(&key))];
-                if !is_wanted || !tally.admit(&key, expires_at_ms, &payload) {
+                let is_too_large = !has_parts && key.len() + payload.len() > KEY_BYTES_MAX;
+                if !is_wanted || !tally.admit(&key, expires_at_ms, is_too_large) {
                     continue;
                 }
                 bytes += key.len() + payload.len();
@@ -364,7 +410,7 @@ mod tests {
             expect_readable(&path, &content, RestoreOptions { replace: false, partial: true });
         allowed.unwrap();
         let (request, _) =
-            batch(&mut Records::open(&path).unwrap(), &[true; SLOTS as usize], false)
+            batch(&mut Records::open(&path).unwrap(), &[true; SLOTS as usize], Sending::default())
                 .unwrap()
                 .unwrap();
         assert_eq!(request.keys.len(), 1);
@@ -373,10 +419,10 @@ mod tests {
     #[test]
     fn expired_and_too_large_keys_are_not_sent() {
         let mut tally = Tally::default();
-        assert!(tally.admit(b"a", None, b"1"));
-        assert!(tally.admit(b"a", Some(u64::MAX), b"1"));
-        assert!(!tally.admit(b"a", Some(1), b"1"));
-        assert!(!tally.admit(b"a\n", None, &vec![0; KEY_BYTES_MAX]));
+        assert!(tally.admit(b"a", None, false));
+        assert!(tally.admit(b"a", Some(u64::MAX), false));
+        assert!(!tally.admit(b"a", Some(1), false));
+        assert!(!tally.admit(b"a\n", None, true));
         assert_eq!(tally.too_large.first(), ["a\\n"]);
         assert_eq!((tally.restored, tally.expired), (2, 1));
     }

@@ -20,7 +20,7 @@ const PARTS_SENT_MAX: usize = 4;
 /// keeps no connection waiting.
 const READ_BYTES: u64 = 8 << 20;
 /// A length is a varint of at most this many bytes.
-const LENGTH_BYTES_MAX: usize = 5;
+const LENGTH_BYTES_MAX: usize = 6;
 
 /// Stores a checkpoint while it is read.
 pub struct CheckpointWriter {

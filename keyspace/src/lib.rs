@@ -100,6 +100,7 @@ pub use digests::{DIGEST_VERSION, DigestPin, digest_of};
 pub use discard::Discarded;
 pub use eviction::{Eviction, Order};
 pub use expired::Expired;
+pub use generic::RestoreInParts;
 pub use generic::option_with_other_keys;
 pub use importing::{
     COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args,
@@ -115,7 +116,9 @@ pub use pin::Pin;
 pub use prefetch::PREFETCH_KEYS_MAX;
 pub use psync::{CommandStream, Executed, Needs, Repeat};
 pub use put_back::PutBack;
-pub use rdb::{FileFault, RdbChecksum, RdbReader, RdbTarget, RdbWriter, ReadFault, Record};
+pub use rdb::{
+    FileFault, RdbChecksum, RdbJoin, RdbReader, RdbTarget, RdbWriter, ReadFault, Record,
+};
 pub use replay::BadRecord;
 pub use slot_ranges::encode_slots;
 pub use value::{EMBSTR_BYTES_MAX, Kind, StringValue, Ttl, WrongType};

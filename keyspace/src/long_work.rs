@@ -89,6 +89,10 @@ impl Keyspace {
         if spec.flags.has(Flags::KEYLESS_DATA) {
             return self.len(call.db).saturating_mul(BYTES_PER_KEY);
         }
+        if spec.flags.has(Flags::KEPT_REPLIES) && spec.flags.has(Flags::EXPANDS) {
+            // It makes a value of the parts that are stored there.
+            return self.kept_replies_bytes();
+        }
         let mut bytes = 0;
         // Malformed arguments name no keys, and the reply is an error.
         let _ = spec.key_indexes(call.args, &mut |index| {

@@ -14,6 +14,7 @@ use shard::{Ending, Shard, Ticket, uptime_ms};
 use crate::any_slots::AnySlots;
 use crate::coordinator::Coordinator;
 use crate::lanes::Lanes;
+use crate::last_counts::LastCounts;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};
@@ -42,6 +43,7 @@ pub struct Router {
     pub(crate) leaders: Leaders,
     pub(crate) links: Links,
     pub(crate) lanes: Lanes,
+    pub(crate) last_counts: LastCounts,
     pub(crate) coordinator: Coordinator,
     /// They own this.
     pub(crate) clients: Weak<dyn LocalClients>,

@@ -19,6 +19,7 @@ use crate::any_slots::AnySlots;
 use crate::coordinator::Coordinator;
 use crate::forward_service::ForwardService;
 use crate::lanes::Lanes;
+use crate::last_counts::LastCounts;
 use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::LocalClients;
@@ -72,6 +73,7 @@ impl Router {
             clients,
             coordinator: Coordinator::new(),
             lanes: Lanes::default(),
+            last_counts: LastCounts::default(),
             is_left_behind: AtomicBool::new(false),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),

@@ -73,6 +73,7 @@ mod consistency;
 mod eviction;
 mod execute;
 mod interpreter;
+mod key_counts;
 mod locked;
 mod long_commands;
 mod moving;
@@ -115,7 +116,7 @@ pub use self::watch::{
 };
 
 // Transactions across shards.
-pub use self::across::{BatchId, BatchInDoubt, Flaw, Unresolved};
+pub use self::across::{BatchId, BatchInDoubt, Flaw, Unresolved, outcome_kept};
 pub use self::interpreter::Planned;
 pub use self::propose::Linger;
 pub use self::scripts::{Ran, Runner, RunnerEvent};

@@ -96,15 +96,16 @@ impl Replay {
         Ok(())
     }
 
-    /// Writes the keys as an RDB file, those of frozen slots too.
+    /// Writes the keys as an RDB file for a restore, those of frozen slots too.
     pub fn into_rdb(self) -> RdbWriter {
         let owned = self.slots().iter().map(|state| *state != SlotState::Foreign).collect();
         let pin = self.keyspace.pin(None);
         RdbWriter::new(pin, self.keyspace.databases(), owned, RdbTarget::default())
+            .only_for_ringfort()
     }
 }
 
-struct NoObserver;
+pub(crate) struct NoObserver;
 
 impl Observer for NoObserver {
     fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}

@@ -1,9 +1,9 @@
 //! `ringfort admin backups`: lists the moments that an archive can restore, and verifies them.
 
 use archive::{Archive, ArchiveError, Catalog, Span};
-use futures::StreamExt;
+use futures::{StreamExt, TryFutureExt};
 
-use super::replay::replay;
+use super::replay::{expect_restorable, replay};
 use super::{OpenBackup, shown_span};
 use crate::args::{AdminArgs, BackupsArgs};
 use crate::error::{Error, Result};
@@ -132,8 +132,8 @@ async fn replay_all(
         (plan.timeline.checkpoint(&plan.checkpoints[0]), plan.logs.last().map(|log| log.last.index))
     };
     while let Some(plan) = catalog.all_plans().into_iter().find(|plan| !done.contains(&key(plan))) {
-        match replay(archive, is_clustered, &plan, u64::MAX).await {
-            Ok(_) => done.push(key(&plan)),
+        match replay(archive, is_clustered, &plan, u64::MAX).and_then(expect_restorable).await {
+            Ok(()) => done.push(key(&plan)),
             Err(error @ ArchiveError::Storage(_)) => return Err(error.into()),
             Err(error) => {
                 // Another checkpoint may serve instead.

@@ -9,7 +9,7 @@ use std::path::Path;
 use archive::{Archive, ArchiveError, Plan, Records};
 use cluster::admin::proto::{ArchivedEntry, ArchivedUnit};
 use futures::StreamExt;
-use keyspace::DATABASES_MAX;
+use keyspace::{DATABASES_MAX, RdbReader, Record};
 use prost::Message;
 use raft::{Position, UnitId};
 use shard::{Replay, time_of};
@@ -64,6 +64,32 @@ pub(super) fn write(replay: Replay, path: &Path) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Loads every key of a shard from the form in which a restore sends it.
+pub(super) async fn expect_restorable(replay: Replay) -> Result<(), ArchiveError> {
+    let refused = |why: &str| ArchiveError::Refused(format!("a key cannot be restored: {why}"));
+    let check = move || {
+        let (mut writer, mut reader, mut bytes) =
+            (replay.into_rdb(), RdbReader::default(), Vec::new());
+        while writer.write(&mut bytes).map_err(refused)? {
+            let mut at = 0;
+            while let Some((read, record)) =
+                reader.next(&bytes[at..]).map_err(|why| refused(&why))?
+            {
+                match record {
+                    Record::Skipped { what, why, .. } => {
+                        return Err(refused(&format!("{what}: {why}")));
+                    }
+                    Record::End => return Ok(()),
+                    Record::Key { .. } | Record::Library(_) => at += read,
+                }
+            }
+            bytes.drain(..at);
+        }
+        Err(refused("its value is cut short"))
+    };
+    tokio::task::spawn_blocking(check).await.expect("reading does not panic")
 }
 
 /// Sends a checkpoint's units to the replay. Unchanged units are read from the base checkpoints, which all list their

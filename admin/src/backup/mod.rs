@@ -1,6 +1,7 @@
 //! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in
 //! object storage are in `archive`.
 
+mod joined;
 mod sources;
 
 use std::cell::Cell;
@@ -14,6 +15,7 @@ use cluster::admin::proto;
 use futures::future::try_join_all;
 use keyspace::RdbTarget;
 
+pub use self::joined::copy_all_shards;
 use self::sources::Source;
 use super::archive;
 use super::names::NameList;
@@ -25,6 +27,8 @@ use crate::progress::Bar;
 
 /// Longest wait for the next piece of a backup.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+const SLOTS_MOVING: &str = "slots are moving: wait until they have moved";
 
 /// Runs the command: into files, or into an archive.
 pub(super) async fn run(args: &AdminArgs, options: &BackupArgs) -> Result<()> {
@@ -67,7 +71,7 @@ fn target(redis: Option<&str>, valkey: Option<&str>) -> Result<String> {
 async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str) -> Result<()> {
     let before = survey(args).await?;
     if before.topology.migration.is_some() && !without_leader {
-        return Err(Error::Unavailable("slots are moving: wait until they have moved".into()));
+        return Err(Error::Unavailable(SLOTS_MOVING.into()));
     }
     std::fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     let path = |shard: u32| dir.join(format!("shard-{shard}.rdb"));
@@ -139,13 +143,21 @@ struct Written {
 }
 
 /// Writes a shard's file. `progress` gets the number of keys that have been added.
-async fn receive(
+async fn receive(source: Source<'_>, path: &Path, progress: &dyn Fn(u64)) -> Result<Written> {
+    let write = |error: io::Error| Error::file("write", path, error);
+    let mut file = File::create(path).map_err(write)?;
+    let written = receive_into(source, &mut file, path, progress).await?;
+    file.sync_all().map_err(write)?;
+    Ok(written)
+}
+
+async fn receive_into(
     Source { node, mut pieces }: Source<'_>,
+    file: &mut File,
     path: &Path,
     progress: &dyn Fn(u64),
 ) -> Result<Written> {
     let write = |error: io::Error| Error::file("write", path, error);
-    let mut file = File::create(path).map_err(write)?;
     let (mut keys, mut bytes, mut left_out) = (0, 0, NameList::default());
     loop {
         let piece = tokio::time::timeout(SILENCE_MAX, pieces.message()).await;
@@ -165,7 +177,6 @@ async fn receive(
             None => break,
         }
     }
-    file.sync_all().map_err(write)?;
     Ok(Written { node: node.node_id, keys, bytes, left_out })
 }
 

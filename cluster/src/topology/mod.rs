@@ -29,6 +29,9 @@ pub use self::settings::{SharedSettings, Values};
 pub use self::users::{USERS_BYTES_MAX, UserList, UserRecord};
 pub use self::wire::Malformed;
 
+/// The name of the founder's version among the settings, where version 0.3.0 keeps it without knowing it.
+const FOUNDED_BY: &str = "founded-by";
+
 /// The cluster as one node sees it.
 #[derive(Clone, Debug)]
 pub struct Topology {
@@ -278,6 +281,16 @@ impl Topology {
     /// The settings that belong to the cluster.
     pub fn settings(&self) -> &SharedSettings {
         &self.settings
+    }
+
+    /// Notes in the first topology of a single Redis which version forms it.
+    pub fn note_founder(&mut self) {
+        self.settings.values.insert(FOUNDED_BY.into(), env!("CARGO_PKG_VERSION").as_bytes().into());
+    }
+
+    /// Whether the cluster was formed as a single Redis by version 0.4.0 or later, which has stricter defaults.
+    pub fn has_noted_founder(&self) -> bool {
+        self.settings.values.contains_key(FOUNDED_BY)
     }
 
     /// The machines, if `ringfort start` runs the nodes.

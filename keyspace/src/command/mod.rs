@@ -129,6 +129,7 @@ static FAMILIES: &[&[Command]] = &[
     generic::SLOT_COMMANDS,
     script::CATALOG_COMMANDS,
     across::COMMANDS,
+    generic::PART_COMMANDS,
 ];
 
 /// The rows with their numbers, and their names.

@@ -11,6 +11,8 @@ use crate::events::{Events, Notifier};
 use crate::rdb::{self, Loaded, PayloadError};
 use crate::value::{StringValue, Ttl};
 
+pub(super) const BUSY_KEY: Reply<'static> = Reply::error("BUSYKEY Target key name already exists.");
+
 pub(super) const DUMP: Command = Command {
     spec: Spec {
         name: "dump",
@@ -71,11 +73,11 @@ fn notify_restore(notifier: &mut Notifier<'_, '_, '_>, _: &Reply<'_>) {
     }
 }
 
-fn restore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
+pub(super) fn restore(txn: &mut Txn<'_>, args: Args<'_>) -> Answer<'static> {
     let (key, payload) = (args[1], args[3]);
     let options = Options::read(&args[4..])?;
     if !options.replace && txn.contains(key) {
-        return Err(Reply::error("BUSYKEY Target key name already exists."));
+        return Err(BUSY_KEY);
     }
     let ttl = integer(args[2])?;
     if ttl < 0 {

@@ -7,11 +7,14 @@ mod dump;
 mod keys;
 mod memory;
 mod object;
+mod restore_parts;
 mod scan;
 mod slot_commands;
 mod sort;
 mod transfer;
 
+pub(crate) use restore_parts::PART_COMMANDS;
+pub use restore_parts::RestoreInParts;
 pub(crate) use slot_commands::SLOT_COMMANDS;
 pub use sort::option_with_other_keys;
 pub(crate) use sort::{has_key_patterns, pattern_keys, reads_other_slots};

@@ -351,7 +351,11 @@ fn keep(txn: &mut Txn<'_>, name: &[u8], value: &[u8]) {
     in_kept_replies(txn, |txn| txn.set(name, StringValue::Bytes(value), Ttl::Clear));
 }
 
-fn in_kept_replies<'a, R>(txn: &mut Txn<'a>, access: impl FnOnce(&mut Txn<'a>) -> R) -> R {
+/// Runs `access` in the hidden database, for a command with [`Flags::KEPT_REPLIES`].
+pub(crate) fn in_kept_replies<'a, R>(
+    txn: &mut Txn<'a>,
+    access: impl FnOnce(&mut Txn<'a>) -> R,
+) -> R {
     let db = txn.db();
     txn.enter(KEPT_REPLIES);
     let result = access(txn);

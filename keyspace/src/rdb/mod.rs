@@ -43,7 +43,7 @@ use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::value::StringValue;
 use crate::wire::Fault;
-pub use file::{FileFault, RdbChecksum, RdbReader, RdbWriter, ReadFault, Record};
+pub use file::{FileFault, RdbChecksum, RdbJoin, RdbReader, RdbWriter, ReadFault, Record};
 pub(crate) use functions::{dump_libraries, load_libraries};
 use reader::Reader;
 use target::NEEDS_MODULES;

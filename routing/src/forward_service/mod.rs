@@ -55,6 +55,9 @@ impl Forward for ForwardService {
         let router = &self.0;
         let caller = router.identity().admit(&request)?;
         expect_data(router)?;
+        if router.shard.group().level() < base::level::TRANSACTIONS {
+            return Err(Status::unavailable("the shard's feature level is too low"));
+        }
         let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
         tokio::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
@@ -109,6 +112,19 @@ impl Forward for ForwardService {
         let reached = router.shard.reached_index();
         router.shard.group().wait_applied(reached).await.map_err(|_| stopping())?;
         Ok(Response::new(Box::pin(ReceiverStream::new(changes).map(Ok))))
+    }
+
+    async fn count_keys(
+        &self,
+        request: Request<proto::CountKeysRequest>,
+    ) -> Result<Response<proto::KeyCounts>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        expect_data(router)?;
+        if router.shard.is_restoring() || !router.shard.group().is_filled() {
+            return Err(Status::unavailable("this replica is still receiving its data"));
+        }
+        Ok(Response::new(router.shard.settled_key_counts().await))
     }
 
     async fn publish(

@@ -187,22 +187,39 @@ fn send_checkpoint(
     let (mut data, mut units) = (BytesMut::new(), Vec::new());
     let first = ArchivedUnit { level, ..ArchivedUnit::default() };
     put_head(&mut data, &first, DATA_FIELD, 0);
-    for unit in checkpoint.units() {
-        let (unit, bytes) = unit.map_err(|error| Some(unavailable(&error)))?;
-        let hash = digest::digest(&digest::SHA256, &bytes);
-        let hash = Bytes::copy_from_slice(&hash.as_ref()[..HASH_BYTES]);
-        let is_unchanged = known.get(&unit) == Some(&hash);
-        let bytes = if is_unchanged { Bytes::new() } else { bytes.into() };
-        let record = ArchivedUnit { unit, is_unchanged, ..ArchivedUnit::default() };
-        units.push(ArchivedHash { unit, hash });
-        put_head(&mut data, &record, DATA_FIELD, bytes.len());
-        for part in parts(&bytes) {
-            if data.len() + part.len() > PIECE_BYTES {
-                let (data, units) = (data.split().freeze(), std::mem::take(&mut units));
-                send(ArchivePiece { data, units, ..ArchivePiece::default() })?;
+    // Read since the last piece. Also an empty one tells the receiver that the node is at work.
+    let mut read_bytes = 0;
+    for (unit, bytes) in checkpoint.unit_sizes() {
+        // A unit may have gigabytes, so it is never in memory. Returns its hash.
+        let mut read = |data: &mut BytesMut, is_sent: bool| {
+            let mut hash = digest::Context::new(&digest::SHA256);
+            for chunk in checkpoint.chunks(unit) {
+                let chunk = chunk.map_err(|error| Some(unavailable(&error)))?;
+                hash.update(&chunk);
+                if is_sent {
+                    data.extend_from_slice(&chunk);
+                }
+                read_bytes += chunk.len();
+                if read_bytes >= PIECE_BYTES {
+                    let (data, units) = (data.split().freeze(), std::mem::take(&mut units));
+                    send(ArchivePiece { data, units, ..ArchivePiece::default() })?;
+                    read_bytes = 0;
+                }
             }
-            data.extend_from_slice(&part);
-        }
+            Ok::<_, Option<Status>>(Bytes::copy_from_slice(&hash.finish().as_ref()[..HASH_BYTES]))
+        };
+        let record = |is_unchanged| ArchivedUnit { unit, is_unchanged, ..ArchivedUnit::default() };
+        let hash = match known.get(&unit) {
+            Some(hash) if *hash == read(&mut data, false)? => {
+                put_head(&mut data, &record(true), DATA_FIELD, 0);
+                hash.clone()
+            }
+            _ => {
+                put_head(&mut data, &record(false), DATA_FIELD, bytes as usize);
+                read(&mut data, true)?
+            }
+        };
+        units.push(ArchivedHash { unit, hash });
     }
     send(ArchivePiece { data: data.freeze(), units, ..ArchivePiece::default() })
 }

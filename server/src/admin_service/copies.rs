@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::admin::proto::{
@@ -28,6 +29,8 @@ const PIECE_BYTES: usize = 256 * 1024;
 const LEFT_OUT_MAX: usize = 100;
 /// Pieces that may wait for the network.
 const PIECES_MAX: usize = 4;
+/// Far below the minute of silence after which a backup gives up.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The stream of a backup.
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<BackupPiece, Status>> + Send>>;
@@ -93,7 +96,18 @@ pub(super) fn backup(node: &Arc<Node>, target: &str) -> Result<Pieces, Status> {
             }
         }
     });
-    Ok(Box::pin(ReceiverStream::new(taken)))
+    Ok(with_keepalives(taken))
+}
+
+/// Adds empty pieces while a large key is encoded. That uses no disk, so it ends as long as this process runs.
+fn with_keepalives(pieces: mpsc::Receiver<Result<BackupPiece, Status>>) -> Pieces {
+    Box::pin(futures::stream::unfold((pieces, 0), |(mut pieces, keys)| async move {
+        let piece = tokio::time::timeout(KEEPALIVE_INTERVAL, pieces.recv()).await;
+        let piece =
+            piece.unwrap_or_else(|_| Some(Ok(BackupPiece { keys, ..BackupPiece::default() })))?;
+        let keys = piece.as_ref().map_or(keys, |piece| piece.keys);
+        Some((piece, (pieces, keys)))
+    }))
 }
 
 /// Restores keys on the shards that own them, and function libraries on all shards.

@@ -67,9 +67,10 @@ impl ScriptServer for NodeScriptServer {
                 Row::Server(command) if !command.spec.accepts(args.len()) => {
                     Reply::error(WRONG_COUNT)
                 }
-                Row::Server(ServerCommand { run: ServerRun::Node(run), .. }) => {
-                    run(&self.node.upgrade()?, args)
-                }
+                Row::Server(ServerCommand {
+                    run: ServerRun::Node(run) | ServerRun::Counting(run, _),
+                    ..
+                }) => run(&self.node.upgrade()?, args),
                 _ => return None,
             },
         })

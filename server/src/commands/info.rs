@@ -66,6 +66,11 @@ pub(super) fn info(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
     Reply::Verbatim("txt", text.into())
 }
 
+/// Whether INFO with these arguments needs the other shards' numbers of keys.
+pub(super) fn counts_keys(args: Args<'_>) -> bool {
+    is_selected("Keyspace", Shown::Always, &args[1..])
+}
+
 /// Whether the arguments select a section; unknown names are ignored.
 fn is_selected(title: &str, shown: Shown, names: Args<'_>) -> bool {
     let named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
@@ -265,6 +270,7 @@ fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "cluster_epoch", topology.epoch());
     field(lines, "cluster_shards", topology.shards().len());
     field(lines, "cluster_databases", topology.databases());
+    info_keys::of_shards(node, lines);
     if let Some(leader) = node.router.meta().host().and_then(|host| host.group.leader()) {
         field(lines, "cluster_meta_leader", leader);
     }

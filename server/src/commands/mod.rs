@@ -90,6 +90,8 @@ pub enum ServerRun {
     Ordered(fn(&mut Scope<'_>, Args<'_>) -> Reply<'static>),
     /// Like `Ordered`, but independent of the session, so that scripts may call it too.
     Node(fn(&Arc<Node>, Args<'_>) -> Reply<'static>),
+    /// Like `Node`. If the second function says so, a single Redis first counts the keys of all shards.
+    Counting(fn(&Arc<Node>, Args<'_>) -> Reply<'static>, fn(Args<'_>) -> bool),
     /// Like `Ordered`, but returns several replies, as SUBSCRIBE does; not allowed inside MULTI.
     Several(fn(&mut Scope<'_>, Args<'_>) -> Vec<Reply<'static>>),
     /// Like `Ordered`, but asynchronous. The second function is used inside MULTI, where the reply
@@ -183,6 +185,7 @@ impl ServerCommand {
             ServerRun::Session(_)
                 | ServerRun::Ordered(_)
                 | ServerRun::Node(_)
+                | ServerRun::Counting(..)
                 | ServerRun::Deferred(_, Some(_))
         );
         runs && !self.spec.flags.has(Flags::NO_MULTI)
@@ -192,7 +195,7 @@ impl ServerCommand {
     pub fn answer(&self, scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         match self.run {
             ServerRun::Session(run) | ServerRun::Ordered(run) => run(scope, args),
-            ServerRun::Node(run) => run(scope.node, args),
+            ServerRun::Node(run) | ServerRun::Counting(run, _) => run(scope.node, args),
             ServerRun::Deferred(_, Some(in_multi)) => in_multi(scope, args),
             ServerRun::Several(_)
             | ServerRun::Deferred(_, None)

@@ -89,6 +89,7 @@ fn replconf(scope: &mut Scope<'_>, args: Args<'_>) -> Vec<Reply<'static>> {
         match option.to_ascii_lowercase().as_slice() {
             b"version" => replica.version = Some(text.into_owned()),
             b"capa" => replica.has_copy_channel |= text == "rdb-channel-repl",
+            b"rdb-only" => replica.wants_only_copy = text == "1",
             b"listening-port" | b"ip-address" => {}
             // Only a follower sends these, and expects no reply.
             b"ack" | b"getack" => return Vec::new(),

@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             ],
             ..BASE
         },
-        run: ServerRun::Node(info::info),
+        run: ServerRun::Counting(info::info, info::counts_keys),
     },
     ServerCommand {
         spec: Spec {

@@ -1,31 +1,14 @@
-//! Helpers for tests: sessions on real sockets, and writes directly to a keyspace.
+//! Helpers for tests: sessions on real sockets, and replies as text.
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use keyspace::{Call, Clock, Keyspace, Observer, lookup};
 use resp::{Protocol, Reply};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::acl::User;
 use crate::clients::{Clients, ListenerOptions};
 use crate::session::Session;
-
-/// The clock of [`write`].
-pub(crate) const NOW_MS: u64 = 1_800_000_000_000;
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
-
-/// Runs a command, given as words separated by spaces, in the first database.
-pub(crate) fn write(keyspace: &Keyspace, line: &str) {
-    let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    let calls = [Call { command: lookup(&args).unwrap(), args: &args, db: 0 }];
-    keyspace.write(&calls, Clock { now_ms: NOW_MS, seed: 1 }, &mut NoObserver, &mut |_| {});
-}
 
 /// The session of a newly connected client, at second 1000.
 pub(crate) async fn session(clients: &Clients, authenticated: bool) -> Session {

@@ -348,10 +348,8 @@ impl Connection {
                     self.flush(None).await?;
                     continue;
                 }
-                Action::CatchUp => {
-                    self.dispatch.pause_meter();
-                    self.dispatch.node.router.catch_up().await;
-                    self.dispatch.check_lease();
+                wait @ (Action::CatchUp | Action::CountKeys) => {
+                    self.dispatch.wait_for_shards(matches!(wait, Action::CountKeys)).await;
                     continue;
                 }
                 Action::Reply(answer) => self.answer(answer).await,

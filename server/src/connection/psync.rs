@@ -3,23 +3,31 @@
 //! It gets a full copy as an RDB file, and then the commands that repeat every write (`shard::psync`).
 //! After a lost connection it continues where it was, if the node still has what follows.
 //!
+//! The stream is that of one shard. A single Redis of several shards sends a copy of all of them to a program that
+//! wants no stream, and lets others follow only with `psync-one-shard`.
+//!
 //! The copy is first written to an unlinked file in the data folder. So the pinned data are released
 //! soon, however slow the other side is, and data that it could not load are detected before anything is sent.
 
 use std::fs::File;
-use std::io::{Read as _, Seek as _, Write as _};
+use std::io::{Read, Seek as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::random::random_u64;
 use bytes::{Buf, BytesMut};
+use keyspace::slot::SLOTS;
 use keyspace::{Needs, RdbTarget, RdbWriter};
 use resp::{ArgVec, Limits, Parser};
 use shard::{BACKLOG_KEPT, PING_INTERVAL, PsyncLost, PsyncPosition};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use super::stream::{ClientStream, End};
+use crate::admin_service;
 use crate::data_copy::Copying;
 use crate::dispatch::Dispatch;
 use crate::node::Node;
@@ -43,9 +51,19 @@ pub async fn serve(
     let target = session.replica.target();
     let mut follower = Follower { stream, node, client, can: target.has(), acks: Acks::default() };
     let result = match request.position {
+        _ if session.replica.wants_only_copy && is_part_of_single_redis(node) => {
+            let copying = copy_all_shards(node.clone(), client, session.replica.target_name());
+            return follower.send_only(copying, request.is_psync).await;
+        }
+        _ if session.replica.wants_only_copy => {
+            follower.send_only(copy(node.clone(), client, target), request.is_psync).await
+        }
+        _ if is_part_of_single_redis(node) && !admit_to_one_shard(node) => {
+            return Err(follower.refuse(&CopyError::OneShard).await);
+        }
         Some(position) if request.is_psync && feed.resume(client, &position, target.has()) => {
             let reply = format!("+CONTINUE {}\r\n", position.id);
-            match follower.write(reply.as_bytes(), &position).await {
+            match follower.write(reply.as_bytes(), Some(&position)).await {
                 Ok(()) => follower.follow(position).await,
                 Err(end) => Err(end),
             }
@@ -62,6 +80,37 @@ pub async fn serve(
     result
 }
 
+/// Whether this node calls itself a standalone Redis, and its shard lacks slots.
+fn is_part_of_single_redis(node: &Node) -> bool {
+    node.config.settings.is_single_redis()
+        && node.router.is_clustered()
+        && !(0..SLOTS).all(|slot| node.shard.gate().serves(slot))
+}
+
+/// Whether a server may follow such a node. Warns if nobody has chosen that.
+fn admit_to_one_shard(node: &Node) -> bool {
+    if node.config.settings.psync_one_shard() {
+        return true;
+    }
+    let is_older = !node.router.topology().has_noted_founder();
+    if is_older {
+        tracing::warn!(
+            "a server follows by PSYNC, and gets only the keys of shard {}: follow one node of each shard, and set \
+             psync-one-shard to yes",
+            node.shard.id()
+        );
+    }
+    is_older
+}
+
+/// An RDB file that is ready to be sent.
+struct FullCopy {
+    file: Box<dyn Read + Send>,
+    bytes: u64,
+    /// Where the stream continues.
+    position: PsyncPosition,
+}
+
 struct Follower<'a> {
     stream: &'a mut ClientStream,
     node: &'a Arc<Node>,
@@ -73,35 +122,59 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// Sends a full copy, and then the stream.
     async fn copy_and_follow(&mut self, target: RdbTarget, is_psync: bool) -> Result<(), End> {
-        let mut copying = std::pin::pin!(copy(self.node.clone(), self.client, target));
-        let (file, bytes, position) = loop {
+        let copy = self.wait_for(copy(self.node.clone(), self.client, target)).await?;
+        let (bytes, position) = (copy.bytes, copy.position.clone());
+        self.send(copy, is_psync, Some(&position)).await?;
+        tracing::info!("a server follows by PSYNC: sent it {bytes} bytes");
+        self.follow(position).await
+    }
+
+    /// Sends a full copy, and closes the connection.
+    async fn send_only(
+        &mut self,
+        copying: impl Future<Output = Result<FullCopy, CopyError>>,
+        is_psync: bool,
+    ) -> Result<(), End> {
+        let copy = self.wait_for(copying).await?;
+        self.send(copy, is_psync, None).await?;
+        Err(End::Closed)
+    }
+
+    async fn wait_for(
+        &mut self,
+        copying: impl Future<Output = Result<FullCopy, CopyError>>,
+    ) -> Result<FullCopy, End> {
+        let mut copying = std::pin::pin!(copying);
+        loop {
             tokio::select! {
                 copied = &mut copying => match copied {
-                    Ok(copied) => break copied,
-                    Err(why) => {
-                        tracing::warn!("a server cannot follow by PSYNC: {why}");
-                        let error = format!("-ERR {why}\r\n");
-                        let mut out = BytesMut::from(error.as_bytes());
-                        self.stream.write_some(&mut out, self.node).await?;
-                        return Err(End::Closed);
-                    }
+                    Ok(copied) => return Ok(copied),
+                    Err(why) => return Err(self.refuse(&why).await),
                 },
                 () = tokio::time::sleep(KEEP_ALIVE) => {
                     self.stream.write_some(&mut BytesMut::from(&b"\n"[..]), self.node).await?;
                 }
             }
-        };
-        if is_psync {
-            let reply = format!("+FULLRESYNC {} {}\r\n", position.id, position.offset);
-            self.write(reply.as_bytes(), &position).await?;
         }
-        self.write(format!("${bytes}\r\n").as_bytes(), &position).await?;
-        self.send(file, &position).await?;
-        tracing::info!("a server follows by PSYNC: sent it {bytes} bytes");
-        self.follow(position).await
     }
 
-    async fn send(&mut self, mut file: File, position: &PsyncPosition) -> Result<(), End> {
+    async fn refuse(&mut self, why: &CopyError) -> End {
+        tracing::warn!("a server cannot follow by PSYNC: {why}");
+        self.write(format!("-ERR {why}\r\n").as_bytes(), None).await.err().unwrap_or(End::Closed)
+    }
+
+    /// `position`: where the stream has to continue afterwards.
+    async fn send(
+        &mut self,
+        FullCopy { mut file, bytes, position: start }: FullCopy,
+        is_psync: bool,
+        position: Option<&PsyncPosition>,
+    ) -> Result<(), End> {
+        if is_psync {
+            let reply = format!("+FULLRESYNC {} {}\r\n", start.id, start.offset);
+            self.write(reply.as_bytes(), position).await?;
+        }
+        self.write(format!("${bytes}\r\n").as_bytes(), position).await?;
         loop {
             let read = spawn_blocking(move || {
                 let mut piece = Vec::with_capacity(PIECE_BYTES);
@@ -124,7 +197,7 @@ impl Follower<'_> {
             match feed.next(self.client, &mut position, self.can) {
                 Ok(part) if part.is_empty() => {}
                 Ok(part) => {
-                    self.write(&part, &position).await?;
+                    self.write(&part, Some(&position)).await?;
                     continue;
                 }
                 Err(lost) => return Err(ended(lost)),
@@ -143,10 +216,10 @@ impl Follower<'_> {
     }
 
     /// Writes all bytes, unless the follower falls out of the backlog meanwhile.
-    async fn write(&mut self, bytes: &[u8], position: &PsyncPosition) -> Result<(), End> {
+    async fn write(&mut self, bytes: &[u8], position: Option<&PsyncPosition>) -> Result<(), End> {
         let mut out = BytesMut::from(bytes);
         while !self.stream.write_some(&mut out, self.node).await? {
-            if let Some(lost) = self.node.shard.psync().lost(position, self.can) {
+            if let Some(lost) = position.and_then(|at| self.node.shard.psync().lost(at, self.can)) {
                 return Err(ended(lost));
             }
         }
@@ -175,18 +248,50 @@ enum CopyError {
     Write(PathBuf, std::io::Error),
     #[error("the server that wants to follow is too old for {0}")]
     TooOld(String),
+    #[error(
+        "this node has only one of several shards, so a replica would lack keys: copy all with `redis-cli --rdb` or \
+         `ringfort admin backup`, or set psync-one-shard to yes and follow one node of each shard"
+    )]
+    OneShard,
+    #[error(transparent)]
+    Shards(#[from] admin::Error),
 }
 
-/// Writes a copy of the shard's data to a file. Returns it with its length and its position in the stream.
-async fn copy(
+fn new_stream_id(client: u64) -> String {
+    format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), client as u32)
+}
+
+/// Copies all shards at one moment. No stream continues there.
+async fn copy_all_shards(
     node: Arc<Node>,
     client: u64,
-    target: RdbTarget,
-) -> Result<(File, u64, PsyncPosition), CopyError> {
-    let new_id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), client as u32);
+    target: String,
+) -> Result<FullCopy, CopyError> {
+    // Dropped if the client leaves, which ends the thread.
+    let (mut sender, copied) = oneshot::channel();
+    spawn_blocking(move || {
+        let (topology, wire) = (admin_service::topology(&node), node.router.peers().wire());
+        let path = node.config.data_dir.join(format!("psync-{client}.rdb"));
+        let copied = Handle::current().block_on(async {
+            let copying = admin::copy_all_shards(topology, &wire, &target, &path, unlinked_file);
+            tokio::select! {
+                copied = copying => Some(copied),
+                () = sender.closed() => None,
+            }
+        });
+        // An error means that the client has left.
+        let _ = copied.map(|copied| sender.send(copied));
+    });
+    let (file, bytes) =
+        copied.await.map_err(|_| CopyError::Unavailable("the node is stopping"))??;
+    Ok(FullCopy { file, bytes, position: PsyncPosition { id: new_stream_id(client), offset: 0 } })
+}
+
+/// Writes a copy of the shard's data to a file.
+async fn copy(node: Arc<Node>, client: u64, target: RdbTarget) -> Result<FullCopy, CopyError> {
     let copying = Copying::begin(&node);
     let shard = &node.shard;
-    let (pin, position) = shard.psync_snapshot(client, target.has(), new_id).await;
+    let (pin, position) = shard.psync_snapshot(client, target.has(), new_stream_id(client)).await;
     let slots = copying.slots(&node).map_err(CopyError::Unavailable)?;
     let writer = RdbWriter::new(pin, shard.keyspace().databases(), slots, target);
     let written = spawn_blocking(move || {
@@ -194,16 +299,12 @@ async fn copy(
         write_file(writer, &folder.join(format!("psync-{client}.rdb")))
     });
     let (file, bytes) = written.await.expect("writing does not panic")?;
-    Ok((file, bytes, position))
+    Ok(FullCopy { file: Box::new(file), bytes, position })
 }
 
 fn write_file(mut writer: RdbWriter, path: &Path) -> Result<(File, u64), CopyError> {
     let describe = |error: std::io::Error| CopyError::Write(path.to_owned(), error);
-    let mut options = File::options();
-    let mut file =
-        options.read(true).write(true).create(true).truncate(true).open(path).map_err(describe)?;
-    // The file is deleted when it is closed, even if this process is killed.
-    std::fs::remove_file(path).map_err(describe)?;
+    let mut file = unlinked_file(path).map_err(describe)?;
     let (mut part, mut bytes, mut has_more) = (Vec::new(), 0, true);
     while has_more {
         has_more = writer.write(&mut part).map_err(CopyError::Unavailable)?;
@@ -218,6 +319,18 @@ fn write_file(mut writer: RdbWriter, path: &Path) -> Result<(File, u64), CopyErr
     }
     file.rewind().map_err(describe)?;
     Ok((file, bytes))
+}
+
+/// A file that is deleted when it is closed, even if this process is killed.
+fn unlinked_file(path: &Path) -> std::io::Result<File> {
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)?;
+    std::fs::remove_file(path).map(|()| file)
 }
 
 /// The acknowledgements that a follower sends.

@@ -56,6 +56,8 @@ pub enum Action {
     Flush,
     /// Wait until this replica has applied what this node has acknowledged, then offer the same request again.
     CatchUp,
+    /// Ask all shards how many keys they have, then offer the same request again.
+    CountKeys,
     /// Await this result, which takes only a moment, and reply with it.
     Reply(BoxFuture<'static, Reply<'static>>),
     /// The same, but it may take as long as the client asked for.
@@ -75,7 +77,7 @@ pub enum Action {
 impl Action {
     /// Whether the request has not run, and is offered again.
     fn is_delay(&self) -> bool {
-        matches!(self, Action::Flush | Action::CatchUp | Action::Pause)
+        matches!(self, Action::Flush | Action::CatchUp | Action::CountKeys | Action::Pause)
     }
 }
 
@@ -127,6 +129,8 @@ pub struct Dispatch {
     sent_to_monitors: bool,
     /// Whether the request has already waited for [`Action::CatchUp`].
     has_caught_up: bool,
+    /// The same for [`Action::CountKeys`].
+    has_counted_keys: bool,
     /// Keys that a tracking client reads, whose values may come from another replica.
     pub pending_invalidations: PendingInvalidations,
     /// Measures the commands that run here.
@@ -159,6 +163,7 @@ impl Dispatch {
             admitted: None,
             sent_to_monitors: false,
             has_caught_up: false,
+            has_counted_keys: false,
             pending_invalidations: PendingInvalidations::default(),
             may_log_requests: false,
             input_end: 0,
@@ -214,7 +219,9 @@ impl Dispatch {
         let action = match self.admit(args) {
             Ok((row, target)) => {
                 let action = self.run_with_text(row, target, args);
-                self.admitted = matches!(action, Action::Flush | Action::CatchUp).then_some(row);
+                self.admitted =
+                    matches!(action, Action::Flush | Action::CatchUp | Action::CountKeys)
+                        .then_some(row);
                 if self.may_log_requests && !action.is_delay() {
                     self.log(self.node.metrics.large_request(row.spec(), args));
                 }
@@ -231,7 +238,7 @@ impl Dispatch {
     /// Resets the state that applied only to this request. Its reply may still be pending.
     pub fn end_request(&mut self) {
         self.commands += 1;
-        (self.sent_to_monitors, self.has_caught_up) = (false, false);
+        (self.sent_to_monitors, self.has_caught_up, self.has_counted_keys) = (false, false, false);
         if self.session.reply_mode == ReplyMode::Skip {
             self.session.reply_mode = ReplyMode::On;
         }
@@ -262,6 +269,11 @@ impl Dispatch {
         };
         if self.has_hooks
             && let Some(action) = self.run_hooks(row, shard, args)
+        {
+            return action;
+        }
+        if let Row::Server(command) = row
+            && let Some(action) = self.count_keys_once(command, args)
         {
             return action;
         }

@@ -15,6 +15,30 @@ impl Dispatch {
         waits.then_some(Action::CatchUp)
     }
 
+    /// [`Action::CountKeys`] if a command needs that, once per request and after the connection's earlier writes.
+    pub(super) fn count_keys_once(
+        &mut self,
+        command: &ServerCommand,
+        args: Args<'_>,
+    ) -> Option<Action> {
+        let ServerRun::Counting(_, counts_keys) = command.run else { return None };
+        if self.has_counted_keys || !counts_keys(args) || !self.node.router.counts_all_shards() {
+            return None;
+        }
+        self.has_counted_keys = self.segment.request.is_empty();
+        Some(if self.has_counted_keys { Action::CountKeys } else { Action::Flush })
+    }
+
+    /// Carries out [`Action::CountKeys`], or else [`Action::CatchUp`].
+    pub async fn wait_for_shards(&mut self, counts_keys: bool) {
+        self.pause_meter();
+        match counts_keys {
+            true => Box::pin(self.node.router.count_keys()).await,
+            false => self.node.router.catch_up().await,
+        }
+        self.check_lease();
+    }
+
     pub(super) fn run_server(
         &mut self,
         command: &'static ServerCommand,
@@ -46,7 +70,10 @@ impl Dispatch {
         let Dispatch { node, session, now_ms, .. } = self;
         let mut scope = Scope { session, node, now_ms: *now_ms };
         match command.run {
-            ServerRun::Session(_) | ServerRun::Ordered(_) | ServerRun::Node(_) => {
+            ServerRun::Session(_)
+            | ServerRun::Ordered(_)
+            | ServerRun::Node(_)
+            | ServerRun::Counting(..) => {
                 let reply = command.answer(&mut scope, args);
                 if command.spec.flags.has(Flags::UNSUBSCRIBES) {
                     self.flush_mailbox();

@@ -10,15 +10,22 @@ pub struct FollowerInfo {
     pub version: Option<String>,
     /// Whether it can get the copy by a connection of its own, as Redis can since 8.0.
     pub has_copy_channel: bool,
+    /// Whether it wants only the copy, as `redis-cli --rdb` does.
+    pub wants_only_copy: bool,
 }
 
 impl FollowerInfo {
-    /// The format of its copy. Redis does not tell its version.
+    /// The format of its copy.
     pub fn target(&self) -> RdbTarget {
+        self.target_name().parse().expect("a supported version")
+    }
+
+    /// The same by name. Redis does not tell its version, and a program that only stores the copy takes all types.
+    pub fn target_name(&self) -> String {
         let valkey = self.version.as_ref().map(|version| format!("valkey-{version}"));
-        let redis = if self.has_copy_channel { "redis-8.0" } else { "redis-7.0" };
-        let named = valkey.and_then(|name| name.parse().ok());
-        named.unwrap_or_else(|| redis.parse().expect("a supported version"))
+        let takes_all = self.has_copy_channel || self.wants_only_copy;
+        let redis = if takes_all { "redis-8.0" } else { "redis-7.0" };
+        valkey.filter(|name| name.parse::<RdbTarget>().is_ok()).unwrap_or_else(|| redis.into())
     }
 }
 

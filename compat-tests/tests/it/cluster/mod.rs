@@ -1,5 +1,6 @@
 //! How a cluster behaves towards its clients.
 
+mod across_limits;
 mod across_shards;
 mod addresses;
 mod clients;
@@ -12,3 +13,4 @@ mod routing;
 mod scale;
 mod single_redis;
 mod views;
+mod whole_copies;

@@ -307,15 +307,7 @@ fn writes_scripts_and_transactions_at_surviving_nodes_count_once_when_the_leader
 #[test]
 fn writes_scripts_and_transactions_count_once_when_the_leader_of_another_shard_is_killed() {
     let mut cluster = Cluster::start(2, 3, &["single-redis=yes"]);
-    // Only the owner counts a key in INFO.
-    let is_of_second = |tag: &String| {
-        say(&mut cluster.client(0), &format!("SET {tag} 1"));
-        let has_it = info_field(cluster.nodes[cluster.leader(1)].port, "keyspace", "db0").is_some();
-        say(&mut cluster.client(0), &format!("DEL {tag}"));
-        has_it
-    };
-    let name =
-        (0..100).map(|number| format!("{{t{number}}}")).find(is_of_second).expect("it has slots");
+    let name = format!("{{{}}}", cluster.tags()[1]);
     for round in 0..3 {
         let leader = cluster.leader(1);
         let rounds =

@@ -14,6 +14,7 @@
 //! Redis 7.0 does not know.
 
 mod checksum;
+mod join;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use std::borrow::Cow;
 
 use super::{Dialect, VERSION_MAX, VERSION_VALKEY_MAX};
 pub use checksum::RdbChecksum;
+pub use join::RdbJoin;
 pub use reader::{RdbReader, Record};
 pub use writer::RdbWriter;
 

@@ -5,7 +5,7 @@ use super::super::functions::LIBRARY;
 use super::super::target::NEEDS_FUNCTIONS;
 use super::super::{
     Dialect, RdbTarget, VERSION, VERSION_FIELD_EXPIRIES, VERSION_VALKEY, VERSION_WITHOUT_LISTPACKS,
-    put_for, writer,
+    put_for, put_found, writer,
 };
 use super::{FileFault, name_of, opcode};
 use crate::access::Found;
@@ -13,12 +13,14 @@ use crate::locks::Unit;
 use crate::packed::Packed;
 use crate::pin::Pin;
 use crate::unit::Meta;
+use crate::value::Kind;
 
 /// Writes a file of a pinned state, while writes go on.
 pub struct RdbWriter {
     pin: Pin,
     databases: usize,
     target: RdbTarget,
+    is_only_for_ringfort: bool,
     /// For each slot, whether its keys are written.
     slots: Box<[bool]>,
     now_ms: u64,
@@ -40,6 +42,7 @@ impl RdbWriter {
             pin,
             databases: databases.into(),
             target,
+            is_only_for_ringfort: false,
             slots,
             now_ms: 0,
             stored_as: Vec::new(),
@@ -49,6 +52,12 @@ impl RdbWriter {
             left_out: Vec::new(),
             ended: false,
         }
+    }
+
+    /// Also writes the state of streams that Redis 7.0 does not know, in a form that only [`super::RdbReader`] reads.
+    #[must_use]
+    pub fn only_for_ringfort(self) -> RdbWriter {
+        RdbWriter { is_only_for_ringfort: true, ..self }
     }
 
     /// Keys written so far.
@@ -133,7 +142,10 @@ impl RdbWriter {
                 return;
             }
             value.clear();
-            if let Err(why) = put_for(&Found::new(packed, now_ms), self.target, &mut value) {
+            let found = Found::new(packed, now_ms);
+            if self.is_only_for_ringfort && found.kind() == Kind::Stream {
+                put_found(&found, &mut value);
+            } else if let Err(why) = put_for(&found, self.target, &mut value) {
                 let name = name_of(packed.key(), database.into());
                 self.left_out.push(format!("{name}: {why}"));
                 return;

@@ -41,6 +41,8 @@ const WITHOUT_CASE: &[&str] = &[
     "ringfort.time",
     "ringfort.draw",
     "ringfort.put",
+    "ringfort.restore-part",
+    "ringfort.restore-parts",
     "ringfort.limits",
     "ringfort.configure",
     "ringfort.import-notes",
