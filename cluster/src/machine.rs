@@ -52,6 +52,13 @@ impl MachineClient {
         answer(&address, client.describe(request).await)
     }
 
+    /// Whether the machine with this id answers at an address, and takes that for its own.
+    pub async fn is_at(id: &str, address: &Address, wire: &Wire) -> bool {
+        let there =
+            MachineClient::describe(address, wire, u64::MAX).await.ok().and_then(|it| it.machine);
+        there.is_some_and(|there| there.id == id && there.address == address.to_string())
+    }
+
     /// Reserves the machine for a new cluster, or releases it.
     pub async fn claim(&mut self, request: proto::ClaimRequest) -> Result<(), AdminError> {
         let asked = self.client.claim(with_timeout(request, STATUS_TIMEOUT)).await;

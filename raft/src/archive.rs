@@ -53,6 +53,11 @@ pub struct ArchivedCheckpoint {
 }
 
 impl ArchivedCheckpoint {
+    pub(crate) fn of(checkpoint: Checkpoint) -> ArchivedCheckpoint {
+        let (at, level) = (position(checkpoint.manifest().last), checkpoint.manifest().level);
+        ArchivedCheckpoint { at, level, checkpoint }
+    }
+
     /// How long all units are together.
     pub fn bytes(&self) -> u64 {
         self.checkpoint.bytes()
@@ -61,6 +66,16 @@ impl ArchivedCheckpoint {
     /// Every unit with its bytes. Blocks on the disk.
     pub fn units(&self) -> impl Iterator<Item = StorageResult<(UnitId, Vec<u8>)>> + '_ {
         self.checkpoint.units()
+    }
+
+    /// Every unit with its length, ascending.
+    pub fn unit_sizes(&self) -> impl Iterator<Item = (UnitId, u64)> + '_ {
+        self.checkpoint.manifest().units.iter().map(|(id, unit)| (*id, unit.bytes))
+    }
+
+    /// The bytes of one of them, in short pieces. Blocks on the disk.
+    pub fn chunks(&self, unit: UnitId) -> impl Iterator<Item = StorageResult<Vec<u8>>> + '_ {
+        self.checkpoint.chunks(unit)
     }
 }
 
@@ -73,8 +88,7 @@ impl Group {
         }
         let checkpoint = current()
             .ok_or_else(|| StorageError::Refused("the group has no entries yet".into()))?;
-        let (at, level) = (position(checkpoint.manifest().last), checkpoint.manifest().level);
-        Ok(ArchivedCheckpoint { at, level, checkpoint })
+        Ok(ArchivedCheckpoint::of(checkpoint))
     }
 
     /// Keeps the log from this entry on for a while, as if a follower needed it: as long as it does not take too
@@ -124,14 +138,14 @@ impl Group {
     }
 }
 
-fn position(id: Option<LogId>) -> Position {
+pub(crate) fn position(id: Option<LogId>) -> Position {
     id.map_or_else(Position::default, |id| Position {
         index: id.index(),
         term: id.committed_leader_id().term,
     })
 }
 
-fn archived(entry: Entry) -> ArchivedEntry {
+pub(crate) fn archived(entry: Entry) -> ArchivedEntry {
     let payload = match entry.payload {
         EntryPayload::Normal(Payload(payload)) => payload,
         EntryPayload::Blank | EntryPayload::Membership(_) => Bytes::new(),

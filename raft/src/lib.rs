@@ -20,11 +20,13 @@ mod level;
 mod log;
 mod machine;
 mod network;
+mod record;
 mod recovery;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod state_machine;
 mod storage;
+mod stored_replica;
 mod times;
 mod types;
 mod wire;
@@ -35,6 +37,7 @@ pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
 pub use legacy::records::MemoryStore;
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
+pub use checksum::crc32c;
 pub use clocks::CLOCK_TOLERANCE_MS;
 pub use error::{StorageError, StorageResult};
 pub use group::{
@@ -45,8 +48,11 @@ pub use level::{LEVEL_MAX, Level};
 pub use log::Fsync;
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{Caller, Groups, Identity, Peers, peer_server, service};
+pub use record::{Encoded, Life, NodeRecord, NodeState};
 pub use recovery::refill::starts_over;
+pub use recovery::site::Site;
 pub use storage::{Storage, StorageOptions};
+pub use stored_replica::StoredReplica;
 pub use times::Times;
 
 /// A replica's id, unique in its cluster and never reused after its disk is lost.

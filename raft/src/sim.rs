@@ -11,14 +11,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::checkpoint::Stores;
-use crate::disk::{RealDisk, state_file};
+use crate::disk::{RealDisk, files};
 use crate::legacy::log_format::FORMAT_1;
 use crate::legacy::records::{CheckpointStore, SledStore};
 use crate::log::{Log, LogOptions};
-use crate::recovery::marks::Folder;
+use crate::recovery::folder::Folder;
 use crate::recovery::refill::Refill;
 use crate::types::StoredMembership;
-use crate::{GroupId, Level, MemoryStore, SimDisk, Storage, StorageOptions, StorageResult, UnitId};
+use crate::{
+    GroupId, Level, MemoryStore, NodeRecord, NodeState, SimDisk, Storage, StorageOptions,
+    StorageResult, UnitId,
+};
 
 /// So short that a few seconds of writes begin, free and recycle some.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -58,8 +61,7 @@ pub fn time_checkpoint(
 ) -> StorageResult<(Duration, Duration)> {
     let open = |is_new| {
         let packs = RealDisk::open(&dir.join("packs"));
-        let packs =
-            packs.map_err(|error| state_file::cannot("open", dir, error))?.without_sync_times();
+        let packs = packs.map_err(|error| files::cannot("open", dir, error))?.without_sync_times();
         let records: Option<Arc<dyn CheckpointStore>> = match level {
             0 => Some(Arc::new(SledStore::open(&dir.join("checkpoints"))?)),
             _ => None,
@@ -95,6 +97,14 @@ pub fn create_legacy_storage(
     Storage::from_parts(log, packs, Some(records), cluster, options.node).map(drop)
 }
 
+/// A planted bug: lets a node take the groups of `stranger` for its own.
+pub fn confuse_foundings(state: &mut NodeState, stranger: &NodeState) {
+    if !stranger.foundings.is_empty() {
+        state.foundings.clone_from(&stranger.foundings);
+        state.heard.clear();
+    }
+}
+
 impl Storage {
     /// The storage of a simulated node: `disk` has the log and the packs, `records` stands for the sled store of an
     /// earlier release unless it is empty, and the folder in `options` has everything else. Must be called on the
@@ -110,7 +120,8 @@ impl Storage {
             tail_bytes_max: TAIL_BYTES_MAX,
             ..LogOptions::default()
         };
-        let refill = Refill::open(&options.dir)?;
+        let record = NodeRecord::open_locked(&options.dir)?;
+        let refill = Refill::new(Arc::clone(&record));
         if refill.is_asked() {
             let before = LogOptions { thread: false, ..log_options };
             refill.record_lost_states(
@@ -129,7 +140,7 @@ impl Storage {
         let records = (!records.keys(b"")?.is_empty()).then_some(records as _);
         let packs = Arc::new(disk.clone());
         let storage = Storage::from_parts(log, packs, records, &options.cluster, options.node)?;
-        Ok(storage.with(refill, Folder::open(&options.dir)?))
+        Ok(storage.with(refill, Folder::new(record)))
     }
 
     /// A group's entries from index `from` on, as far as they were not purged.

@@ -1,22 +1,25 @@
-//! What the groups of a node share on disk: the log, the checkpoint store and the node's identity.
+//! What the groups of a node share on disk: the log, the checkpoint store and the node record.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
 use crate::checkpoint::Stores;
-use crate::disk::{Disk, RealDisk, state_file};
+use crate::disk::{Disk, RealDisk, files};
 use crate::legacy::records::CheckpointStore;
 use crate::legacy::{self, SLED_DIR};
+use crate::level::NodeLevel;
 use crate::log::{GroupLog, Log, LogOptions, PersistentState};
-use crate::recovery::marks::Folder;
+use crate::recovery::folder::Folder;
 use crate::recovery::refill::Refill;
-use crate::{Fsync, GroupId, NodeId, StorageError, StorageResult};
+use crate::{Fsync, GroupId, Life, NodeId, NodeRecord, Site, StorageError, StorageResult};
 
 /// Where the log is, in the data directory.
-const LOG_DIR: &str = "log";
+pub(crate) const LOG_DIR: &str = "log";
 /// Where the checkpoints are, in the data directory.
-const PACKS_DIR: &str = "packs";
+pub(crate) const PACKS_DIR: &str = "packs";
 
 /// Where a node keeps its data, and to which node and cluster the data belongs.
 #[derive(Clone, Debug)]
@@ -40,7 +43,9 @@ pub struct Storage {
     refill: Arc<Refill>,
     folder: Arc<Folder>,
     began_empty: bool,
-    is_survivor: bool,
+    /// See [`Storage::set_loading`].
+    is_loading: watch::Sender<bool>,
+    peer_address: Option<Arc<str>>,
 }
 
 impl Storage {
@@ -57,7 +62,8 @@ impl Storage {
         let log_options = LogOptions { fsync: options.fsync, ..LogOptions::default() };
         let open_log = || Log::open_dir(&options.dir.join(LOG_DIR), log_options);
         let mut log = open_log()?;
-        let refill = Refill::open(&options.dir)?;
+        let record = NodeRecord::open_locked(&options.dir)?;
+        let refill = Refill::new(Arc::clone(&record));
         if refill.is_asked() {
             refill.record_lost_states(&log.persistent_states())?;
         }
@@ -69,12 +75,12 @@ impl Storage {
         }
         let packs_dir = options.dir.join(PACKS_DIR);
         let packs = RealDisk::open(&packs_dir)
-            .map_err(|error| state_file::cannot("open", &packs_dir, error))?
+            .map_err(|error| files::cannot("open", &packs_dir, error))?
             .without_sync_times();
         let records = legacy::open_store(&options.dir, &packs)?;
         let (cluster, node) = (&options.cluster, options.node);
         let storage = Storage::from_parts(log, Arc::new(packs), records, cluster, node)?;
-        Ok(storage.with(refill, Folder::open(&options.dir)?))
+        Ok(storage.with(refill, Folder::new(record)))
     }
 
     /// A storage of these parts, whose node cannot start over.
@@ -92,9 +98,10 @@ impl Storage {
             log: Arc::new(log),
             stores: Arc::new(stores),
             refill: Arc::default(),
-            folder: Arc::new(Folder::placeholder()),
+            folder: Arc::new(Folder::new(Arc::default())),
             began_empty,
-            is_survivor: false,
+            is_loading: watch::Sender::new(false),
+            peer_address: None,
         })
     }
 
@@ -103,14 +110,50 @@ impl Storage {
         Storage { refill: Arc::new(refill), folder: Arc::new(folder), ..self }
     }
 
-    /// The groups that start on the result give up all their other members. What only those had is lost.
+    /// Says where the folder is, before any group starts. `peer_address` is that of a machine's node, which can change.
     #[must_use]
-    pub fn of_survivor(self) -> Storage {
-        Storage { is_survivor: true, ..self }
+    pub fn at(self, site: Site, peer_address: Option<&str>) -> Storage {
+        self.folder.set_site(site);
+        Storage { peer_address: peer_address.map(Arc::from), ..self }
     }
 
+    pub(crate) fn peer_address(&self) -> Option<&str> {
+        self.peer_address.as_deref()
+    }
+
+    /// Whether the folder was copied or moved, and the node's groups have not accepted it yet.
+    pub fn is_moved(&self) -> bool {
+        self.folder.is_moved()
+    }
+
+    /// Waits until they have.
+    pub async fn accepted(&self) {
+        let mut changes = self.folder.watch();
+        while self.is_moved() && changes.changed().await.is_ok() {}
+    }
+
+    /// While a node loads its groups, it tells nobody of this start. If a later group is damaged, an intact copy of the
+    /// folder lacks nothing, and must not count as old: two such replicas would leave their shard without a leader.
+    pub fn set_loading(&self, is_loading: bool) {
+        self.is_loading.send_replace(is_loading);
+    }
+
+    pub(crate) fn watch_loading(&self) -> watch::Receiver<bool> {
+        self.is_loading.subscribe()
+    }
+
+    /// The node's state.
+    pub fn record(&self) -> &Arc<NodeRecord> {
+        self.folder.record()
+    }
+
+    /// Whether the groups that start give up all their other members. What only those had is lost.
     pub(crate) fn is_survivor(&self) -> bool {
-        self.is_survivor
+        matches!(self.record().get().life, Life::Recovering(_))
+    }
+
+    pub(crate) fn level(&self) -> Arc<NodeLevel> {
+        self.log.level()
     }
 
     /// Whether a data folder has a log.

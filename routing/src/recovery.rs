@@ -74,8 +74,8 @@ pub async fn given_up(router: &Router) -> String {
         Ok(_) = changes.wait_for(|topology| topology.given_up().contains(&router.node_id)) => {}
     }
     format!(
-        "`ringfort admin recover` has given up node {}, and its shard went on without it. Keep this data folder if you \
-         need the writes that only it has, and add a new replica with an empty one",
+        "`ringfort admin recover` has given up node {}, and its shard went on without it. Add a new replica with an \
+         empty data folder. `ringfort admin restore` reads the writes that only this one has",
         router.node_id
     )
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use base::level;
 use futures::future::join_all;
-use raft::Level;
 use routing::upgrade::{UpgradeStatus, ask_status};
 use settings::Id;
 

@@ -1,52 +1,29 @@
 //! A node's side of a recovery: as a shard's survivor, or as the replacement of all its replicas. Decision 0042.
 //!
-//! ```text
-//! DATA/recovery    the `RecoverRequest`, from when it was accepted until it has been carried out
-//! DATA/given-up    why this node must not start again
-//! DATA/restored    empty; the replacement has its data from a backup, or does without them
-//! ```
-//!
-//! The survivor restarts, since Raft cannot be told to forget its members. While the request is there, every start
+//! The survivor restarts, since Raft cannot be told to forget its members. While its record has the request, every start
 //! makes it the only member of its groups, so a kill at any moment only repeats that.
 
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
-use base::atomic_file::{self, Readers};
 use cluster::admin::proto::RecoverRequest;
 use cluster::topology::{Recovery, Topology};
 use prost::Message as _;
+use raft::{Life, NodeRecord};
 use routing::META_SHARD;
 
-use crate::config::Config;
 use crate::node::Node;
-
-const FILE: &str = "recovery";
-const GIVEN_UP: &str = "given-up";
-const RESTORED: &str = "restored";
 
 /// Time for the answer to the request to leave.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);
 
-/// Whether the node of this data folder is to continue its shard alone.
-pub(crate) fn is_pending(dir: &Path) -> bool {
-    dir.join(FILE).exists()
-}
-
 /// The recovery that was accepted, and is not complete.
-pub(crate) fn pending(dir: &Path) -> io::Result<Option<Recovery>> {
-    let file = dir.join(FILE);
-    let damaged = |why: String| io::Error::other(format!("{}: {why}", file.display()));
-    match std::fs::read(&file) {
-        Ok(bytes) => {
-            let request =
-                RecoverRequest::decode(&*bytes).map_err(|why| damaged(why.to_string()))?;
-            of_request(&request).map(Some).map_err(damaged)
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(damaged(error.to_string())),
-    }
+pub(crate) fn pending(record: &NodeRecord) -> io::Result<Option<Recovery>> {
+    let Life::Recovering(request) = &record.get().life else { return Ok(None) };
+    let damaged =
+        |why: String| io::Error::other(format!("the stored request for a recovery: {why}"));
+    let request = RecoverRequest::decode(&*request.0).map_err(|why| damaged(why.to_string()))?;
+    of_request(&request).map(Some).map_err(damaged)
 }
 
 fn of_request(request: &RecoverRequest) -> Result<Recovery, String> {
@@ -66,7 +43,7 @@ fn of_request(request: &RecoverRequest) -> Result<Recovery, String> {
 pub(crate) async fn accept(node: &Node, request: RecoverRequest) -> Result<(), String> {
     let (id, shard) = (node.router.node_id(), request.shard);
     let recovery = of_request(&request)?;
-    if shard != node.shard.id() || recovery.given_up.contains(&id) {
+    if shard != node.shard.id() || recovery.given_up.contains(&id) || node.router.awaits_restore() {
         return Err(format!("node {id} is no survivor of shard {shard}"));
     } else if recovery
         .newest
@@ -78,9 +55,7 @@ pub(crate) async fn accept(node: &Node, request: RecoverRequest) -> Result<(), S
     }
     // If its folder is an old copy, that is the best there is.
     node.shard.group().accept_data().await.map_err(|error| error.to_string())?;
-    let file = node.config.data_dir.join(FILE);
-    let write = move || atomic_file::write(&file, &request.encode_to_vec(), Readers::Owner);
-    let written = tokio::task::spawn_blocking(write).await.expect("a panic ends the process");
+    let written = set_life(node, Life::Recovering(request.encode_to_vec().into())).await;
     written.map_err(|error| format!("node {id} cannot store the request: {error}"))?;
     // An error means that it was requested twice.
     let _ = node.recovery_requested.set(());
@@ -90,14 +65,12 @@ pub(crate) async fn accept(node: &Node, request: RecoverRequest) -> Result<(), S
 /// Completes the recovery for which the node has restarted. Returns when it has to restart for one; an error says why
 /// it has to stop.
 pub(crate) async fn run(node: &Node) -> Result<(), String> {
-    let dir = &node.config.data_dir;
     let completed = async {
-        if let Some(recovery) = pending(dir).map_err(|error| error.to_string())? {
+        if let Some(recovery) = pending(node.record()).map_err(|error| error.to_string())? {
             routing::recovery::complete(&node.router, recovery).await?;
-            let removed = atomic_file::remove(&dir.join(FILE));
-            removed.map_err(|error| {
-                format!("cannot end the recovery in {}: {error}", dir.display())
-            })?;
+            set_life(node, Life::Member)
+                .await
+                .map_err(|error| format!("cannot end the recovery: {error}"))?;
             tracing::info!("the recovery is complete: other replicas can join");
         }
         std::future::pending().await
@@ -115,24 +88,18 @@ pub(crate) async fn run(node: &Node) -> Result<(), String> {
 /// each start it could otherwise form a majority with others like it until it is told again.
 pub(crate) async fn given_up(node: &Node) -> String {
     let why = routing::recovery::given_up(&node.router).await;
-    let (file, text) = (node.config.data_dir.join(GIVEN_UP), why.clone());
-    let write = move || atomic_file::write(&file, text.as_bytes(), Readers::AsBefore);
-    if let Err(error) = tokio::task::spawn_blocking(write).await.expect("a panic ends the process")
-    {
+    if let Err(error) = set_life(node, Life::GivenUp(why.clone())).await {
         tracing::warn!("cannot note that this node was given up: {error}");
     }
     why
 }
 
 /// Why the node of this data folder must not start, if it was given up.
-pub(crate) fn was_given_up(dir: &Path) -> Option<String> {
-    std::fs::read_to_string(dir.join(GIVEN_UP)).ok()
-}
-
-/// Whether the node was assigned to a lost shard, and has not been given its data yet.
-pub(crate) fn awaits_restore(config: &Config) -> bool {
-    config.cluster.as_ref().is_some_and(|cluster| cluster.origin.awaits_restore)
-        && !config.data_dir.join(RESTORED).exists()
+pub(crate) fn was_given_up(dir: &std::path::Path) -> Option<String> {
+    match &NodeRecord::open(dir).ok()?.get().life {
+        Life::GivenUp(why) => Some(why.clone()),
+        _ => None,
+    }
 }
 
 /// Lets a node that awaits a restore serve. Returns whether it did await one.
@@ -140,9 +107,17 @@ pub(crate) async fn end_restore(node: &Node) -> io::Result<bool> {
     if !node.router.awaits_restore() {
         return Ok(false);
     }
-    let file = node.config.data_dir.join(RESTORED);
-    let write = move || atomic_file::write(&file, b"", Readers::AsBefore);
-    tokio::task::spawn_blocking(write).await.expect("a panic ends the process")?;
+    set_life(node, Life::Member).await.map_err(io::Error::other)?;
     node.router.end_restore();
     Ok(true)
+}
+
+/// A node that was given up stays so.
+async fn set_life(node: &Node, next: Life) -> raft::StorageResult<()> {
+    let change = |state: &mut raft::NodeState| {
+        if !matches!(state.life, Life::GivenUp(_)) {
+            state.life = next;
+        }
+    };
+    node.record().save(change).await
 }

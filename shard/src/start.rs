@@ -77,7 +77,12 @@ impl Shard {
         if !group.standalone {
             LongWorkHost::install(&keyspace);
         }
-        let skipping = SkippingMachine::open(machine.clone(), &data_dir, settings.skip_entry());
+        let skipping = SkippingMachine::open(
+            machine.clone(),
+            &data_dir,
+            storage.record(),
+            settings.skip_entry(),
+        );
         let skipping = skipping.map_err(|error| StartError::File(data_dir, error))?;
         let group = Group::start(group, storage, Arc::new(skipping), peers).await?;
         let reader = Reader::new(keyspace.clone(), machine.slots.clone(), metrics.clone());

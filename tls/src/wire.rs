@@ -16,7 +16,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
-use crate::{Certificate, ClientAuth, Credentials, Hangup, PeerStream};
+use crate::{Certificate, ClientAuth, Credentials, Hangup, PeerStream, Resolver};
 
 /// Timeout of a handshake, so that silent connections do not occupy [`HANDSHAKES_MAX`] for long. A
 /// handshake takes milliseconds, and seconds on an overloaded machine.
@@ -159,8 +159,7 @@ impl Wire {
     ) -> io::Result<PeerStream> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().ok_or_else(|| io::Error::other("the address has no port"))?;
-        let connected = tokio::time::timeout(tcp_timeout, TcpStream::connect((host, port))).await;
-        let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        let stream = connect_tcp(host, port, tcp_timeout).await?;
         stream.set_nodelay(true)?;
         let Wire::Tls(credentials) = self else { return Ok(stream.into()) };
         let connector = TlsConnector::from(credentials.client());
@@ -177,6 +176,19 @@ impl Wire {
             false => Err(io::Error::other("its certificate is another node's")),
         }
     }
+}
+
+/// `timeout` is for each of the host's addresses, and does not include their lookup.
+async fn connect_tcp(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
+    let mut failure = io::ErrorKind::TimedOut.into();
+    for ip in Resolver::current().resolve(host).await? {
+        match tokio::time::timeout(timeout, TcpStream::connect((ip, port))).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failure = error,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
 }
 
 /// Whether the other side only tries whether it can connect, as load balancers and Kubernetes do every few seconds:

@@ -611,6 +611,12 @@ pub struct StatusResponse {
     /// While its shard has no leader: the slots whose keys it has, by the entries that it has applied.
     #[prost(message, repeated, tag = "32")]
     pub held_slots: ::prost::alloc::vec::Vec<SlotRange>,
+    /// Not before 0.4.0.
+    #[prost(message, optional, tag = "40")]
+    pub protection: ::core::option::Option<Protection>,
+    /// A standalone node that has grown and still runs: its settings that no replica of the cluster gets.
+    #[prost(string, repeated, tag = "41")]
+    pub settings_left_behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
 /// second.
@@ -913,6 +919,21 @@ pub struct ChangeMemberResponse {
     /// If the change was not made because another node leads: that node, if known.
     #[prost(uint64, optional, tag = "2")]
     pub leader: ::core::option::Option<u64>,
+}
+/// What a node asks of those who connect to it now, at the least strict of its TCP ports. See also `needs_login`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Protection {
+    #[prost(bool, tag = "1")]
+    pub needs_tls: bool,
+    #[prost(bool, tag = "2")]
+    pub needs_client_certificate: bool,
+    #[prost(bool, tag = "3")]
+    pub needs_peer_certificate: bool,
+    /// Whether only its own machine can connect as a client, and as a peer.
+    #[prost(bool, tag = "4")]
+    pub has_only_local_clients: bool,
+    #[prost(bool, tag = "5")]
+    pub has_only_local_peers: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3196,6 +3217,9 @@ pub struct ClaimRequest {
     /// Ends the claim instead.
     #[prost(bool, tag = "2")]
     pub releases: bool,
+    /// If not empty, a machine refuses if its own settings would replace this password of the default user.
+    #[prost(string, tag = "3")]
+    pub password: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimResponse {}
@@ -3229,6 +3253,9 @@ pub struct GrowRequest {
     /// If not empty, the default user must have this password.
     #[prost(string, tag = "6")]
     pub password: ::prost::alloc::string::String,
+    /// The certificates for clients, which a machine may also have without TLS between nodes. Empty: none.
+    #[prost(string, tag = "7")]
+    pub client_tls_dir: ::prost::alloc::string::String,
 }
 /// The file with which a machine starts again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3245,6 +3272,15 @@ pub struct MachineRecord {
     /// The node that began as a standalone one has left, so the data folder itself has no replica any more.
     #[prost(bool, tag = "5")]
     pub is_root_retired: bool,
+    /// Why the last start at another address was refused; empty: it was not.
+    #[prost(string, tag = "10")]
+    pub refusal: ::prost::alloc::string::String,
+    /// The folder was started while its original ran. It starts only at `address` from then on.
+    #[prost(bool, tag = "11")]
+    pub is_copy: bool,
+    /// The last good IP addresses of the other machines' names, as NAME=IP,IP.
+    #[prost(string, repeated, tag = "12")]
+    pub resolved: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod machine_service_client {

@@ -18,6 +18,18 @@ pub struct Introduction {
     /// Not before 0.3.0.
     #[prost(message, optional, tag = "5")]
     pub foundings: ::core::option::Option<Foundings>,
+    /// The rest not before 0.4.0. In an answer: whom the sender finds at the receiver's address.
+    #[prost(enumeration = "Reach", tag = "6")]
+    pub reach: i32,
+    /// `heard` is not on the sender's disk yet.
+    #[prost(bool, tag = "7")]
+    pub is_heard_unsaved: bool,
+    /// The groups that have not accepted the sender's folder since it was copied or moved.
+    #[prost(uint32, repeated, tag = "8")]
+    pub moved_groups: ::prost::alloc::vec::Vec<u32>,
+    /// The sender's new peer address, if its group cannot record that without the sender's vote.
+    #[prost(string, tag = "9")]
+    pub new_address: ::prost::alloc::string::String,
 }
 /// Which formation of a group a folder's data belongs to; see founding.rs.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -41,11 +53,16 @@ pub struct Mark {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LastEntryRequest {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LastEntryReply {
     /// The last entry of the leader's log.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<LogId>,
+    /// Not before 0.4.0.
+    #[prost(message, optional, tag = "2")]
+    pub membership: ::core::option::Option<Membership>,
+    #[prost(fixed64, optional, tag = "3")]
+    pub founding: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogId {
@@ -308,6 +325,41 @@ pub struct Unit {
     /// crc32c of all bytes.
     #[prost(fixed32, tag = "5")]
     pub checksum: u32,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Reach {
+    Unspecified = 0,
+    /// Nobody so far.
+    Pending = 1,
+    /// The process that has asked.
+    Confirmed = 2,
+    /// Another process with the same node id.
+    OtherProcess = 3,
+}
+impl Reach {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REACH_UNSPECIFIED",
+            Self::Pending => "REACH_PENDING",
+            Self::Confirmed => "REACH_CONFIRMED",
+            Self::OtherProcess => "REACH_OTHER_PROCESS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REACH_UNSPECIFIED" => Some(Self::Unspecified),
+            "REACH_PENDING" => Some(Self::Pending),
+            "REACH_CONFIRMED" => Some(Self::Confirmed),
+            "REACH_OTHER_PROCESS" => Some(Self::OtherProcess),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod raft_client {

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 pub(crate) use self::manifest::{CHUNK_BYTES, Manifest, Unit};
 pub(crate) use self::packs::FREE_BYTES_MIN;
 use self::packs::{Packed, Packs};
-pub(crate) use self::stores::{NodeRecord, Stores};
+pub(crate) use self::stores::{StoreRecord, Stores};
 use crate::legacy::records::{self, Records};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};

@@ -7,10 +7,10 @@
 //! Left out: buffering, retries, and how to handle errors. After a failed sync the state of the data is
 //! unknown for good; the caller must not sync again and believe the result.
 
+pub(crate) mod files;
 mod real;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
-pub(crate) mod state_file;
 
 use std::fmt::Debug;
 use std::io;

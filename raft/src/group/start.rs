@@ -122,9 +122,7 @@ pub(super) async fn start(
     }
     caught_up.map_err(|error| StorageError::Stopped(stop_reason(&failure, &error)))?;
     let has_commits = state_machine.applied().is_some_and(|id| id.index() > 0);
-    if options.standalone {
-        found_standalone(storage, options.group).await?;
-    }
+    note_start(&options, storage).await?;
     exchange_marks(&options, storage, peers, has_commits || lost_state.is_some());
     let network = Network {
         group: options.group,
@@ -220,13 +218,19 @@ fn assemble(
     Group { inner: Arc::new(inner) }
 }
 
-/// Draws the founding of a standalone group, which is never formed. Backups need it to tell groups apart.
-async fn found_standalone(storage: &Storage, group: crate::GroupId) -> StorageResult<()> {
-    let folder = Arc::clone(storage.folder());
-    if folder.foundings().of(group) != crate::founding::UNDRAWN {
-        return Ok(());
-    }
-    checkpoint::blocking(move || folder.foundings().adopt(group, random_u64())).await
+/// Notes this start in the data folder. A standalone group, which is never formed, draws its founding: backups need it
+/// to tell groups apart.
+async fn note_start(options: &GroupOptions, storage: &Storage) -> StorageResult<()> {
+    let (folder, level) = (Arc::clone(storage.folder()), storage.level().get());
+    let GroupOptions { group, standalone, .. } = *options;
+    checkpoint::blocking(move || {
+        folder.begin(level, standalone)?;
+        if standalone && folder.foundings().of(group) == crate::founding::UNDRAWN {
+            folder.foundings().adopt(group, random_u64())?;
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// Starts the group's tasks. They end with it.
@@ -261,6 +265,8 @@ pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<Once
     tokio::spawn(publish_leadership(group.clone(), failure));
     tokio::spawn(run_election_timer(group.clone(), raft));
     tokio::spawn(keep_founding(group.clone()));
+    // Begins the recovery of a folder that is known to need one.
+    group.has_unknown_loss();
 }
 
 /// Until when a restarted replica does not vote: another node may still rely on the vote lease that this one granted.
@@ -284,7 +290,18 @@ fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers, had_
         folder.fix_founding(options.group);
     }
     if peers.identity().set_folder(folder) {
-        tokio::spawn(introduce(Arc::downgrade(folder), peers.clone(), storage.persistent_states()));
+        let introducing = introduce(
+            Arc::downgrade(folder),
+            peers.clone(),
+            storage.level(),
+            storage.persistent_states(),
+        );
+        let mut is_loading = storage.watch_loading();
+        tokio::spawn(async move {
+            if is_loading.wait_for(|is_loading| !is_loading).await.is_ok() {
+                introducing.await;
+            }
+        });
     }
 }
 

@@ -16,6 +16,7 @@ mod migration;
 mod move_progress;
 pub(crate) mod node_records;
 pub(crate) mod records;
+pub(crate) mod state_files;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub(crate) use self::move_progress::MoveProgress;
 use self::records::{CheckpointStore, SledStore};
 use crate::StorageResult;
 use crate::checkpoint::Stores;
-use crate::disk::{Disk, state_file};
+use crate::disk::{Disk, files};
 
 /// The folder of the sled store, in the data directory.
 pub(crate) const SLED_DIR: &str = "checkpoints";
@@ -36,12 +37,12 @@ pub(crate) fn open_store(
     packs: &dyn Disk,
 ) -> StorageResult<Option<Arc<dyn CheckpointStore>>> {
     let dir = data_dir.join(SLED_DIR);
-    if !dir.try_exists().map_err(|error| state_file::cannot("open", &dir, error))? {
+    if !dir.try_exists().map_err(|error| files::cannot("open", &dir, error))? {
         return Ok(None);
     }
     if Stores::is_all_in_packs(packs)? {
         // The migration was interrupted at its last step.
-        return state_file::remove(&dir).map(|()| None);
+        return files::remove(&dir).map(|()| None);
     }
     Ok(Some(Arc::new(SledStore::open(&dir)?)))
 }

@@ -2,12 +2,12 @@
 
 use super::records::{self, Batch, CheckpointStore, IDENTITY_KEY, MANIFESTS, VOTE_LEASES};
 use crate::StorageResult;
-use crate::checkpoint::NodeRecord;
+use crate::checkpoint::StoreRecord;
 
 /// The checked content of a record, if it exists.
 pub(crate) fn read(
     store: &dyn CheckpointStore,
-    record: NodeRecord,
+    record: StoreRecord,
 ) -> StorageResult<Option<Vec<u8>>> {
     let key = key(record);
     let unseal = |value| records::unseal(&key, value).ok_or_else(|| record.damaged());
@@ -17,7 +17,7 @@ pub(crate) fn read(
 /// Replaces a record, durably.
 pub(crate) fn write(
     store: &dyn CheckpointStore,
-    record: NodeRecord,
+    record: StoreRecord,
     content: &[u8],
 ) -> StorageResult<()> {
     let (key, mut batch) = (key(record), Batch::default());
@@ -33,18 +33,18 @@ pub(crate) fn has_checkpoints(store: &dyn CheckpointStore) -> StorageResult<bool
 }
 
 /// The store's records, with the identity last.
-pub(super) fn list(store: &dyn CheckpointStore) -> StorageResult<Vec<NodeRecord>> {
+pub(super) fn list(store: &dyn CheckpointStore) -> StorageResult<Vec<StoreRecord>> {
     let vote_lease = |key: Vec<u8>| {
-        let damaged = || NodeRecord::VoteLease(0).damaged();
-        records::group_of(&key).map(NodeRecord::VoteLease).ok_or_else(damaged)
+        let damaged = || StoreRecord::VoteLease(0).damaged();
+        records::group_of(&key).map(StoreRecord::VoteLease).ok_or_else(damaged)
     };
     let vote_leases = store.keys(VOTE_LEASES)?.into_iter().map(vote_lease);
-    vote_leases.chain([Ok(NodeRecord::Identity)]).collect()
+    vote_leases.chain([Ok(StoreRecord::Identity)]).collect()
 }
 
-fn key(record: NodeRecord) -> Vec<u8> {
+fn key(record: StoreRecord) -> Vec<u8> {
     match record {
-        NodeRecord::Identity => IDENTITY_KEY.to_vec(),
-        NodeRecord::VoteLease(group) => records::vote_lease_key(group),
+        StoreRecord::Identity => IDENTITY_KEY.to_vec(),
+        StoreRecord::VoteLease(group) => records::vote_lease_key(group),
     }
 }

@@ -134,6 +134,13 @@ impl Link {
         wire::read_vote_reply(reply).map_err(malformed_reply)
     }
 
+    /// Returns a check whether the peer may lack entries that it acknowledges in a call that begins now.
+    fn reverted_since_now(&self) -> impl Fn() -> bool + Send + use<> {
+        let has_reverted = self.network.reversions.since_now(self.target);
+        let is_replaced = self.network.peers.identity().presence(self.target).replaced_since_now();
+        move || has_reverted() || is_replaced()
+    }
+
     fn no_address(&self) -> RPCError<TypeConfig> {
         unreachable(&format!("no address is known for node {}", self.target))
     }
@@ -203,7 +210,7 @@ impl Link {
         let in_flight = Arc::clone(&answers);
         let mut piggyback = CommitPiggyback::new(self.network.log.clone());
         let condition = Arc::clone(&self.network.condition);
-        let has_reverted = self.network.reversions.since_now(to);
+        let has_reverted = self.reverted_since_now();
         let requests = stream::poll_fn(move |context| {
             if condition.lock().is_withdrawn() {
                 return Poll::Ready(None);
@@ -409,7 +416,7 @@ impl NetSnapshot<TypeConfig> for Link {
                 transfer.took_one();
             }
         });
-        let has_reverted = self.network.reversions.since_now(self.target);
+        let has_reverted = self.reverted_since_now();
         let call = client.snapshot(self.request(received));
         pin_mut!(cancel);
         let reply = tokio::select! {

@@ -1,26 +1,32 @@
 //! Nodes exchange the marks of their data folders (`marks`), at each start and whenever there is a new one.
+//! The answers show which process is at a node's address (`presence`).
 //! A leader also tells a replica that lost its folder what it lacks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use base::Backoff;
+use base::{Backoff, level};
+use openraft::async_runtime::WatchReceiver;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
 use super::identity::Caller;
 use super::{Groups, Peers};
+use crate::founding::Founding;
+use crate::level::NodeLevel;
 use crate::log::PersistentState;
+use crate::pb::Reach;
 use crate::pb::folders_client::FoldersClient;
 use crate::pb::folders_server::Folders;
 use crate::pb::raft_client::RaftClient;
-use crate::recovery::marks::{Folder, MARK_INTERVAL, Mark, Marks, ReceivedMark, Relation};
-use crate::types::LogId;
+use crate::recovery::folder::Folder;
+use crate::recovery::marks::{MARK_INTERVAL, Mark, Marks, ReceivedMark, Relation};
+use crate::types::{LogId, Membership};
 use crate::{GroupId, NodeId, checkpoint, pb, wire};
 
-/// Interval between checks for new nodes and for unsaved marks: an idle node should sleep.
+/// Interval between checks for unsaved marks: an idle node should sleep.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a node that did not answer is asked again, doubled each time. Short at first, since two
 /// nodes that have not exchanged marks since they started do not vote for each other.
@@ -29,6 +35,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Delay before a node of 0.1.0, which lacks the call, is asked again: it may have been upgraded.
 const OLD_VERSION_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// The least time between two calls to a node, however often an unknown process calls under its id.
+const CALL_DISTANCE_MIN: Duration = Duration::from_millis(20);
 /// An answer takes the sync of a small file at most.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -48,10 +56,20 @@ impl Folders for FoldersService {
         let folder = self.groups.identity().folder();
         let folder =
             folder.ok_or_else(|| Status::unavailable("this node's data folder is not open yet"))?;
-        let answer = introduction(&folder, caller.node);
-        // A stranger gets the answer too: that is how it learns what it is.
-        process_introduction(&folder, caller.node, request.into_inner());
-        save_received_marks(folder).await;
+        let (identity, asked) = (self.groups.identity(), request.into_inner());
+        let reach = identity.reach(&caller, &folder);
+        // A stranger or a copy gets the answer too: that is how it learns what it is.
+        let answer = pb::Introduction { reach: reach.into(), ..introduction(&folder, caller.node) };
+        if matches!(reach, Reach::Confirmed | Reach::Unspecified) {
+            process_introduction(&folder, caller.node, asked);
+            save_received_marks(folder).await;
+        } else if !asked.new_address.is_empty()
+            && identity.presence(caller.node).is_silent()
+            && let Some(group) = asked.moved_groups.first().and_then(|id| self.groups.get(*id))
+        {
+            let changed = group.peers().set(caller.node, &asked.new_address);
+            changed.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        }
         Ok(Response::new(answer))
     }
 
@@ -59,13 +77,15 @@ impl Folders for FoldersService {
         &self,
         request: Request<pb::LastEntryRequest>,
     ) -> Result<Response<pb::LastEntryReply>, Status> {
-        let caller = request.extensions().get::<Caller>().copied();
-        let group = caller.and_then(|caller| self.groups.get(caller.group?));
+        let caller = self.groups.identity().admit(&request)?;
+        let group = caller.group.and_then(|group| self.groups.get(group));
         let group = group.ok_or_else(|| Status::unavailable("the group does not run here"))?;
         let confirmed = group.read_barrier().await;
         confirmed.map_err(|error| Status::unavailable(error.to_string()))?;
         let last = group.last_entry().as_ref().map(wire::log_id);
-        Ok(Response::new(pb::LastEntryReply { last }))
+        let membership =
+            Some(wire::membership(group.metrics().borrow_watched().membership_config.membership()));
+        Ok(Response::new(pb::LastEntryReply { last, membership, founding: Some(group.founding()) }))
     }
 }
 
@@ -88,11 +108,14 @@ fn introduction(folder: &Folder, to: NodeId) -> pb::Introduction {
         heard: heard.and_then(|heard| heard.founding),
     };
     pb::Introduction {
-        life: folder.incarnation(),
+        life: folder.process(),
         known_upto: marks.known_upto,
         marks: marks.latest.into_iter().map(message).collect(),
         heard: heard.map(|heard| message(heard.mark)),
         foundings: Some(foundings),
+        is_heard_unsaved: heard != folder.record().get().heard.get(&to).copied(),
+        moved_groups: folder.moved_groups(),
+        ..Default::default()
     }
 }
 
@@ -119,17 +142,21 @@ fn process_introduction(folder: &Folder, node: NodeId, introduction: pb::Introdu
     Relation::Peer
 }
 
-/// Exchanges marks with all other nodes for as long as the data folder is open.
+/// Exchanges marks with all other nodes for as long as the data folder is open, and keeps them on disk.
 pub(crate) async fn introduce(
     folder: Weak<Folder>,
     peers: Peers,
+    node_level: Arc<NodeLevel>,
     persistent_states: impl Fn() -> Option<Vec<PersistentState>>,
 ) {
     let mut tasks: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let mut last_mark = (Instant::now(), persistent_states());
     loop {
-        checks.tick().await;
+        tokio::select! {
+            _ = checks.tick() => {}
+            () = peers.identity().peer_added() => {}
+        }
         let Some(folder) = folder.upgrade() else { break };
         let (own, nodes) = (peers.identity().node(), peers.nodes());
         tasks.extract_if(.., |node, _| !nodes.contains(node)).for_each(|(_, task)| task.abort());
@@ -144,8 +171,11 @@ pub(crate) async fn introduce(
         if needs_mark {
             last_mark = (Instant::now(), now);
         }
-        let checked_at = Instant::now();
+        let (checked_at, level) = (Instant::now(), node_level.get());
         let written = checkpoint::blocking(move || {
+            if level >= level::INCARNATIONS {
+                folder.record().convert()?;
+            }
             if needs_mark {
                 folder.add_mark()?;
             }
@@ -159,46 +189,72 @@ pub(crate) async fn introduce(
     tasks.into_values().for_each(|task| task.abort());
 }
 
-/// Sends every new mark to one node.
+/// Sends every new mark to one node, and calls it whenever it is in doubt which process answers there.
 async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
     let Some(mut marks) = folder.upgrade().map(|folder| folder.watch()) else { return };
     let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     loop {
+        let (presence, begun) = (peers.identity().presence(node), Instant::now());
         marks.mark_unchanged();
-        let asked = introduce_once(node, &folder, &peers);
-        match tokio::time::timeout(ANSWER_TIMEOUT, asked).await {
-            Ok(Ok((Relation::Peer, _))) => {
+        // This call settles earlier doubts.
+        futures::FutureExt::now_or_never(presence.doubted.notified());
+        let retry_delay = match introduce_once(node, &folder, &peers, None).await {
+            Ok((Relation::Peer, answer)) if answer.reach() != Reach::Pending => {
                 backoff.reset();
-                if marks.changed().await.is_err() {
-                    return;
-                }
+                None
             }
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                tokio::time::sleep(OLD_VERSION_RETRY_DELAY).await;
-            }
-            Ok(Ok((Relation::Stranger, _)) | Err(_)) | Err(_) => {
-                tokio::time::sleep(backoff.next_delay()).await;
-            }
+            Err(status) if status.code() == Code::Unimplemented => Some(OLD_VERSION_RETRY_DELAY),
+            Ok(_) | Err(_) => Some(backoff.next_delay()),
+        };
+        tokio::select! {
+            changed = marks.changed() => if changed.is_err() { return },
+            () = presence.doubted.notified() => {}
+            () = tokio::time::sleep(retry_delay.unwrap_or_default()), if retry_delay.is_some() => {}
         }
+        tokio::time::sleep_until(begun + CALL_DISTANCE_MIN).await;
     }
 }
 
-/// Exchanges marks with a node, and returns its foundings if its version has any.
+/// Exchanges marks with a node, and returns its answer.
 async fn introduce_once(
     node: NodeId,
     folder: &Weak<Folder>,
     peers: &Peers,
-) -> Result<(Relation, Option<pb::Foundings>), Status> {
+    new_address: Option<&str>,
+) -> Result<(Relation, pb::Introduction), Status> {
     let gone = || Status::unavailable("the node stops");
-    let mut request = Request::new(introduction(&*folder.upgrade().ok_or_else(gone)?, node));
-    peers.identity().stamp(request.metadata_mut(), node, None);
-    let channel = peers.urgent_channel(node).ok_or_else(gone)?;
-    let answer = FoldersClient::new(channel).introduce(request).await?.into_inner();
+    let own = introduction(&*folder.upgrade().ok_or_else(gone)?, node);
+    let own = pb::Introduction { new_address: new_address.unwrap_or_default().into(), ..own };
+    let mut client = FoldersClient::new(peers.urgent_channel(node).ok_or_else(gone)?);
+    let (identity, presence) = (peers.identity(), peers.identity().presence(node));
+    let callers = presence.begin_call();
+    let asked =
+        tokio::time::timeout(ANSWER_TIMEOUT, client.introduce(identity.request(node, own))).await;
+    let asked = asked.unwrap_or_else(|_| Err(Status::deadline_exceeded("it does not answer")));
+    let answer = asked.inspect_err(|_| _ = presence.end_call(Vec::new(), None))?.into_inner();
     let folder = folder.upgrade().ok_or_else(gone)?;
-    let foundings = answer.foundings.clone();
-    let relation = process_introduction(&folder, node, answer);
-    save_received_marks(folder).await;
-    Ok((relation, foundings))
+    let relation = process_introduction(&folder, node, answer.clone());
+    // Only now that its marks are checked may that process be heard.
+    if presence.end_call(callers, Some(answer.life)) {
+        tracing::warn!("a second process calls as node {node}, and is refused: stop that copy");
+    }
+    if answer.reach() == Reach::OtherProcess && relation == Relation::Peer {
+        identity.set_copy_found_by(node);
+    }
+    tokio::spawn(save_received_marks(folder));
+    Ok((relation, answer))
+}
+
+/// A node's answer, if it takes this process for its node.
+pub(crate) async fn ask_acceptance(
+    node: NodeId,
+    folder: &Weak<Folder>,
+    peers: &Peers,
+    new_address: Option<&str>,
+) -> Option<pb::Introduction> {
+    let (relation, answer) = introduce_once(node, folder, peers, new_address).await.ok()?;
+    let is_reached = matches!(answer.reach(), Reach::Confirmed | Reach::Unspecified);
+    (relation == Relation::Peer && is_reached).then_some(answer)
 }
 
 /// What another node knows of a group.
@@ -221,19 +277,17 @@ pub(crate) async fn ask_formation(
     folder: Weak<Folder>,
     peers: &Peers,
 ) -> Formation {
-    match tokio::time::timeout(ANSWER_TIMEOUT, introduce_once(node, &folder, peers)).await {
-        Ok(Ok((_, Some(foundings)))) if foundings.of_groups.contains_key(&group) => {
-            Formation::Formed
-        }
-        Ok(Ok((_, Some(_)))) => Formation::Unformed,
-        Ok(Ok((_, None))) => Formation::OlderVersion,
+    match introduce_once(node, &folder, peers, None).await.map(|(_, answer)| answer.foundings) {
+        Ok(Some(foundings)) if foundings.of_groups.contains_key(&group) => Formation::Formed,
+        Ok(Some(_)) => Formation::Unformed,
+        Ok(None) => Formation::OlderVersion,
         // A node that waits for its assignment to a shard lacks the call too.
-        Ok(Err(status))
+        Err(status)
             if status.code() == Code::Unimplemented && is_member(node, group, peers).await =>
         {
             Formation::OlderVersion
         }
-        Ok(Err(_)) | Err(_) => Formation::Unknown,
+        Err(_) => Formation::Unknown,
     }
 }
 
@@ -248,12 +302,19 @@ async fn is_member(node: NodeId, group: GroupId, peers: &Peers) -> bool {
     matches!(answer, Ok(Err(status)) if status.code() == Code::InvalidArgument)
 }
 
+/// What a leader that a quorum has confirmed says. One of 0.3.0 names only its last entry.
+pub(crate) struct LeaderState {
+    pub(crate) last: LogId,
+    pub(crate) members: Option<Membership>,
+    pub(crate) founding: Option<Founding>,
+}
+
 /// Asks a group's leader for the last entry of its log.
 pub(crate) async fn last_entry(
     peers: &Peers,
     leader: NodeId,
     group: GroupId,
-) -> Result<Option<LogId>, Status> {
+) -> Result<Option<LeaderState>, Status> {
     let channel = peers.urgent_channel(leader);
     let channel = channel.ok_or_else(|| Status::unavailable("its address is not known"))?;
     let mut request = Request::new(pb::LastEntryRequest {});
@@ -261,5 +322,7 @@ pub(crate) async fn last_entry(
     let mut client = FoldersClient::new(channel);
     let asked = tokio::time::timeout(ANSWER_TIMEOUT, client.last_entry(request)).await;
     let answer = asked.map_err(|_| Status::deadline_exceeded("it does not answer"))??;
-    Ok(answer.into_inner().last.map(wire::read_log_id))
+    let pb::LastEntryReply { last, membership, founding } = answer.into_inner();
+    let members = wire::read_membership(membership).ok();
+    Ok(last.map(|last| LeaderState { last: wire::read_log_id(last), members, founding }))
 }

@@ -8,19 +8,24 @@
 //! A refusal ends the connection: its sender may have resolved a name to an address that has changed hands, as those of
 //! pods do, and resolves it again only when it reconnects.
 //!
-//! A call also returns the last mark that its sender received from the receiver; see `marks`.
+//! A call also returns the last mark that its sender received from the receiver; see `marks`. It counts only
+//! if it comes from the process that answers at its node's address; see `presence`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tls::Certificate;
+use tokio::sync::{Notify, SetOnce};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
+use super::presence::Presence;
 use crate::founding::Founding;
-use crate::recovery::marks::{Folder, Mark, ReceivedMark, Relation};
+use crate::pb::Reach;
+use crate::recovery::folder::Folder;
+use crate::recovery::marks::{Mark, ReceivedMark, Relation};
 use crate::{GroupId, NodeId, StorageError, StorageResult};
 
 const CLUSTER_KEY: &str = "ringfort-cluster";
@@ -28,7 +33,9 @@ const GROUP_KEY: &str = "ringfort-group";
 const FROM_KEY: &str = "ringfort-from";
 const TO_KEY: &str = "ringfort-to";
 /// Identifies the sender's process.
-const INCARNATION_KEY: &str = "ringfort-life";
+const PROCESS_KEY: &str = "ringfort-life";
+/// The receiver's process, as far as the sender knows.
+const TO_PROCESS_KEY: &str = "ringfort-to-life";
 /// The last mark that the sender received from the receiver, as NUMBER-NONCE.
 const HEARD_KEY: &str = "ringfort-heard";
 /// The founding of the receiver's folder at that mark.
@@ -58,6 +65,11 @@ struct Shared {
     node_value: AsciiMetadataValue,
     refusals: Mutex<Refusals>,
     folder: OnceLock<Weak<Folder>>,
+    /// The nodes in the address book that have not left.
+    present: RwLock<BTreeMap<NodeId, Arc<Presence>>>,
+    peer_added: Notify,
+    /// A node that finds another process at this node's address.
+    copy_found_by: SetOnce<NodeId>,
 }
 
 struct ClusterName {
@@ -89,7 +101,7 @@ pub struct Caller {
     pub group: Option<GroupId>,
     /// Distinguishes the node's process from earlier ones; `None`: an older version, whose folder has no
     /// marks.
-    pub incarnation: Option<u64>,
+    pub process: Option<u64>,
     /// The founding of the caller's group; `None`: an older version.
     pub(crate) founding: Option<Founding>,
 }
@@ -123,6 +135,9 @@ impl Identity {
             node_value: number(node),
             refusals: Mutex::default(),
             folder: OnceLock::new(),
+            present: RwLock::default(),
+            peer_added: Notify::new(),
+            copy_found_by: SetOnce::new(),
         };
         Ok(Identity { shared: Arc::new(shared) })
     }
@@ -166,6 +181,52 @@ impl Identity {
         self.shared.folder.get()?.upgrade()
     }
 
+    /// From now on, this node's calls are checked against its address, or no longer.
+    pub(super) fn set_present(&self, node: NodeId, is_present: bool) {
+        let mut present = self.shared.present.write();
+        if is_present {
+            present.entry(node).or_default().doubted.notify_one();
+            self.shared.peer_added.notify_one();
+        } else {
+            present.remove(&node);
+        }
+    }
+
+    pub(super) async fn peer_added(&self) {
+        self.shared.peer_added.notified().await;
+    }
+
+    pub(super) fn presence(&self, node: NodeId) -> Arc<Presence> {
+        self.shared.present.read().get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Whether a caller is the process at its node's address. Unspecified if that cannot be checked: the node joins,
+    /// has left, or runs 0.1.0.
+    pub(super) fn reach(&self, caller: &Caller, folder: &Folder) -> Reach {
+        let presence = self.shared.present.read().get(&caller.node).cloned();
+        let Some((presence, process)) = presence.zip(caller.process) else {
+            return Reach::Unspecified;
+        };
+        let is_first_contact =
+            presence.process().is_none() && folder.received_mark(caller.node).is_none();
+        let reach = presence.reach(process);
+        if is_first_contact { Reach::Unspecified } else { reach }
+    }
+
+    pub(super) fn set_copy_found_by(&self, node: NodeId) {
+        // An error means that another node has said so first.
+        let _ = self.shared.copy_found_by.set(node);
+    }
+
+    /// Resolves when this process turns out to be a second one of its node, with the reason why it has to stop.
+    pub async fn found_to_be_copy(&self) -> String {
+        let (by, own) = (self.shared.copy_found_by.wait().await, self.node());
+        format!(
+            "this is a copy of node {own}: node {by} finds another process with that id at its address. To make a \
+             separate cluster of copies, give their data folders to `ringfort admin restore`"
+        )
+    }
+
     /// Adds this node's identity to a call to the node `to`, and the group if the call is about one.
     pub fn stamp(&self, metadata: &mut MetadataMap, to: NodeId, group: Option<GroupId>) {
         metadata.insert(CLUSTER_KEY, self.cluster_name().value.clone());
@@ -175,9 +236,12 @@ impl Identity {
             metadata.insert(GROUP_KEY, number(u64::from(group)));
         }
         let Some(folder) = self.folder() else { return };
-        metadata.insert(INCARNATION_KEY, number(folder.incarnation()));
+        metadata.insert(PROCESS_KEY, number(folder.process()));
         if let Some(group) = group {
             metadata.insert(FOUNDING_KEY, number(folder.foundings().of(group)));
+            if let Some(process) = self.presence(to).process() {
+                metadata.insert(TO_PROCESS_KEY, number(process));
+            }
         }
         let Some(ReceivedMark { mark, founding }) = folder.received_mark(to) else { return };
         if let Some(heard) = sensitive(&format!("{}-{}", mark.number, mark.nonce)) {
@@ -197,21 +261,13 @@ impl Identity {
 
     /// Admits a call of this cluster that is meant for this node; refuses and logs any other.
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        if self.is_from_given_up(request.metadata()) {
-            // The connection stays, so that the caller learns why.
-            return Err(Status::permission_denied(GIVEN_UP));
+        let caller = self.identify(request)?;
+        let Some(folder) = self.folder() else { return Ok(caller) };
+        // Before the marks, since a copy may have them from a copy of this node.
+        if matches!(self.reach(&caller, &folder), Reach::Pending | Reach::OtherProcess) {
+            return Err(Status::unavailable("the caller has not answered at its node's address"));
         }
-        let peer = request.extensions().get::<tls::Peer>();
-        let certificate = peer.and_then(|peer| peer.certificate.as_ref());
-        let caller = self.check(request.metadata(), certificate).map_err(|refused| {
-            let what = refused.to_string();
-            self.log_refusal(&what);
-            peer.inspect(|peer| peer.hangup.request());
-            Status::permission_denied(what)
-        })?;
-        if let Some(mark) = returned_mark(request.metadata())
-            && let Some(folder) = self.folder()
-        {
+        if let Some(mark) = returned_mark(request.metadata()) {
             let relation = folder
                 .check_returned_mark(caller.node, mark)
                 .map_err(|error| Status::unavailable(format!("its data folder: {error}")))?;
@@ -219,7 +275,28 @@ impl Identity {
                 return Err(of_another_founding());
             }
         }
+        let meant = request.metadata().get(TO_PROCESS_KEY);
+        if meant.is_some_and(|meant| *meant != number(folder.process())) {
+            self.presence(caller.node).doubted.notify_one();
+            return Err(Status::unavailable("the call is for another process of this node"));
+        }
         Ok(caller)
+    }
+
+    /// The part of [`Identity::admit`] that needs no earlier contact.
+    pub(super) fn identify<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
+        if self.is_from_given_up(request.metadata()) {
+            // The connection stays, so that the caller learns why.
+            return Err(Status::permission_denied(GIVEN_UP));
+        }
+        let peer = request.extensions().get::<tls::Peer>();
+        let certificate = peer.and_then(|peer| peer.certificate.as_ref());
+        self.check(request.metadata(), certificate).map_err(|refused| {
+            let what = refused.to_string();
+            self.log_refusal(&what);
+            peer.inspect(|peer| peer.hangup.request());
+            Status::permission_denied(what)
+        })
     }
 
     /// Whichever node it meant to call: a new one may have the address of its old peer.
@@ -257,12 +334,7 @@ impl Identity {
             return Err(BadCaller::OtherCertificate(from));
         }
         let group = text(GROUP_KEY).map(str::parse).transpose().map_err(|_| BadCaller::BadGroup)?;
-        Ok(Caller {
-            node: from,
-            group,
-            incarnation: read(INCARNATION_KEY),
-            founding: read(FOUNDING_KEY),
-        })
+        Ok(Caller { node: from, group, process: read(PROCESS_KEY), founding: read(FOUNDING_KEY) })
     }
 
     fn log_refusal(&self, what: &str) {
@@ -322,7 +394,7 @@ mod tests {
         peer.stamp(request.metadata_mut(), 1, Some(4));
         assert_eq!(
             here.admit(&request).unwrap(),
-            Caller { node: 2, group: Some(4), incarnation: None, founding: None }
+            Caller { node: 2, group: Some(4), process: None, founding: None }
         );
 
         let stranger = Identity::new("c2", 2).unwrap();

@@ -23,6 +23,7 @@ mod identity;
 mod in_flight;
 mod limits;
 mod peers;
+mod presence;
 mod reversions;
 mod service;
 mod snapshot_transfers;
@@ -31,7 +32,9 @@ mod tests;
 
 pub(crate) use client::Network;
 pub(crate) use distances::Distances;
-pub(crate) use folders::{Formation, ask_formation, introduce, last_entry};
+pub(crate) use folders::{
+    Formation, LeaderState, ask_acceptance, ask_formation, introduce, last_entry,
+};
 pub(crate) use identity::of_another_founding;
 pub use identity::{Caller, Identity};
 pub use peers::{Peers, peer_server};

@@ -62,7 +62,9 @@ impl Peers {
     pub fn set(&self, node: NodeId, address: &str) -> StorageResult<()> {
         let mut book = self.book.write();
         if let Some(peer) = book.get_mut(&node).filter(|peer| peer.address == address) {
-            peer.has_left = false;
+            if std::mem::take(&mut peer.has_left) {
+                self.identity.set_present(node, true);
+            }
             return Ok(());
         }
         let endpoint = endpoint(address)?;
@@ -77,12 +79,14 @@ impl Peers {
             other: channel(),
         };
         book.insert(node, peer);
+        self.identity.set_present(node, true);
         Ok(())
     }
 
     /// Notes that a peer has left the cluster, so that it is no longer called without a reason.
     pub fn set_left(&self, node: NodeId) {
         self.book.write().entry(node).and_modify(|peer| peer.has_left = true);
+        self.identity.set_present(node, false);
     }
 
     /// A peer's address.

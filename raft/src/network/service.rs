@@ -71,13 +71,16 @@ pub fn service(groups: Groups) -> Routes {
         .max_decoding_message_size(limits::APPEND_BYTES_MAX)
         .max_encoding_message_size(limits::SMALL_BYTES_MAX);
     // Runs before a byte of the message is read.
-    let admit = move |mut request: Request<()>| {
-        let caller = identity.admit(&request)?;
-        request.extensions_mut().insert(caller);
-        Ok(request)
+    let checked_by = |check: fn(&Identity, &Request<()>) -> Result<Caller, Status>| {
+        let identity = identity.clone();
+        move |mut request: Request<()>| {
+            let caller = check(&identity, &request)?;
+            request.extensions_mut().insert(caller);
+            Ok(request)
+        }
     };
-    Routes::new(InterceptedService::new(server, admit.clone()))
-        .add_service(InterceptedService::new(folders, admit))
+    Routes::new(InterceptedService::new(server, checked_by(Identity::admit)))
+        .add_service(InterceptedService::new(folders, checked_by(Identity::identify)))
 }
 
 struct Receiver {
@@ -103,8 +106,8 @@ impl Receiver {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<(VoteRequest<TypeConfig>, Group), Status> {
-        let (Caller { node, incarnation, .. }, group) = self.admitted(&request)?;
-        if self.groups.identity.folder().is_some_and(|folder| !folder.trusts(node, incarnation)) {
+        let (Caller { node, process, .. }, group) = self.admitted(&request)?;
+        if self.groups.identity.folder().is_some_and(|folder| !folder.trusts(node, process)) {
             // It soon will, unless the folder is an old one.
             return Err(Status::unavailable(format!(
                 "node {node} has not shown that its data folder is the latest"
@@ -282,8 +285,9 @@ fn append_stream(
     let refusal = Arc::new(OnceLock::new());
     let refused = Arc::clone(&refusal);
     let group_id = group.id();
+    let is_replaced = group.peers().identity().presence(from).replaced_since_now();
     let requests = stream::unfold((requests, group.clone()), move |(mut requests, group)| {
-        let refused = Arc::clone(&refused);
+        let (refused, is_replaced) = (Arc::clone(&refused), is_replaced.clone());
         async move {
             group.wait_for_room().await;
             let request = match requests.message().await {
@@ -307,7 +311,7 @@ fn append_stream(
                     // The stream ends as if there were no more appends: a refusal would have to be one of
                     // openraft's results.
                     group.accepts_log_from(from).ok()?;
-                    group.has_founding(founding).then_some(())?;
+                    (group.has_founding(founding) && !is_replaced()).then_some(())?;
                     group.check_not_withdrawn(&request.vote).ok()?;
                     check_history(&group, &request.vote, ids(&request)).await.ok()?;
                     Some((request, (requests, group)))

@@ -2,7 +2,6 @@
 //! everything again.
 //!
 //! ```text
-//! DATA/refill         the reason, the stage, and what each group lacks: JSON
 //! DATA/set-aside/     the old log and checkpoints, until a person deletes them
 //! DATA/set-aside.1/   those of an earlier time, up to [`EARLIER_ASIDE_MAX`]
 //! ```
@@ -22,19 +21,19 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 use base::atomic_file;
 use openraft::vote::{RaftLeaderId, RaftVote};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::state_file::{self, cannot, sync_parent};
+use crate::disk::files::{self, cannot, sync_parent};
 use crate::log::PersistentState;
 use crate::types::{CommittedLeaderId, LeaderId, LogId, Vote};
-use crate::{GroupId, StorageError, StorageResult};
+use crate::{GroupId, NodeRecord, StorageError, StorageResult};
 
-const RECORD: &str = "refill";
 const ASIDE: &str = "set-aside";
 /// With more, a node that starts over again and again would fill its disk; it stops instead.
 const EARLIER_ASIDE_MAX: u32 = 8;
@@ -42,13 +41,13 @@ const EARLIER_ASIDE_MAX: u32 = 8;
 /// Whether a node starts over, and how far that is; shared by its groups.
 #[derive(Debug, Default)]
 pub(crate) struct Refill {
-    /// `None`: in a test without a folder, which cannot start over.
-    dir: Option<PathBuf>,
-    record: Mutex<Option<Record>>,
+    node: Arc<NodeRecord>,
+    record: Mutex<Option<RefillState>>,
 }
 
+/// What the node record has while the node starts over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+pub(crate) struct RefillState {
     reason: String,
     stage: Stage,
     groups: BTreeMap<GroupId, LostState>,
@@ -108,22 +107,22 @@ impl LostState {
 
 impl Refill {
     /// Reads the recorded stage.
-    pub(crate) fn open(dir: &Path) -> StorageResult<Refill> {
-        let record = state_file::read(&dir.join(RECORD))?;
-        if record.is_none() && dir.join(ASIDE).exists() {
+    pub(crate) fn new(node: Arc<NodeRecord>) -> Refill {
+        let record = node.get().refill.clone();
+        if let Some(dir) = node.dir().filter(|dir| record.is_none() && dir.join(ASIDE).exists()) {
             remind_of_aside(dir);
         }
-        Ok(Refill { dir: Some(dir.to_path_buf()), record: Mutex::new(record) })
+        Refill { node, record: Mutex::new(record) }
     }
 
     /// Decides that the next start begins with nothing but votes.
     pub(crate) fn request(&self, reason: &str) -> StorageResult<()> {
         let mut record = self.record.lock();
-        if let (None, Some(dir)) = (&*record, &self.dir) {
+        if let (None, Some(dir)) = (&*record, self.node.dir()) {
             keep_earlier_aside(dir)?;
         }
         let groups = record.take().map(|record| record.groups).unwrap_or_default();
-        let asked = Record { reason: reason.to_owned(), stage: Stage::Asked, groups };
+        let asked = RefillState { reason: reason.to_owned(), stage: Stage::Asked, groups };
         self.write(&mut record, Some(asked))
     }
 
@@ -159,7 +158,7 @@ impl Refill {
 
     /// Sets these folders aside, or removes them if others were set aside before.
     pub(crate) fn set_aside(&self, folders: &[&str]) -> StorageResult<()> {
-        let dir = self.dir.as_deref().expect("there is a record");
+        let dir = self.node.dir().expect("there is a record");
         let aside = dir.join(ASIDE);
         fs::create_dir_all(&aside).map_err(|error| cannot("make", &aside, error))?;
         for folder in folders {
@@ -167,7 +166,7 @@ impl Refill {
             // It is there already if this was begun before, or if the node started over before it was
             // filled.
             if to.exists() {
-                state_file::remove(&from)?;
+                files::remove(&from)?;
             } else if from.exists() {
                 let moved = atomic_file::put(&from, &to);
                 moved.map_err(|error| cannot("set aside", &from, error))?;
@@ -184,7 +183,7 @@ impl Refill {
     /// Everything was set aside.
     pub(crate) fn moved(&self) -> StorageResult<()> {
         let mut record = self.record.lock();
-        let next = record.clone().map(|next| Record { stage: Stage::Filling, ..next });
+        let next = record.clone().map(|next| RefillState { stage: Stage::Filling, ..next });
         self.write(&mut record, next)
     }
 
@@ -205,20 +204,21 @@ impl Refill {
             return self.write(&mut record, Some(next));
         }
         self.write(&mut record, None)?;
-        remind_of_aside(self.dir.as_deref().expect("there was a record"));
+        remind_of_aside(self.node.dir().expect("there was a record"));
         Ok(())
     }
 
-    fn write(&self, record: &mut Option<Record>, next: Option<Record>) -> StorageResult<()> {
-        let Some(dir) = &self.dir else {
+    fn write(
+        &self,
+        record: &mut Option<RefillState>,
+        next: Option<RefillState>,
+    ) -> StorageResult<()> {
+        if self.node.dir().is_none() {
             return Err(StorageError::Refused(
                 "a node without a data folder cannot start over".into(),
             ));
-        };
-        match &next {
-            None => state_file::remove(&dir.join(RECORD))?,
-            Some(next) => state_file::write(&dir.join(RECORD), next)?,
         }
+        self.node.update(|state| state.refill.clone_from(&next))?;
         *record = next;
         Ok(())
     }
@@ -227,7 +227,7 @@ impl Refill {
 fn remind_of_aside(dir: &Path) {
     let aside = dir.join(ASIDE);
     tracing::warn!(
-        "{} has data that this node gave up: delete it if nobody needs it",
+        "{} has data that this node gave up: `ringfort admin restore` reads it; delete it if nobody needs it",
         aside.display()
     );
 }
@@ -251,8 +251,8 @@ fn keep_earlier_aside(dir: &Path) -> StorageResult<()> {
 
 /// Whether the node that used this folder ended in order to start over, and has to be started again.
 pub fn starts_over(dir: &Path) -> bool {
-    let record = state_file::read::<Record>(&dir.join(RECORD));
-    record.is_ok_and(|record| record.is_some_and(|record| record.stage == Stage::Asked))
+    NodeRecord::open(dir)
+        .is_ok_and(|node| node.get().refill.as_ref().is_some_and(|it| it.stage == Stage::Asked))
 }
 
 #[cfg(test)]
@@ -296,7 +296,7 @@ mod tests {
             steps = steps.saturating_sub(1);
             steps > 0
         };
-        let refill = Refill::open(dir).unwrap();
+        let refill = Refill::new(NodeRecord::open_locked(dir).unwrap());
         if refill.is_asked() {
             refill.record_lost_states(&[state(0, 3, (3, 70)), state(9, 1, (1, 4))]).unwrap();
         }
@@ -326,7 +326,7 @@ mod tests {
                 fs::create_dir(at(folder)).unwrap();
                 fs::write(at(folder).join("of before"), b"x").unwrap();
             }
-            Refill::open(dir.path()).unwrap().request("because").unwrap();
+            Refill::new(NodeRecord::open_locked(dir.path()).unwrap()).request("because").unwrap();
             assert!(starts_over(dir.path()));
             start(dir.path(), steps);
             assert!(start(dir.path(), u32::MAX));
@@ -337,17 +337,19 @@ mod tests {
 
             // Contradicted again before it was filled.
             fs::create_dir(at("log")).unwrap();
-            Refill::open(dir.path()).unwrap().request("again").unwrap();
+            Refill::new(NodeRecord::open_locked(dir.path()).unwrap()).request("again").unwrap();
             assert!(start(dir.path(), u32::MAX));
             assert!(at("set-aside/log/of before").exists(), "what was whole is kept");
 
-            let refill = Refill::open(dir.path()).unwrap();
+            let refill = Refill::new(NodeRecord::open_locked(dir.path()).unwrap());
             refill.filled(0).unwrap();
             assert_eq!(refill.lost_state(0), None);
             assert!(refill.lost_state(9).is_some() && at("set-aside").exists());
             refill.filled(9).unwrap();
             assert!(!at("refill").exists());
-            Refill::open(dir.path()).unwrap().request("a third time").unwrap();
+            Refill::new(NodeRecord::open_locked(dir.path()).unwrap())
+                .request("a third time")
+                .unwrap();
             assert!(at("set-aside.1/log/of before").exists(), "only a person deletes it");
         }
     }

@@ -1,23 +1,17 @@
 //! The newest topology that this node has received, in memory and on disk.
 //!
 //! Invariants: the epoch never decreases; only a topology from the meta group replaces the configured one. The
-//! file is a cache, not an authority, so an unreadable one is ignored. But a file of a newer version stops the
+//! stored one is a cache, not an authority, so an unreadable one is ignored. But one of a newer version stops the
 //! start, since this version must not run on that data.
 
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use cluster::topology::{Malformed, Topology};
 use parking_lot::Mutex;
-use raft::{Peers, StorageError};
+use raft::{NodeRecord, Peers, StorageError};
 use tokio::sync::watch;
-
-use base::atomic_file::{self, Readers};
-
-/// The file in the data folder.
-const FILE: &str = "topology";
 
 /// See the module's documentation.
 pub struct TopologyCache {
@@ -30,7 +24,7 @@ pub struct TopologyCache {
     was_stored: bool,
     peers: Peers,
     /// Not set on a standalone node.
-    file: OnceLock<PathBuf>,
+    record: OnceLock<Arc<NodeRecord>>,
 }
 
 impl TopologyCache {
@@ -45,29 +39,29 @@ impl TopologyCache {
     pub fn open(
         configured: Topology,
         peers: Peers,
-        data_dir: &Path,
+        record: &Arc<NodeRecord>,
     ) -> Result<TopologyCache, StorageError> {
-        let file = data_dir.join(FILE);
-        let stored = match read(&file) {
+        let stored = record.get().topology.as_ref().map(|stored| Topology::decode(&stored.0));
+        let stored = match stored.transpose() {
             Ok(topology) => topology,
             Err(Malformed::Newer(_)) => {
-                return Err(StorageError::newer(file.display().to_string()));
+                return Err(StorageError::newer("the stored topology".into()));
             }
             Err(why) => {
-                tracing::warn!("ignoring {}, which cannot be read: {why}", file.display());
+                tracing::warn!("ignoring the stored topology, which cannot be read: {why}");
                 None
             }
         };
         let same = |topology: &Topology| topology.cluster_id() == configured.cluster_id();
         let stored = stored.filter(same);
         let was_stored = stored.is_some();
-        let known = TopologyCache::of(stored.unwrap_or(configured), peers, Some(file));
+        let known = TopologyCache::of(stored.unwrap_or(configured), peers, Some(record.clone()));
         let known = TopologyCache { was_stored, ..known };
         known.register_peers();
         Ok(known)
     }
 
-    fn of(topology: Topology, peers: Peers, file: Option<PathBuf>) -> TopologyCache {
+    fn of(topology: Topology, peers: Peers, record: Option<Arc<NodeRecord>>) -> TopologyCache {
         let now = watch::Sender::new(Arc::new(topology));
         let changed_at = Mutex::default();
         TopologyCache {
@@ -76,14 +70,14 @@ impl TopologyCache {
             confirmed: AtomicBool::new(false),
             was_stored: false,
             peers,
-            file: file.map_or_else(OnceLock::new, OnceLock::from),
+            record: record.map_or_else(OnceLock::new, OnceLock::from),
         }
     }
 
     /// Whether the node belongs to a cluster.
     #[inline]
     pub fn is_clustered(&self) -> bool {
-        self.file.get().is_some()
+        self.record.get().is_some()
     }
 
     /// A standalone node takes the first topology of its cluster. It is clustered only after
@@ -93,9 +87,9 @@ impl TopologyCache {
         self.register_peers();
     }
 
-    /// From now on the node belongs to a cluster, whose topology it keeps in this data folder.
-    pub fn keep_in(&self, data_dir: &Path) {
-        self.file.get_or_init(|| data_dir.join(FILE));
+    /// From now on the node belongs to a cluster, whose topology it keeps in this record.
+    pub fn keep_in(&self, record: &Arc<NodeRecord>) {
+        self.record.get_or_init(|| record.clone());
     }
 
     /// The topology.
@@ -157,18 +151,18 @@ impl TopologyCache {
         }
     }
 
-    /// Writes every change into the file.
+    /// Writes every change into the node record.
     pub async fn persist(self: Arc<TopologyCache>) {
-        let Some(file) = self.file.get().cloned() else { return };
+        let Some(record) = self.record.get().cloned() else { return };
         let mut changes = self.changes();
         loop {
             let topology = changes.borrow_and_update().clone();
-            if self.is_confirmed() {
-                let to = file.clone();
-                let written = tokio::task::spawn_blocking(move || write(&to, &topology)).await;
-                if let Ok(Err(error)) = written {
-                    tracing::warn!("cannot write {}: {error}", file.display());
-                }
+            if self.is_confirmed()
+                && let Err(error) = record
+                    .save(move |state| state.topology = Some(raft::Encoded(topology.encode())))
+                    .await
+            {
+                tracing::warn!("the topology is not stored: {error}");
             }
             if changes.changed().await.is_err() {
                 return;
@@ -177,22 +171,10 @@ impl TopologyCache {
     }
 }
 
-fn read(file: &Path) -> Result<Option<Topology>, Malformed> {
-    let bytes = match std::fs::read(file) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Malformed::Bytes(error.to_string())),
-    };
-    Topology::decode(&bytes).map(Some)
-}
-
-/// Only the owner may read the file, since it holds password hashes.
-fn write(file: &Path, topology: &Topology) -> std::io::Result<()> {
-    atomic_file::write(file, &topology.encode(), Readers::Owner)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use cluster::meta::proto;
     use cluster::topology::{Change, Replica, Shard};
     use prost::Message;
@@ -216,14 +198,18 @@ mod tests {
     }
 
     fn open(dir: &Path) -> Result<TopologyCache, StorageError> {
-        TopologyCache::open(configured(), peers(), dir)
+        TopologyCache::open(configured(), peers(), &Arc::new(NodeRecord::open(dir)?))
+    }
+
+    fn store(dir: &Path, bytes: Vec<u8>) {
+        NodeRecord::open(dir).unwrap().update(|state| state.topology = Some(bytes.into())).unwrap();
     }
 
     #[tokio::test]
     async fn a_topology_of_a_newer_version_stops_the_start() {
         let dir = tempfile::tempdir().unwrap();
         let newer = proto::Topology { format: 99, ..configured().to_message() };
-        std::fs::write(dir.path().join(FILE), newer.encode_to_vec()).unwrap();
+        store(dir.path(), newer.encode_to_vec());
         let sentence = open(dir.path()).err().unwrap().to_string();
         assert!(sentence.contains("topology was written by Ringfort newer than"), "{sentence}");
         assert!(sentence.ends_with(": start that version or a newer one"), "{sentence}");
@@ -239,13 +225,13 @@ mod tests {
         assert_eq!(known.now().epoch(), 2);
         assert_eq!(known.peers.address(2).as_deref(), Some("10.0.0.1:2"));
 
-        write(&dir.path().join(FILE), &next).unwrap();
+        store(dir.path(), next.encode().into());
         let again = open(dir.path()).unwrap();
         assert_eq!((again.now().epoch(), again.is_confirmed()), (2, false));
-        std::fs::write(dir.path().join(FILE), b"\xff\xff garbage").unwrap();
+        store(dir.path(), b"\xff\xff garbage".to_vec());
         assert_eq!(open(dir.path()).unwrap().now().epoch(), 1);
         let other = Topology::new("d", 9, vec![shard(0)]).unwrap();
-        write(&dir.path().join(FILE), &other).unwrap();
+        store(dir.path(), other.encode().into());
         assert_eq!(open(dir.path()).unwrap().now().cluster_id(), "c");
     }
 }

@@ -194,6 +194,18 @@ impl Admin for AdminService {
             ));
         }
         let fleet = Fleet::of_message(request.get_ref()).map_err(invalid)?;
+        // A copy of a machine may be unable to reach its original, which the cluster still does.
+        let (topology, wire) = (node.router.topology(), node.router.peers().wire());
+        for old in topology.fleet().map_or(&[][..], |before| &before.machines) {
+            if fleet.machine(&old.id).is_some_and(|new| new.address != old.address)
+                && cluster::machine::MachineClient::is_at(&old.id, &old.address, &wire).await
+            {
+                return Err(Status::failed_precondition(format!(
+                    "that machine still runs at {}",
+                    old.address
+                )));
+            }
+        }
         let epoch = change_topology(node, &Change::SetFleet(fleet)).await?;
         Ok(Response::new(proto::SetFleetResponse { epoch }))
     }
@@ -402,7 +414,7 @@ impl AdminService {
 
     /// Members change only after a recovery is complete: until then, each start removes them again.
     fn recovered(&self) -> Result<&Node, Status> {
-        match recovery::is_pending(&self.node.config.data_dir) {
+        match matches!(self.node.record().get().life, raft::Life::Recovering(_)) {
             true => Err(Status::deadline_exceeded("its recovery is not complete yet")),
             false => self.clustered(),
         }

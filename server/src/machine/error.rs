@@ -16,6 +16,12 @@ pub(crate) enum MachineError {
          machines of the later recovery"
     )]
     RecoveredTwice(u64, cluster::Address),
+    /// The data folder is, or seems to be, a copy of another machine's.
+    #[error(
+        "{0}. To join that cluster as a new machine, use an empty --data-dir. To make a separate cluster of copies, \
+         start its machines on empty folders, and run `ringfort admin init --from COPY`"
+    )]
+    Copy(String),
     /// The operating system refused what was attempted.
     #[error("cannot {0}: {1}")]
     System(String, io::Error),

@@ -5,6 +5,7 @@
 //! DIR/machine.lock       locked while `ringfort start` runs
 //! DIR/shard-0/           the data of its replica of shard 0
 //! DIR/shard-0.toml       that node's configuration, written at each of its starts
+//! DIR/removed-5/         the data of node 5, until the cluster has all its replicas without it
 //! DIR/given-up-7/        the data of node 7, which a recovery has given up
 //! ```
 //!
@@ -12,26 +13,21 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use base::atomic_file::{self, Readers};
 use base::random::random_id;
 use cluster::admin::proto::MachineRecord;
 use cluster::topology::Topology;
-use prost::Message as _;
-use raft::Storage;
+use raft::{NodeRecord, Storage};
 use routing::META_SHARD;
 
 use super::error::MachineError;
 use super::identity::Identity;
+use super::record;
 use crate::serve::assignment;
 
-const RECORD: &str = "machine";
 const LOCK: &str = "machine.lock";
 const REPLICA_PREFIX: &str = "shard-";
-/// A folder gets this name before it is deleted, so that no node starts on a part of it.
-const DELETED: &str = "deleted";
 
 type Result<T> = std::result::Result<T, MachineError>;
 
@@ -41,27 +37,6 @@ pub(super) struct Folder {
     record: MachineRecord,
     topology: Option<Topology>,
     _lock: File,
-}
-
-/// Reads the record of a folder, if it is a machine's.
-pub(super) fn read_record(dir: &Path) -> Result<Option<(MachineRecord, Option<Topology>)>> {
-    let file = dir.join(RECORD);
-    let bytes = match fs::read(&file) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(None);
-        }
-        bytes => bytes.map_err(MachineError::file("read", &file))?,
-    };
-    let damaged = |why: String| {
-        MachineError::Usage(format!(
-            "{}: {why}; start this machine on an empty folder",
-            file.display()
-        ))
-    };
-    let record = MachineRecord::decode(&*bytes).map_err(|why| damaged(why.to_string()))?;
-    let topology =
-        (!record.topology.is_empty()).then(|| Topology::decode(&record.topology)).transpose();
-    Ok(Some((record, topology.map_err(|why| damaged(why.to_string()))?)))
 }
 
 impl Folder {
@@ -76,18 +51,24 @@ impl Folder {
         if lock.try_lock().is_err() {
             return refused("is in use by another `ringfort start`");
         }
-        let known = read_record(&dir)?;
+        let known = record::read(&dir)?;
         let is_new = known.is_none();
         let (mut record, topology) = known
             .unwrap_or_else(|| (MachineRecord { id: random_id(), ..Default::default() }, None));
-        record.address = identity.address.to_string();
+        let address = identity.address.to_string();
+        if topology.is_none() && record.address != address {
+            // The folder may be in the image from which several machines are made.
+            (record.id, record.address) = (random_id(), address);
+        }
         let tls_dir = identity.tls_dir.as_ref().filter(|_| identity.cluster_id.is_some());
         record.tls_dir = tls_dir.map(|dir| dir.display().to_string()).unwrap_or_default();
         let mut folder = Folder { dir: dir.clone(), record, topology, _lock: lock };
-        if is_new && (dir.join("topology").exists() || assignment::stored(&dir)?.is_some()) {
+        let is_of_node =
+            |root: NodeRecord| root.get().topology.is_some() || root.get().assignment.is_some();
+        if is_new && is_of_node(NodeRecord::open(&dir).map_err(crate::serve::ServeError::from)?) {
             return refused("has the data of a cluster's node, which `ringfort serve` runs");
         } else if is_new && folder.shards()?.iter().any(|shard| folder.replica(*shard) != dir) {
-            return refused(&format!("has replicas, but has lost its file `{RECORD}`"));
+            return refused(&format!("has replicas, but has lost its file `{}`", record::FILE));
         }
         folder.read_first_topology()?;
         Ok(folder)
@@ -129,9 +110,22 @@ impl Folder {
     }
 
     pub(super) fn save(&self) -> Result<()> {
-        let file = self.dir.join(RECORD);
-        atomic_file::write(&file, &self.record.encode_to_vec(), Readers::Owner)
-            .map_err(MachineError::file("write", &file))
+        record::write(&self.dir, &self.record)
+    }
+
+    pub(super) fn record(&self) -> &MachineRecord {
+        &self.record
+    }
+
+    /// Changes the record, and saves it if it differs.
+    pub(super) fn update(&mut self, change: impl FnOnce(&mut MachineRecord)) -> Result<()> {
+        let mut next = self.record.clone();
+        change(&mut next);
+        if next != self.record {
+            record::write(&self.dir, &next)?;
+            self.record = next;
+        }
+        Ok(())
     }
 
     /// Whether the folder is that of a standalone node, which has not grown yet.
@@ -165,14 +159,12 @@ impl Folder {
         Ok(shards.chain(self.has_replica_at_root().then_some(META_SHARD)).collect())
     }
 
-    /// Takes away the data of a replica that has left. Those of a node that was `given_up` may have writes that no
-    /// other has, and are kept. Returns the folder that the caller has to delete.
-    pub(super) fn retire(&mut self, shard: u32, given_up: Option<u64>) -> Result<Option<PathBuf>> {
-        let from = self.replica(shard);
-        let to = self.dir.join(given_up.map_or_else(
-            || format!("{DELETED}-{}", random_id()),
-            |node| format!("given-up-{node}"),
-        ));
+    /// Moves the data of a replica that has left to a folder of this name, and returns that.
+    pub(super) fn set_aside(&mut self, shard: u32, name: &str) -> Result<PathBuf> {
+        let (from, mut to) = (self.replica(shard), self.dir.join(name));
+        if to.exists() {
+            to.set_file_name(format!("{name}-{}", random_id()));
+        }
         if from == self.dir {
             // The user may have other files here.
             self.record.is_root_retired = true;
@@ -187,15 +179,6 @@ impl Folder {
         }
         // It is written again at the next start.
         let _ = fs::remove_file(self.configuration(shard));
-        Ok(given_up.is_none().then_some(to))
-    }
-
-    /// The folders that were being deleted when the machine stopped.
-    pub(super) fn leftovers(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let is_leftover = |entry: &fs::DirEntry| {
-            entry.file_name().to_string_lossy().starts_with(&format!("{DELETED}-"))
-        };
-        entries.filter(is_leftover).map(|entry| entry.path()).collect()
+        Ok(to)
     }
 }

@@ -29,7 +29,8 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    pub(super) fn of(args: &StartArgs) -> Result<Identity, MachineError> {
+    /// `earlier` is the address in its data folder.
+    pub(super) fn of(args: &StartArgs, earlier: Option<Address>) -> Result<Identity, MachineError> {
         let (mut settings, checked) = read_settings(&args.set)?;
         if !args.zone.is_empty() {
             settings.entry(Id::AvailabilityZone.row().name.into()).or_insert(args.zone.clone());
@@ -46,22 +47,28 @@ impl Identity {
             None => return Err(usage(NO_TLS)),
         };
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let host = args.host.clone().map_or_else(|| find_host(args, &name), Ok)?;
+        let host = args.host.clone().or_else(|| {
+            earlier.filter(|earlier| still_has(earlier, args, &name)).map(|it| it.host)
+        });
+        let host = host.map_or_else(|| find_host(args, &name), Ok)?;
         let address = Address { host, port: args.port };
+        // Debian resolves a machine's own name to a loopback address, so only literal ones count.
+        let literal = if address.host == "localhost" {
+            ips(&address).next()
+        } else {
+            address.host.parse::<IpAddr>().ok()
+        };
         if address.to_string().parse::<Address>().is_err()
-            || ips(&address).any(|ip| ip.is_unspecified())
+            || literal.is_some_and(|ip| ip.is_unspecified())
         {
             return Err(usage(
                 "--host takes the name or IP address by which others reach this machine, without a port",
             ));
         }
-        let is_loopback = |ip: &IpAddr| {
-            ip.is_loopback()
-                && (address.host == "localhost" || address.host.parse::<IpAddr>().is_ok())
-        };
-        // Debian resolves a machine's own name to a loopback address, so only literal ones count.
-        let listen =
-            args.listen.or(ips(&address).find(is_loopback)).unwrap_or(Ipv6Addr::UNSPECIFIED.into());
+        let listen = args
+            .listen
+            .or(literal.filter(IpAddr::is_loopback))
+            .unwrap_or(Ipv6Addr::UNSPECIFIED.into());
         let (zone, join) = (args.zone.clone(), args.join.clone());
         Ok(Identity { address, listen, name, zone, join, wire, tls_dir, cluster_id, settings })
     }
@@ -90,6 +97,17 @@ fn read_settings(
         named.insert(name.to_ascii_lowercase(), value.to_owned());
     }
     Ok((named, checked))
+}
+
+/// Whether the machine keeps its name without the help of DNS: that name's last address is still here, or it has none
+/// now. Otherwise the machine would take its IP address for a new name.
+fn still_has(earlier: &Address, args: &StartArgs, name: &str) -> bool {
+    let is_here = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();
+    let is_listed = args.join.contains(earlier);
+    earlier.port == args.port
+        && ((is_listed
+            && tls::Resolver::current().last_good(&earlier.host).into_iter().any(is_here))
+            || ((is_listed || earlier.host == name) && ips(earlier).next().is_none()))
 }
 
 /// This machine's entry in `--join`. Otherwise the address from which it reaches the others, by name if it has one.
@@ -139,7 +157,8 @@ mod tests {
             #[command(flatten)]
             args: StartArgs,
         }
-        let found = Identity::of(&Start::parse_from(format!("start {flags}").split(' ')).args);
+        let found =
+            Identity::of(&Start::parse_from(format!("start {flags}").split(' ')).args, None);
         found
             .map(|it| (it.address.to_string(), it.listen.to_string()))
             .map_err(|why| why.to_string())

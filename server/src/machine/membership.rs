@@ -13,7 +13,7 @@ use super::error::MachineError;
 use super::replicas::Replicas;
 
 /// Machines of the fleet that are asked for the topology, besides those of `--join`.
-const ASKED_MAX: usize = 16;
+pub(super) const ASKED_MAX: usize = 16;
 
 /// What this machine's own nodes say.
 #[derive(Default)]
@@ -124,8 +124,8 @@ impl Machine {
     }
 
     /// Adds this machine to the fleet, or corrects its entry. Returns whether the entry was right.
-    pub(super) async fn enrol(&self) -> bool {
-        let Some(topology) = self.topology() else { return false };
+    pub(super) async fn enrol(&self) -> Result<bool, MachineError> {
+        let Some(topology) = self.topology() else { return Ok(false) };
         let (fleet, own) =
             (topology.fleet().expect("only such topologies are stored"), self.description());
         let Some(next) = fleet.with(&own) else {
@@ -133,23 +133,36 @@ impl Machine {
                 "the cluster has {} machines, which is the most: drain one",
                 fleet.machines.len()
             ));
-            return true;
+            return Ok(true);
         };
         if next == *fleet {
+            self.folder.lock().update(|record| record.address = own.address.to_string())?;
             self.say(match fleet.machine(&own.id) {
                 Some(_) => format!("this machine is {} in cluster {}", own.address, topology.cluster_id()),
                 None => "this machine was drained: stop it, or start it on an empty --data-dir to join again".into(),
             });
-            return true;
+            return Ok(true);
         }
         // Otherwise it could take the place of a machine that is alive.
-        let there = MachineClient::describe(&own.address, &self.identity.wire, u64::MAX).await;
-        if !there.is_ok_and(|there| there.machine.is_some_and(|there| there.id == own.id)) {
+        if !MachineClient::is_at(&own.id, &own.address, &self.identity.wire).await {
             self.say(format!(
                 "this machine does not reach itself at {}: correct --host",
                 own.address
             ));
-            return false;
+            return Ok(false);
+        }
+        if let Some(before) = fleet.machine(&own.id).filter(|before| before.address != own.address)
+        {
+            self.expect_silence_at(&before.address).await?;
+        }
+        if fleet.active().any(|other| other.address == own.address && other.id != own.id) {
+            self.warned_of_other_folder.call_once(|| {
+                tracing::warn!(
+                    "the cluster knows another data folder at {}, which this one replaces. If that one is not lost, \
+                     stop this machine: its volume is not mounted, or a mount hides it",
+                    own.address
+                );
+            });
         }
         let mut peers = Replicas::peers(&self.folder.lock(), &self.identity);
         peers.extend(topology.replicas().take(ASKED_MAX).map(|(_, replica)| replica.peer.clone()));
@@ -165,6 +178,6 @@ impl Machine {
             Err(()) => self
                 .say("this machine waits for a majority of shard 0, which has to record it".into()),
         }
-        false
+        Ok(false)
     }
 }

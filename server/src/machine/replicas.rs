@@ -1,11 +1,10 @@
 //! Runs a node on each of this machine's seats, and clears away those that have left.
 //!
-//! Invariant: data are deleted only if their node never had an id, or the topology has removed it. Ids only increase,
+//! Invariant: data are set aside only if their node never had an id, or the topology has removed it. Ids only increase,
 //! so that is right however old the topology is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::disposal;
 use super::error::MachineError;
 use super::folder::Folder;
 use super::identity::Identity;
@@ -51,8 +51,10 @@ enum Fate {
     Run(u16),
     /// It stays, without a node.
     Keep,
-    /// Its node has left, or was this one that a recovery has given up.
-    Retire(Option<u64>),
+    /// Its node has left.
+    Retire,
+    /// A recovery has given its node up.
+    GivenUp,
 }
 
 /// `node` is the id in the folder's assignment.
@@ -64,18 +66,15 @@ fn fate(topology: &Topology, machine: &str, shard: u32, node: Option<u64>) -> Fa
         let is_leaving = machine
             .and_then(|machine| machine.seats.get(&shard))
             .is_some_and(|seat| seat.is_leaving);
-        return seat
-            .filter(|_| !is_leaving)
-            .map_or(Fate::Retire(None), |(offset, _)| Fate::Run(offset));
+        return seat.filter(|_| !is_leaving).map_or(Fate::Retire, |(offset, _)| Fate::Run(offset));
     };
     let replica = topology.replica(node).map(|(of, replica)| (of.id, &replica.client));
     match seat {
-        _ if topology.has_removed(node) => {
-            Fate::Retire(topology.given_up().contains(&node).then_some(node))
-        }
+        _ if topology.given_up().contains(&node) => Fate::GivenUp,
+        _ if topology.has_removed(node) => Fate::Retire,
         // It was to form a shard, and another node was faster with the same id.
         Some((_, address)) if replica.is_some_and(|replica| replica != (shard, &address)) => {
-            Fate::Retire(None)
+            Fate::Retire
         }
         Some((offset, _)) => Fate::Run(offset),
         None => Fate::Keep,
@@ -121,7 +120,10 @@ impl Replicas {
             .topology()
             .map_or(Fate::Run(0), |topology| fate(topology, folder.id(), shard, node));
         if let Some(process) = self.running.get(&shard) {
-            if fate != Fate::Run(process.offset) {
+            if fate == Fate::GivenUp {
+                // While it drains, it would acknowledge more writes.
+                process.target.send_replace(TargetState::Kill);
+            } else if fate != Fate::Run(process.offset) {
                 process.target.send_replace(TargetState::Stop);
             }
             return Ok(());
@@ -138,12 +140,11 @@ impl Replicas {
             {
                 self.running.insert(shard, start(shard, offset, folder, identity)?);
             }
-            Fate::Retire(given_up) if dir.exists() => {
-                tracing::info!(shard, "this machine's replica has left");
+            Fate::Retire | Fate::GivenUp if dir.exists() => {
                 self.restarts.remove(&shard);
-                folder.retire(shard, given_up)?.into_iter().for_each(delete);
+                disposal::retire(folder, shard, node, fate == Fate::GivenUp)?;
             }
-            Fate::Run(_) | Fate::Retire(_) | Fate::Keep => {}
+            Fate::Run(_) | Fate::Retire | Fate::GivenUp | Fate::Keep => {}
         }
         Ok(())
     }
@@ -190,15 +191,6 @@ impl Replicas {
     }
 }
 
-/// Deletes a folder in the background.
-pub(super) fn delete(dir: PathBuf) {
-    tokio::task::spawn_blocking(move || {
-        if let Err(error) = std::fs::remove_dir_all(&dir) {
-            tracing::warn!("cannot delete {}: {error}", dir.display());
-        }
-    });
-}
-
 fn start(
     shard: u32,
     offset: u16,
@@ -210,6 +202,7 @@ fn start(
     atomic_file::write(&file, text.as_bytes(), Readers::Owner)
         .map_err(MachineError::file("write", &file))?;
     let mut command = child::node_command(&file);
+    command.env(child::MACHINE_VARIABLE, identity.address.to_string());
     let spawned = command.arg("--await-place").stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
     let mut process = spawned.map_err(MachineError::file("start the node of", &file))?;
     let port = identity.address.higher(offset).port;

@@ -13,6 +13,9 @@ use std::process::{ExitStatus, Stdio};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
+/// The variable in which `ringfort start` tells its nodes the machine's address.
+pub const MACHINE_VARIABLE: &str = "RINGFORT_MACHINE_ADDRESS";
+
 /// Limits of what is shown of a dead node's log.
 const TAIL_BYTES_MAX: u64 = 8 * 1024;
 const TAIL_LINES_MAX: usize = 8;

@@ -1,10 +1,5 @@
 //! `serve --await-place`: a node starts without an id or a shard, and waits until it is assigned both.
 //!
-//! ```text
-//! DATA/volume     a random id, made with the folder
-//! DATA/place      the assignment that the node accepted, a `PlaceRequest`
-//! ```
-//!
 //! Kubernetes starts identical nodes, so it cannot give each its id in advance. An id must also never be used with a
 //! second disk: a replica that forgot its votes could cause lost writes. So a node reports its volume's id, and accepts
 //! only an assignment for that volume. The assignment is stored with the data, and lost with them.
@@ -12,17 +7,16 @@
 //! Invariant: a volume never gets a second assignment.
 
 use std::future::Future;
-use std::io::ErrorKind;
 use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use base::atomic_file::{self, Readers};
 use base::random::random_id;
 use cluster::admin::proto;
 use cluster::admin::proto::unplaced_server::{Unplaced, UnplacedServer};
 use cluster::topology::Topology;
 use prost::Message;
+use raft::{Life, NodeRecord, StorageResult};
 use tokio::sync::{Mutex, mpsc};
 use tonic::{Request, Response, Status};
 
@@ -32,10 +26,6 @@ use crate::config::{
     validate_cluster,
 };
 
-/// The file with the volume's id, in the data folder.
-const VOLUME: &str = "volume";
-/// The file with the assignment, in the data folder.
-const ASSIGNMENT: &str = "place";
 /// Time for the last answer to leave.
 const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// This node may have got the address of a member, whose peers look its name up again only when they reconnect.
@@ -49,15 +39,7 @@ pub(crate) async fn load_or_wait(
     stop: impl Future<Output = &'static str>,
 ) -> Result<Option<Config>, ServeError> {
     if !config.awaits_assignment {
-        return match stored(&config.data_dir)? {
-            Some(assignment) if assignment.origin.was_standalone => {
-                Err(ServeError::Assignment(format!(
-                    "the node in {0} has grown into a cluster: run `ringfort start --data-dir {0}` instead",
-                    config.data_dir.display()
-                )))
-            }
-            _ => Ok(Some(config)),
-        };
+        return Ok(Some(config));
     }
     let dir = config.data_dir.as_path();
     let cannot =
@@ -75,22 +57,20 @@ pub(crate) async fn load_or_wait(
 
 /// The assignment in a data folder.
 pub(crate) fn stored(dir: &Path) -> Result<Option<ClusterConfig>, ServeError> {
-    let file = dir.join(ASSIGNMENT);
-    match std::fs::read(&file) {
-        Ok(bytes) => decode(&bytes, &file).map(Some),
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            Ok(None)
-        }
-        Err(error) => Err(ServeError::System(format!("cannot read {}", file.display()), error)),
-    }
+    NodeRecord::open(dir)?
+        .get()
+        .assignment
+        .as_ref()
+        .map(|stored| decode(&stored.0, dir))
+        .transpose()
 }
 
 /// Assigns a data folder to the only node of a new cluster.
 pub(crate) fn store_first(
-    dir: &Path,
+    record: &NodeRecord,
     first: &Topology,
     was_standalone: bool,
-) -> std::io::Result<()> {
+) -> StorageResult<()> {
     let (shard, replica) = first.replicas().next().expect("a topology has a replica");
     let replicas = vec![replica.to_status()];
     let assignment = proto::PlaceRequest {
@@ -107,12 +87,20 @@ pub(crate) fn store_first(
         was_standalone,
         ..proto::PlaceRequest::default()
     };
-    atomic_file::write(&dir.join(ASSIGNMENT), &assignment.encode_to_vec(), Readers::Owner)
+    store(record, &assignment)
 }
 
-fn decode(bytes: &[u8], file: &Path) -> Result<ClusterConfig, ServeError> {
-    let damaged =
-        |why: &dyn std::fmt::Display| ServeError::Assignment(format!("{}: {why}", file.display()));
+fn store(record: &NodeRecord, assignment: &proto::PlaceRequest) -> StorageResult<()> {
+    record.update(|state| {
+        state.assignment = Some(assignment.encode_to_vec().into());
+        state.life = if assignment.awaits_restore { Life::AwaitsRestore } else { Life::Member };
+    })
+}
+
+fn decode(bytes: &[u8], dir: &Path) -> Result<ClusterConfig, ServeError> {
+    let damaged = |why: &dyn std::fmt::Display| {
+        ServeError::Assignment(format!("the assignment in {}: {why}", dir.display()))
+    };
     let request = proto::PlaceRequest::decode(bytes).map_err(|why| damaged(&why))?;
     checked(request).map_err(|why| damaged(&why))
 }
@@ -157,13 +145,13 @@ async fn wait(
     // The node continues to listen on the socket itself, so that no peer is refused in between.
     let socket = peers.try_clone().and_then(tokio::net::TcpListener::from_std);
     let socket = socket.map_err(ServeError::system("cannot listen for peers"))?;
-    let volume = volume(&config.data_dir)?;
+    let record = NodeRecord::open(&config.data_dir)?;
+    let volume = volume(&record, &config.data_dir)?;
     let address = peers.local_addr().map_err(ServeError::system("a socket has no address"))?;
     tracing::info!(%address, volume, "waiting for a place in a cluster");
 
     let (assigned, mut assignment) = mpsc::channel(1);
-    let dir = config.data_dir.clone();
-    let waiting = Waiting { volume, dir, assigned: Mutex::new(Some(assigned)) };
+    let waiting = Waiting { volume, record, assigned: Mutex::new(Some(assigned)) };
     let (leave, left) = tokio::sync::oneshot::channel::<()>();
     let server = tonic::transport::Server::builder()
         .max_connection_age(CONNECTION_AGE_MAX)
@@ -190,20 +178,13 @@ async fn wait(
 }
 
 /// Reads the volume's id, or creates it if the folder is new.
-fn volume(dir: &Path) -> Result<String, ServeError> {
-    let file = dir.join(VOLUME);
-    let shown = file.display();
-    match std::fs::read_to_string(&file) {
-        Ok(volume) => return Ok(volume),
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            return Err(ServeError::System(format!("cannot read {shown}"), error));
-        }
-        Err(_) => {}
+fn volume(record: &NodeRecord, dir: &Path) -> Result<String, ServeError> {
+    if let Life::Unassigned(volume) = &record.get().life {
+        return Ok(volume.clone());
     }
-    let entries = std::fs::read_dir(dir).map_err(ServeError::system(&shown))?;
+    let entries = std::fs::read_dir(dir).map_err(ServeError::system(dir.display()))?;
     // The folder still counts as new if the node stopped while it wrote the id.
-    let temporary = format!("{VOLUME}.new");
-    if entries.flatten().any(|entry| entry.file_name() != *temporary) {
+    if entries.flatten().any(|entry| entry.path().extension().is_none_or(|end| end != "new")) {
         return Err(ServeError::Assignment(format!(
             "{} has data of a node that was configured without --await-place: start it without \
              --await-place, or use an empty folder",
@@ -211,15 +192,14 @@ fn volume(dir: &Path) -> Result<String, ServeError> {
         )));
     }
     let volume = random_id();
-    atomic_file::write(&file, volume.as_bytes(), Readers::AsBefore)
-        .map_err(ServeError::system(&shown))?;
+    record.update(|state| state.life = Life::Unassigned(volume.clone()))?;
     Ok(volume)
 }
 
 /// The gRPC service of a node without an assignment.
 struct Waiting {
     volume: String,
-    dir: std::path::PathBuf,
+    record: NodeRecord,
     /// `None`: the node has accepted an assignment.
     assigned: Mutex<Option<mpsc::Sender<ClusterConfig>>>,
 }
@@ -243,14 +223,13 @@ impl Unplaced for Waiting {
             let why = format!("this is volume {:?}, not {:?}", self.volume, assignment.volume);
             return Err(Status::failed_precondition(why));
         }
-        let bytes = assignment.encode_to_vec();
         let cluster =
-            checked(assignment).map_err(|why| Status::invalid_argument(why.to_string()))?;
+            checked(assignment.clone()).map_err(|why| Status::invalid_argument(why.to_string()))?;
         let mut assigned = self.assigned.lock().await;
         let Some(sender) = assigned.take() else {
             return Err(Status::failed_precondition("this node already has a place"));
         };
-        if let Err(error) = atomic_file::write(&self.dir.join(ASSIGNMENT), &bytes, Readers::Owner) {
+        if let Err(error) = store(&self.record, &assignment) {
             *assigned = Some(sender);
             return Err(Status::unavailable(format!("cannot store the place: {error}")));
         }
@@ -340,8 +319,8 @@ mod tests {
             let stopped = stopped.await.unwrap();
             assert!(stopped.is_none());
         }
-        let volume = std::fs::read_to_string(config.data_dir.join(VOLUME)).unwrap();
-        assert_eq!(volume.len(), 32);
+        let life = &NodeRecord::open(&config.data_dir).unwrap().get().life;
+        assert!(matches!(life, Life::Unassigned(volume) if volume.len() == 32));
     }
 
     #[tokio::test]

@@ -15,8 +15,8 @@ pub enum ServeError {
     #[error(transparent)]
     Users(#[from] AclError),
     /// The number of databases does not fit the data folder.
-    #[error(transparent)]
-    Databases(#[from] settings::databases::DatabasesError),
+    #[error("{dir} has {1} databases: start with databases={1} or more", dir = .0.display())]
+    Databases(std::path::PathBuf, u8),
     /// The log or a checkpoint cannot be used.
     #[error(transparent)]
     Storage(#[from] raft::StorageError),

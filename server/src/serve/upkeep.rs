@@ -34,6 +34,7 @@ pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts
     node.router.start_cluster_upkeep(configured, contacts, node.tasks.supervisor());
     node.tasks.spawn(shared_config::follow(node.clone()));
     node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));
+    node.tasks.spawn(keep_resolved_names(node.clone()));
     node.tasks.spawn(sentinel::announce(node.clone()));
     node.tasks.spawn(tracking::follow_other_shards(node.tracking.clone(), node.router.clone()));
 }
@@ -42,6 +43,19 @@ pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts
 pub(super) fn start_for_dashboard(node: &Arc<Node>) {
     node.tasks.spawn(count_small_store(node.clone()));
     node.tasks.spawn(record_history(node.clone()));
+}
+
+/// Stores the other nodes' addresses, for a start while DNS is down.
+async fn keep_resolved_names(node: Arc<Node>) {
+    let resolver = tls::Resolver::current();
+    let mut changes = resolver.changes();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let resolved = resolver.remembered();
+        if let Err(error) = node.record().save(|state| state.resolved = resolved).await {
+            tracing::warn!("the other nodes' addresses are not stored: {error}");
+        }
+    }
 }
 
 /// Closes clients that have been idle for longer than the setting `timeout`.

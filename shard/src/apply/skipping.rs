@@ -2,7 +2,6 @@
 //!
 //! ```text
 //! DATA/applying     the number of the entry that is being applied again after a start; else blank
-//! DATA/skipped      the numbers of the entries that the setting `skip-entry` has named
 //! ```
 //!
 //! A process that runs out of memory cannot say why. So it notes each entry from before its start while it applies it,
@@ -18,13 +17,11 @@ use bytes::Bytes;
 use cluster::migration::Step;
 use keyspace::entry::{EntryReader, Record};
 use parking_lot::Mutex;
-use raft::{Committed, Level, Machine, Pinned, Unreadable};
+use raft::{Committed, Level, Machine, NodeRecord, Pinned, Unreadable};
 
-use base::atomic_file::{self, Readers};
 use base::unix_ms;
 
 const APPLYING: &str = "applying";
-const SKIPPED: &str = "skipped";
 
 /// A client may send its command again, so several entries may have to be skipped before the next checkpoint.
 const SKIPPED_MAX: usize = 100;
@@ -51,14 +48,14 @@ impl SkippingMachine {
     pub(crate) fn open(
         machine: Arc<dyn Machine>,
         dir: &Path,
+        record: &NodeRecord,
         skip: Option<u64>,
     ) -> io::Result<SkippingMachine> {
-        let mut skipped = read_numbers(&dir.join(SKIPPED))?;
+        let mut skipped = record.get().skipped.clone();
         if let Some(number) = skip.filter(|number| !skipped.contains(number)) {
             skipped.push(number);
             skipped.drain(..skipped.len().saturating_sub(SKIPPED_MAX));
-            let lines: String = skipped.iter().map(|number| format!("{number}\n")).collect();
-            atomic_file::write(&dir.join(SKIPPED), lines.as_bytes(), Readers::AsBefore)?;
+            record.update(|state| state.skipped.clone_from(&skipped)).map_err(io::Error::other)?;
         }
         let path = dir.join(APPLYING);
         let unfinished = read_numbers(&path)?.pop();

@@ -27,27 +27,27 @@ const VOTE_LEASE_MAGIC: [u8; 8] = *b"rf-pati\n";
 
 /// A small record that is replaced as a whole.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum NodeRecord {
+pub(crate) enum StoreRecord {
     /// The node that the data belongs to: its id, a space, and its cluster.
     Identity,
     /// A replica's vote lease, in milliseconds.
     VoteLease(GroupId),
 }
 
-impl NodeRecord {
+impl StoreRecord {
     pub(crate) fn damaged(self) -> StorageError {
         StorageError::Corrupt(String::from(match self {
-            NodeRecord::Identity => "the checkpoint store's owner record is corrupt",
-            NodeRecord::VoteLease(_) => "the record of the replica's vote lease is damaged",
+            StoreRecord::Identity => "the checkpoint store's owner record is corrupt",
+            StoreRecord::VoteLease(_) => "the record of the replica's vote lease is damaged",
         }))
     }
 
     /// The name and the label of its file.
     fn file(self) -> (String, Label) {
         match self {
-            NodeRecord::Identity => (IDENTITY.to_owned(), IDENTITY_LABEL),
+            StoreRecord::Identity => (IDENTITY.to_owned(), IDENTITY_LABEL),
             // Release 0.2.0 fixed this name.
-            NodeRecord::VoteLease(group) => (
+            StoreRecord::VoteLease(group) => (
                 format!("{group:08x}.patience"),
                 Label { magic: VOTE_LEASE_MAGIC, group, number: 0 },
             ),
@@ -78,6 +78,14 @@ impl Stores {
         Ok(is_there)
     }
 
+    /// The node and the cluster that packs belong to, if everything is in packs.
+    pub(crate) fn owner(disk: &dyn Disk) -> StorageResult<Option<(NodeId, String)>> {
+        Ok(file::read(disk, IDENTITY, &IDENTITY_LABEL)?.and_then(|found| {
+            let (node, cluster) = str::from_utf8(&found.content).ok()?.split_once(' ')?;
+            Some((node.parse().ok()?, cluster.to_owned()))
+        }))
+    }
+
     /// Claims unused stores for a node, or checks that they belong to it.
     ///
     /// A replica with another node's log could vote twice in a term, and one without its own could forget a
@@ -99,17 +107,17 @@ impl Stores {
         let (records, groups) = (Mutex::new(records), Mutex::default());
         let (level, recording_archive) = (Arc::default(), Mutex::default());
         let stores = Stores { disk, records, groups, level, recording_archive };
-        let Some(found) = stores.read(NodeRecord::Identity)? else {
+        let Some(found) = stores.read(StoreRecord::Identity)? else {
             if !log_is_empty {
                 let what = "the log is in use, but the checkpoint store beside it is new: a disk is not \
                             mounted, or the folder was copied only in part";
                 return Err(StorageError::Corrupt(what.to_string()));
             }
-            stores.write(NodeRecord::Identity, format!("{node} {cluster}").as_bytes())?;
+            stores.write(StoreRecord::Identity, format!("{node} {cluster}").as_bytes())?;
             return Ok(stores);
         };
         let found = str::from_utf8(&found).ok().and_then(|found| found.split_once(' '));
-        let (found_node, found_cluster) = found.ok_or_else(|| NodeRecord::Identity.damaged())?;
+        let (found_node, found_cluster) = found.ok_or_else(|| StoreRecord::Identity.damaged())?;
         if (found_node, found_cluster) != (node.to_string().as_str(), cluster) {
             return Err(StorageError::Refused(format!(
                 "the data directory belongs to node {found_node} of cluster {found_cluster:?}, \
@@ -138,7 +146,7 @@ impl Stores {
         packs::is_any(&*self.disk)
     }
 
-    fn read(&self, record: NodeRecord) -> StorageResult<Option<Vec<u8>>> {
+    fn read(&self, record: StoreRecord) -> StorageResult<Option<Vec<u8>>> {
         let (name, label) = record.file();
         match self.records.lock().as_deref() {
             None => Ok(file::read(&*self.disk, &name, &label)?.map(|small| small.content)),
@@ -146,7 +154,7 @@ impl Stores {
         }
     }
 
-    fn write(&self, record: NodeRecord, content: &[u8]) -> StorageResult<()> {
+    fn write(&self, record: StoreRecord, content: &[u8]) -> StorageResult<()> {
         match self.records.lock().as_deref() {
             None => self.write_file(record, content),
             Some(store) => node_records::write(store, record, content),
@@ -154,7 +162,7 @@ impl Stores {
     }
 
     /// Writes a record beside the packs, also while there is a sled store.
-    pub(crate) fn write_file(&self, record: NodeRecord, content: &[u8]) -> StorageResult<()> {
+    pub(crate) fn write_file(&self, record: StoreRecord, content: &[u8]) -> StorageResult<()> {
         let (name, label) = record.file();
         file::replace(&*self.disk, &name, &label, content)
     }
@@ -189,7 +197,7 @@ impl Stores {
 
     /// The vote lease that a replica last recorded; zero if it recorded none.
     pub(crate) fn vote_lease(&self, group: GroupId) -> StorageResult<Duration> {
-        let record = NodeRecord::VoteLease(group);
+        let record = StoreRecord::VoteLease(group);
         let Some(found) = self.read(record)? else { return Ok(Duration::ZERO) };
         let milliseconds = found.try_into().map_err(|_| record.damaged())?;
         Ok(Duration::from_millis(u64::from_be_bytes(milliseconds)))
@@ -198,7 +206,7 @@ impl Stores {
     /// Records the vote lease that a replica grants from now on.
     pub(crate) fn set_vote_lease(&self, group: GroupId, vote_lease: Duration) -> StorageResult<()> {
         let milliseconds = u64::try_from(vote_lease.as_millis()).unwrap_or(u64::MAX);
-        self.write(NodeRecord::VoteLease(group), &milliseconds.to_be_bytes())
+        self.write(StoreRecord::VoteLease(group), &milliseconds.to_be_bytes())
     }
 
     /// Whether an archive followed the group's log when this was last recorded.

@@ -1,0 +1,39 @@
+//! Opens a node's data folder, unless the node must not run on it.
+
+use cluster::Address;
+use raft::{Site, Storage};
+
+use super::start::storage_options;
+use super::{ServeError, assignment};
+use crate::config::{Bound, Config};
+use crate::process::child::MACHINE_VARIABLE;
+
+/// Blocks on the disk.
+pub(super) fn open(config: &Config, bound: Bound) -> Result<Storage, ServeError> {
+    let dir = &config.data_dir;
+    if let Some(why) = crate::recovery::was_given_up(dir) {
+        return Err(ServeError::Stopped(why));
+    }
+    if !config.awaits_assignment
+        && assignment::stored(dir)?.is_some_and(|it| it.origin.was_standalone)
+    {
+        return Err(ServeError::Assignment(format!(
+            "the node in {0} has grown into a cluster: run `ringfort start --data-dir {0}` instead",
+            dir.display()
+        )));
+    }
+    let storage = Storage::open(&storage_options(config))?;
+    if config.cluster.is_none() {
+        // The log may refer to any database that ever existed.
+        let (wanted, recorded) = (config.settings.databases(), storage.record().get().databases);
+        if wanted < recorded {
+            return Err(ServeError::Databases(dir.clone(), recorded));
+        }
+        storage.record().update(|state| state.databases = wanted)?;
+    }
+    let machine = std::env::var(MACHINE_VARIABLE).ok();
+    let peer = machine.as_ref().and_then(|machine| {
+        Some(Address { port: bound.peer?.port(), ..machine.parse().ok()? }.to_string())
+    });
+    Ok(storage.at(Site::of(dir, machine), peer.as_deref()))
+}
