@@ -268,6 +268,10 @@ pub(crate) struct InitArgs {
     /// Succeed without a change if the machine belongs to a cluster already.
     #[arg(long)]
     pub(crate) if_needed: bool,
+    /// Begin with the keys and settings in these copies of another cluster's data folders, and without --password-file
+    /// with its users. That cluster is not contacted.
+    #[arg(long, value_name = "COPY", num_args = 1.., conflicts_with = "if_needed")]
+    pub(crate) from: Vec<PathBuf>,
 }
 
 /// `ringfort admin import`.
@@ -381,9 +385,10 @@ pub(crate) struct BackupsArgs {
 }
 
 /// The arguments of `ringfort admin restore`.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// RDB files, folders with such files, or the address of a backup in object storage.
+    /// RDB files, folders with such files, the address of a backup in object storage, or data folders of nodes and
+    /// machines that do not run.
     #[arg(required = true, value_name = "FILE|URL")]
     pub(crate) from: Vec<PathBuf>,
     /// Replace existing keys; otherwise they stay as they are.
@@ -410,7 +415,7 @@ pub(crate) struct RestoreArgs {
     /// With a URL: the file with the backup's key.
     #[arg(long, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
-    /// With a URL: a folder with room for the data, which are put together there.
+    /// With a URL or data folders: a folder with room for the data, which are put together there.
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) spool: PathBuf,
     /// With a URL: how many shards are put together at the same time. Each takes a processor, and memory for its keys.

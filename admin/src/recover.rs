@@ -22,6 +22,9 @@ const LEADER_REMEMBERED: Duration = Duration::from_secs(5);
 /// How long the survivor may take to load its data again, and its other replicas to copy them.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(1_800);
 
+const ONLY_CUT_OFF: &str = "WARNING: nodes that do not answer may only be cut off from here, or have their data \
+    beneath a mount. If they still serve, all that they acknowledge is lost: look at their machines first";
+
 /// What is done for one shard.
 #[derive(Debug, PartialEq, serde::Serialize)]
 struct Plan {
@@ -39,6 +42,9 @@ struct Plan {
 pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool) -> Result<()> {
     let mut survey = settled(crate::survey(args).await?).await;
     let plans = plans(&survey, shard)?;
+    if args.json {
+        eprintln!("{ONLY_CUT_OFF}");
+    }
     match (args.json, lose_writes) {
         (false, _) => plans.iter().for_each(|plan| println!("{}", describe(&survey, plan))),
         (true, false) => {
@@ -198,6 +204,9 @@ fn describe(survey: &Survey, plan: &Plan) -> String {
         text.push_str(
             "\n  a transaction across shards among them keeps only its parts on the other shards",
         );
+    }
+    if plan.given_up.iter().any(|node| answer(survey, *node).is_none()) {
+        text.push_str(&format!("\n  {ONLY_CUT_OFF}"));
     }
     let missed: u32 = plan.missed_slots.iter().map(|(first, last)| last - first + 1).sum();
     if missed > 0 {

@@ -2,6 +2,7 @@
 //!
 //! Every file but the password's is written by a command of Ringfort.
 
+use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub struct Machines {
     running: Vec<Option<Process>>,
     /// The hosts of `--join`.
     listed: Vec<usize>,
+    /// The name server, which never answers, if the hosts have names.
+    name_server: Option<UdpSocket>,
     network: Network,
     dir: TempDir,
 }
@@ -39,6 +42,7 @@ impl Machines {
         let machines = Machines {
             running: (0..hosts).map(|_| None).collect(),
             listed: (0..listed).collect(),
+            name_server: None,
             network,
             dir,
         };
@@ -48,6 +52,40 @@ impl Machines {
             assert!(is_ok, "{output}");
         }
         machines
+    }
+
+    /// Lets the machines know each other by names, which resolve until [`Machines::lose_dns`].
+    #[must_use]
+    pub fn with_names(mut self) -> Machines {
+        let server = ports::bridge_address(self.port(0));
+        self.name_server = Some(UdpSocket::bind((server, 53)).expect("the bridge is new"));
+        let line = |host| format!("{} {}\n", self.ip(host), self.name(host));
+        self.write("hosts", &(0..self.running.len()).map(line).collect::<String>());
+        self.write("resolv.conf", &format!("nameserver {server}\n"));
+        self
+    }
+
+    /// From now on every lookup of a name times out.
+    pub fn lose_dns(&self) {
+        self.write("hosts", "");
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.dir.path().join(file), text).expect("the folder is writable");
+    }
+
+    fn name(&self, host: usize) -> String {
+        if self.name_server.is_some() { format!("kv-{host}.test") } else { self.ip(host) }
+    }
+
+    /// The server's program behind a prefix, with the test's names if there are any.
+    fn command(&self, mut words: Vec<String>) -> Command {
+        if self.name_server.is_some() {
+            let mounts = r#"for f in hosts resolv.conf; do mount --bind $f /etc/$f || exit; done; exec "$@""#;
+            words.extend(["unshare", "--mount", "sh", "-c", mounts, "sh"].map(String::from));
+        }
+        words.push(program().display().to_string());
+        process::command(&words)
     }
 
     /// A host's first client port.
@@ -88,7 +126,7 @@ impl Machines {
         let join: Vec<String> = self
             .listed
             .iter()
-            .map(|other| format!("{}:{}", self.ip(*other), self.port(*other)))
+            .map(|other| format!("{}:{}", self.name(*other), self.port(*other)))
             .collect();
         let (tls, port) = (format!("tls/{}", self.ip(host)), self.port(host).to_string());
         let words = ["start", "--join", &join.join(","), "--tls-dir", &tls, "--port", &port];
@@ -109,13 +147,8 @@ impl Machines {
     }
 
     fn spawn(&self, name: &str, host: usize, words: &[&str]) -> Process {
-        let mut command = process::command(&self.network.on(host));
-        command
-            .arg(program())
-            .args(words)
-            .arg("--data-dir")
-            .arg(self.data_dir(host))
-            .current_dir(self.dir.path());
+        let mut command = self.command(self.network.on(host));
+        command.args(words).arg("--data-dir").arg(self.data_dir(host)).current_dir(self.dir.path());
         Process::start(&format!("{name}-{host}"), &mut command, self.dir.path())
     }
 
@@ -130,6 +163,26 @@ impl Machines {
         timing::until_true("its nodes to end", LIMIT, || {
             Client::connect_within(self.port(host), LIMIT).is_err()
         });
+    }
+
+    /// Copies a machine's folder to another host, for which it is killed and started again.
+    pub fn clone_to(&mut self, host: usize, to: usize) {
+        self.kill(host);
+        crate::disk::copy(&self.data_dir(host), &self.data_dir(to));
+        self.start(host);
+        self.client(host);
+    }
+
+    /// Starts a machine that has to end with this text.
+    #[track_caller]
+    pub fn expect_no_start(&mut self, host: usize, text: &str) {
+        self.start(host);
+        let status = crate::wait::until("it to refuse", LIMIT, || self.process(host).exit_status());
+        let log = self.process(host).log();
+        assert!(
+            !status.success() && log.lines().last().is_some_and(|last| last.contains(text)),
+            "{log}"
+        );
     }
 
     /// Kills a machine, and deletes its data.
@@ -162,7 +215,7 @@ impl Machines {
     }
 
     fn run(&self, words: &[&str]) -> (bool, String) {
-        let output = Command::new(program()).args(words).current_dir(self.dir.path()).output();
+        let output = self.command(Vec::new()).args(words).current_dir(self.dir.path()).output();
         let output = output.expect("the server's program runs");
         (
             output.status.success(),

@@ -7,16 +7,16 @@
 //! that had only prepared a committed transaction is replayed twice, so that no replay has to stay in memory.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use archive::{ArchiveError, CLOCKS_DIFFER_MS, Catalog, Plan, RestorePlan};
 use cluster::admin::proto::Configuration;
-use cluster::migration::SlotSet;
 use futures::StreamExt;
 use keyspace::slot::SLOTS;
-use shard::{BatchId, SlotState};
+use shard::BatchId;
 
-use super::replay::{next, replay, write};
+use super::replay::{next, replay};
+use super::replayed::{Replayed, Spool, owners, remove_unfinished};
 use super::{OpenBackup, lost_shards, shown_span};
 use crate::args::{AdminArgs, RestoreArgs};
 use crate::error::{Error, Result};
@@ -27,20 +27,6 @@ use crate::{configuration, survey};
 
 /// How many damaged or missing objects a restore skips before it gives up.
 const SKIPPED_OBJECTS_MAX: usize = 50;
-
-/// A shard's data as of a moment.
-struct Replayed {
-    /// The file with its keys.
-    path: PathBuf,
-    /// The state of each slot.
-    slots: Vec<SlotState>,
-    /// The slots that were being given to other shards.
-    outgoing: SlotSet,
-    /// The transactions across shards that it had committed as their home.
-    committed: Vec<BatchId>,
-    /// Those that it had prepared, each with its home.
-    prepared: Vec<(BatchId, u32)>,
-}
 
 /// Runs the command.
 pub(crate) async fn restore(args: &AdminArgs, address: &str, options: &RestoreArgs) -> Result<()> {
@@ -266,104 +252,17 @@ impl Restore<'_> {
         bar: &Bar,
     ) -> Result<Replayed, ArchiveError> {
         let shard = plan.timeline.shard;
-        let mut replay =
+        let replay =
             replay(&self.existing.archive, self.existing.is_clustered(), plan, at_ms).await?;
         let path = self
             .spool
             .join(format!("shard-{shard}{}.rdb", if earlier > 0 { "-arriving" } else { "" }));
-        let (slots, outgoing, index) = (replay.slots(), replay.outgoing(), replay.at().index);
-        let (committed, prepared) = (replay.committed(), replay.prepared());
-        for (id, _) in prepared.iter().filter(|(id, _)| to_finish.contains(id)) {
-            replay.finish(*id).map_err(|why| ArchiveError::Refused(why.to_string()))?;
-        }
-        let file = path.clone();
-        let written = tokio::task::spawn_blocking(move || write(replay, &file)).await;
-        written
-            .expect("writing a file does not panic")
-            .map_err(|error| ArchiveError::Refused(error.to_string()))?;
+        let index = replay.at().index;
+        let replayed = Replayed::write(replay, to_finish, path).await;
+        let replayed = replayed.map_err(|error| ArchiveError::Refused(error.to_string()))?;
         if !self.is_json {
             bar.suspend(|| println!("shard {shard}: replayed up to entry {index}"));
         }
-        Ok(Replayed { path, slots, outgoing, committed, prepared })
-    }
-}
-
-/// Removes the shards whose files lack a transaction that its home had committed. Returns those transactions.
-fn remove_unfinished(replayed: &mut BTreeMap<u32, Replayed>) -> Vec<BatchId> {
-    let prepared = replayed.values().flat_map(|one| &one.prepared);
-    let is_committed = |(id, home): &&(BatchId, u32)| {
-        replayed.get(home).is_some_and(|home| home.committed.contains(id))
-    };
-    let committed: Vec<BatchId> = prepared.filter(is_committed).map(|(id, _)| *id).collect();
-    replayed.retain(|_, one| !one.prepared.iter().any(|(id, _)| committed.contains(id)));
-    committed
-}
-
-/// The temporary folder for the RDB files. Dropping it deletes the folder.
-struct Spool(PathBuf);
-
-impl Spool {
-    fn create(parent: &Path) -> Result<Spool> {
-        let path = parent.join(format!("ringfort-restore-{}", std::process::id()));
-        let created = std::fs::create_dir_all(&path);
-        created.map_err(|error| Error::file("create", &path, error))?;
-        Ok(Spool(path))
-    }
-}
-
-impl Drop for Spool {
-    fn drop(&mut self) {
-        // Best effort.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-/// For each slot, the shard to restore it from. In order of preference: one that served it and was not migrating it,
-/// one that served it, one that had frozen it for a migration.
-fn owners<'a>(replayed: impl Iterator<Item = (u32, &'a Replayed)>) -> Vec<Option<u32>> {
-    let mut best = vec![None; usize::from(SLOTS)];
-    for (shard, one) in replayed {
-        for slot in 0..SLOTS {
-            let rank = match one.slots[usize::from(slot)] {
-                SlotState::Foreign => continue,
-                SlotState::Frozen => 1,
-                SlotState::Served if one.outgoing.contains(slot) => 2,
-                SlotState::Served => 3,
-            };
-            let known = &mut best[usize::from(slot)];
-            if known.is_none_or(|(known, _)| rank > known) {
-                *known = Some((rank, shard));
-            }
-        }
-    }
-    best.into_iter().map(|owner| owner.map(|(_, shard)| shard)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_slot_that_was_moving_is_restored_from_one_shard() {
-        let one = |states: [SlotState; 4], outgoing: &[u16]| {
-            let mut slots = vec![SlotState::Foreign; usize::from(SLOTS)];
-            slots[..4].copy_from_slice(&states);
-            let outgoing = outgoing.iter().copied().collect();
-            Replayed {
-                path: PathBuf::new(),
-                slots,
-                outgoing,
-                committed: Vec::new(),
-                prepared: Vec::new(),
-            }
-        };
-        use SlotState::{Foreign, Frozen, Served};
-        // Slot 0 was frozen at its source, and 1 was served by its target already. The source of slot 2 had a clock
-        // that was late. Slot 3 had not moved.
-        let source = one([Frozen, Frozen, Served, Served], &[0, 1, 2]);
-        let target = one([Foreign, Served, Served, Foreign], &[]);
-        for pair in [[(4, &source), (5, &target)], [(4, &source), (5, &target)]] {
-            assert_eq!(owners(pair.into_iter())[..5], [Some(4), Some(5), Some(5), Some(4), None]);
-        }
+        Ok(replayed)
     }
 }

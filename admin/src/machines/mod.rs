@@ -1,6 +1,7 @@
 //! The commands for a cluster that `ringfort start` runs. They change what the fleet wants, and watch the machines get
 //! there. A change continues if its command is interrupted.
 
+mod copies;
 pub(crate) mod drain;
 pub(crate) mod init;
 pub(crate) mod report;

@@ -107,8 +107,9 @@ fn a_node_that_loads_its_data_is_healthy_and_can_be_stopped() {
     let mut node = Standalone::start(&[]);
     node.process.kill();
     // Loading blocks forever on this pipe, because nobody writes to it.
-    let file = node.data_dir().join("databases");
-    std::fs::remove_file(&file).expect("a standalone node notes its databases");
+    let file = node.data_dir().join("node");
+    // A node that is killed at once has none yet.
+    let _ = std::fs::remove_file(&file);
     assert!(Command::new("mkfifo").arg(&file).status().expect("mkfifo runs").success());
     node.start_again();
     let healthy = wait::until("an answer", LIMIT, || http::get(node.port, "/healthz"));

@@ -3,6 +3,7 @@
 mod addresses;
 mod clocks;
 mod commands;
+mod copies;
 mod disk;
 mod memory;
 mod settings;

@@ -3,8 +3,8 @@
 use compat_tests::machines::{LIMIT, Machines};
 use compat_tests::wait;
 
-use super::counts;
 use super::queue::Queue;
+use super::{counts, folders};
 
 #[test]
 fn a_new_machine_gets_its_share_and_a_machine_can_change_its_address() {
@@ -43,7 +43,7 @@ fn replicas_that_were_given_up_return_without_harm() {
     });
     [1, 2].into_iter().for_each(|host| machines.kill(host));
     machines.expect_refusal(0, &format!("drain {}", machines.ip(0)), "may have the last good copy");
-    machines.admin(0, "recover --lose-writes");
+    assert!(machines.admin(0, "recover --lose-writes").contains("may only be cut off"));
     assert_eq!(machines.client(0).call(&["SET", "key", "after", "GET"]).text(), "before");
 
     machines.network().heal();
@@ -51,12 +51,28 @@ fn replicas_that_were_given_up_return_without_harm() {
     machines.wait_until(0, "they have new replicas", |all| counts(all, "shards") == [1, 1, 1]);
     for host in 1..3 {
         assert_eq!(machines.client(host).call(&["GET", "key"]).text(), "after");
-        let mut files = std::fs::read_dir(machines.data_dir(host)).expect("it exists").flatten();
-        assert!(
-            files.any(|file| file.file_name().to_string_lossy().starts_with("given-up-")),
-            "their data are kept"
-        );
     }
+    for host in 1..3 {
+        let kept = folders(&machines, host, "given-up-").pop().expect("their data are kept");
+        machines.admin(0, &format!("restore --replace {}", kept.display()));
+        assert_eq!(machines.client(0).call(&["GETDEL", "key"]).text(), "lost");
+    }
+}
+
+#[test]
+fn one_of_two_machines_can_change_its_address() {
+    let mut machines = Machines::create(3, 2);
+    (0..2).for_each(|host| machines.start(host));
+    machines.admin(0, "init --replicas 2 --single-redis --password-file password");
+    machines.client(0).call(&["SET", "key", "kept"]);
+    machines.kill(1);
+    std::fs::rename(machines.data_dir(1), machines.data_dir(2)).expect("the folder is writable");
+    machines.start(2);
+    let address = format!("{}:{}", machines.ip(2), machines.port(2));
+    machines.wait_until(0, "it has its new address", |all| {
+        all.iter().any(|one| one["address"] == *address)
+    });
+    assert_eq!(machines.client(2).call(&["GET", "key"]).text(), "kept");
 }
 
 #[test]

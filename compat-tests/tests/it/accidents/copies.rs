@@ -1,0 +1,98 @@
+//! Data folders of nodes with files that are copied, moved or damaged.
+
+use std::fs;
+use std::process::Command;
+
+use compat_tests::cluster::Cluster;
+use compat_tests::process::Process;
+use compat_tests::standalone::{Standalone, admin, program};
+use compat_tests::{disk, http, ports, wait};
+
+use super::{LIMIT, insist, metric};
+
+/// Three nodes with one key, of which the last is down.
+fn cluster() -> Cluster {
+    let mut cluster = Cluster::start(1, 3, &["redirect=forward"]);
+    insist(cluster.nodes[0].port, "SET stored yes");
+    cluster.wait_until_replicas_agree();
+    wait::until_true("the node record", LIMIT, || {
+        !cluster.nodes[2].data_dir.join("foundings").exists()
+    });
+    cluster.kill_node(2);
+    cluster
+}
+
+#[test]
+fn a_copy_of_a_node_is_refused_with_the_reason() {
+    let (mut cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let (original, port) = (cluster.nodes[2].data_dir.clone(), ports::free());
+    disk::copy(&original, &dir.path().join("data"));
+    let file = fs::read_to_string(original.with_file_name("node-2.toml")).unwrap();
+    let tables = &file[file.find("[settings]").unwrap()..];
+    let config = dir.path().join("copy.toml");
+    fs::write(&config, format!("listen = \"127.0.0.1:{port}\"\ndata-dir = \"data\"\n{tables}"))
+        .unwrap();
+    let mut copy = Process::start(
+        "copy",
+        Command::new(program()).args(["serve", "--config"]).arg(config),
+        dir.path(),
+    );
+    wait::until_true("the copy to wait", LIMIT, || is_waiting(port));
+
+    cluster.start_node(2);
+    wait::until("the copy to end", LIMIT, || copy.exit_status());
+    assert!(copy.log().contains("this is a copy of node 3"), "{}", copy.log());
+    cluster.kill_node(0);
+    assert_eq!(insist(cluster.nodes[2].port, "GET stored"), "yes", "the original still votes");
+}
+
+fn is_waiting(port: u16) -> bool {
+    http::get(port, "/readyz").is_some_and(|answer| answer.contains("copied or moved"))
+}
+
+#[test]
+fn a_copy_at_its_originals_address_forms_no_quorum_with_one_replica() {
+    let mut cluster = cluster();
+    let (dir, port) = (cluster.nodes[2].data_dir.clone(), cluster.nodes[2].port);
+    cluster.kill_node(0);
+    fs::rename(&dir, dir.with_extension("original")).unwrap();
+    disk::copy(&dir.with_extension("original"), &dir);
+    cluster.start_node(2);
+    wait::until_true("the copy to wait", LIMIT, || is_waiting(port));
+    assert!(cluster.client(1).call(&["SET", "other", "1"]).is_error());
+
+    cluster.start_node(0);
+    cluster.wait_for_node(2);
+    cluster.kill_node(1);
+    assert_eq!(insist(port, "GET stored"), "yes", "it counts once both have accepted it");
+}
+
+#[test]
+fn a_flipped_bit_in_a_nodes_state_does_not_look_like_a_second_cluster() {
+    let mut cluster = cluster();
+    let file = cluster.nodes[2].data_dir.join("node");
+    let mut bytes = fs::read(&file).unwrap();
+    let before = r#""foundings":{"0":"#;
+    let at = String::from_utf8_lossy(&bytes).find(before).unwrap() + before.len() + 5;
+    bytes[at] ^= 1;
+    fs::write(&file, &bytes).unwrap();
+    cluster.start_node(2);
+    cluster.wait_for_node(2);
+    assert!(cluster.log(2).contains("node was damaged, and is repaired"));
+
+    cluster.kill_node(2);
+    let second = at + bytes.len() / 2;
+    bytes[second] ^= 1;
+    fs::write(&file, &bytes).unwrap();
+    for reason in ["node is damaged", "node is missing"] {
+        cluster.start_node(2);
+        wait::until_true("the node to refuse", LIMIT, || cluster.has_ended(2));
+        assert!(cluster.log(2).contains(reason), "{}", cluster.log(2));
+        let _ = fs::remove_file(&file);
+    }
+    assert_eq!(metric(cluster.nodes[0].port, "ringfort_foreign_nodes"), Some(0.0));
+    let (rescue, dir) = (Standalone::start(&[]), cluster.nodes[2].data_dir.display().to_string());
+    let (is_ok, said) = admin(rescue.port, &["restore", &dir, "--spool", &format!("{dir}/..")]);
+    assert!(is_ok, "{said}");
+    assert_eq!(insist(rescue.port, "GET stored"), "yes");
+}

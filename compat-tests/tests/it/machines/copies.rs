@@ -1,0 +1,103 @@
+//! Machines that are cloned, and volumes that return.
+
+use std::fs::rename;
+
+use compat_tests::machines::{LIMIT, Machines, log_in};
+use compat_tests::wait;
+
+use super::{counts, folders};
+
+fn cluster(hosts: usize, shards: u32) -> Machines {
+    let mut machines = Machines::create(hosts, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, &format!("init --shards {shards} --single-redis --password-file password"));
+    machines
+}
+
+#[test]
+fn a_test_system_from_a_snapshot_does_not_join_production() {
+    let mut machines = cluster(5, 2);
+    let mut client = machines.client(0);
+    for command in
+        ["MSET a 1 b 2 c 3 d 4", "SELECT 5", "RPUSH list x", "CONFIG SET maxmemory 99999999"]
+    {
+        assert!(!client.call(&command.split(' ').collect::<Vec<_>>()).is_error());
+    }
+    wait::until_true("equal replicas", LIMIT, || machines.try_admin(0, "digest").0);
+    machines.clone_to(2, 3);
+    machines.list(&[3]);
+    machines.network().cut(2, 3);
+    machines.expect_no_start(3, "--join names no machine of its cluster");
+    machines.network().heal();
+    machines.expect_no_start(3, "is a copy");
+    machines.expect_refusal(3, "scale --shards 1", "is a copy");
+    machines.kill(2);
+    machines.list(&[0, 1, 2]);
+    machines.expect_no_start(3, "is a copy");
+
+    machines.list(&[4]);
+    machines.start(4);
+    let init = format!("init --replicas 1 --from {}", machines.data_dir(3).display());
+    machines.expect_refusal(4, &format!("{init}/shard-1"), "name a replica of every shard");
+    machines.admin(4, &init);
+    let mut test = machines.client(4);
+    assert_eq!(test.call(&["MGET", "a", "b", "c", "d"]).to_string(), r#"["1", "2", "3", "4"]"#);
+    assert_eq!(test.call(&["CONFIG", "GET", "maxmemory"]).items()[1].text(), "99999999");
+    test.call(&["SELECT", "5"]);
+    assert_eq!(test.call(&["LPOP", "list"]).text(), "x");
+    assert_eq!(test.call(&["FLUSHALL"]).text(), "OK");
+    assert_eq!(machines.client(0).call(&["DBSIZE"]).text(), "4");
+}
+
+#[test]
+fn a_cloned_machine_does_not_vote_as_its_original_across_a_partition() {
+    let mut machines = cluster(4, 1);
+    machines.clone_to(2, 3);
+    for (one, other) in [(0, 1), (0, 3), (2, 1), (2, 3)] {
+        machines.network().cut(one, other);
+        machines.network().cut(other, one);
+    }
+    machines.start(3);
+    wait::until_true("the clone to wait", LIMIT, || {
+        let log = machines.process(3).log();
+        log.contains("was copied or moved") && log.contains("waits for a majority")
+    });
+    assert_eq!(machines.client(0).call(&["SET", "key", "kept"]).text(), "OK");
+    assert!(log_in(machines.port(3)).is_none());
+    machines.network().heal();
+    wait::until("the clone to end", LIMIT, || machines.process(3).exit_status());
+    machines.wait_until(0, "all is as before", |all| counts(all, "shards") == [1, 1, 1]);
+    assert_eq!(machines.client(1).call(&["GET", "key"]).text(), "kept");
+}
+
+#[test]
+fn a_volume_that_returns_is_not_erased_while_its_shard_has_no_leader() {
+    let mut machines = cluster(3, 1);
+    machines.client(0).call(&["SET", "key", "kept"]);
+    let dir = machines.data_dir(2);
+    machines.kill(2);
+    rename(&dir, dir.with_extension("volume")).expect("a writable folder");
+    machines.start(2);
+    machines.client(2);
+    machines.wait_until(0, "it is rebuilt", |all| counts(all, "shards") == [1, 1, 1]);
+    assert!(machines.process(2).log().contains("its volume is not mounted"));
+
+    [1, 2].into_iter().for_each(|host| machines.kill(host));
+    rename(&dir, dir.with_extension("hidden")).expect("a writable folder");
+    rename(dir.with_extension("volume"), &dir).expect("a writable folder");
+    machines.start(2);
+    let kept = wait::until("it to be set aside", LIMIT, || folders(&machines, 2, "removed-").pop());
+    // A machine deletes what it may as soon as it starts.
+    machines.kill(2);
+    let logged = machines.process(2).log().len();
+    machines.start(2);
+    wait::until_true("it to wait", LIMIT, || {
+        machines.process(2).log()[logged..].contains("waits for a majority")
+    });
+    machines.expect_refusal(0, "status", "mounts");
+    assert!(kept.join("log").is_dir());
+
+    machines.start(1);
+    wait::until_true("it to be deleted", LIMIT, || !kept.exists());
+    assert_eq!(machines.client(2).call(&["GET", "key"]).text(), "kept");
+}
