@@ -1,21 +1,26 @@
 //! Accidents that last longer than the faults of a run, or that a cluster has to get over in a certain time. One
 //! follows the faults of some seeds. The clients' keys are read again after it.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use base::level;
 use raft::Hang;
 
 use super::faults::{self, YEAR_NS};
+use super::names::Names;
 use super::net::Host;
 use super::node::Death;
 use super::planted::Planted;
 use super::random::Random;
 use super::world::World;
-use super::{os, trace};
+use super::{copies, os, trace};
 
 /// Longer than a node waits for absent members before it forms a group without them.
 const ABSENT_MS: u64 = 12_000;
 
 /// Time for a cluster to take writes again: to notice a hang, and for an election or two.
-const RECOVERY_MS: u64 = 8_000;
+pub const RECOVERY_MS: u64 = 8_000;
 
 /// See the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +33,10 @@ pub enum Accident {
     Disk,
     /// Nodes get each other's addresses, and their names follow later.
     Addresses,
+    /// A copy of a node runs beside it.
+    Copy,
+    /// Names resolve late or not at all, while nodes restart and a leader dies.
+    Names,
 }
 
 impl Accident {
@@ -39,7 +48,11 @@ impl Accident {
             Some(Planted::TimeOnlyRises) => Some(Accident::Clocks),
             Some(Planted::HangNotNoticed) => Some(Accident::Disk),
             Some(Planted::AddressesKept) => Some(Accident::Addresses),
+            Some(Planted::CopyNotNoticed) => Some(Accident::Copy),
+            Some(Planted::AddressesForgotten) => Some(Accident::Names),
             Some(_) => None,
+            None if seed % 8 == 7 => Some(Accident::Names),
+            None if seed % 8 == 3 || seed % 16 == 5 => Some(Accident::Copy),
             None => seed.is_multiple_of(2).then_some(all[(seed / 2 % 4) as usize]),
         }
     }
@@ -52,6 +65,8 @@ impl Accident {
             Accident::Clocks => clocks(world, random),
             Accident::Disk => disk(world),
             Accident::Addresses => addresses(world, random),
+            Accident::Copy => copies::happen(world, random),
+            Accident::Names => names(world, random),
         }
     }
 }
@@ -68,6 +83,10 @@ fn stop(world: &mut World, host: Host) {
     world.nodes[host].starts_ns = Some(u64::MAX);
 }
 
+fn record(world: &World, host: Host) -> raft::NodeRecord {
+    raft::NodeRecord::open(&world.plan.data_dir(host)).expect("a temporary folder")
+}
+
 fn volumes(world: &mut World, random: &mut Random) -> Result<(), String> {
     let all = 0..world.nodes.len();
     let hosts = shuffled(all.clone(), random);
@@ -81,16 +100,15 @@ fn volumes(world: &mut World, random: &mut Random) -> Result<(), String> {
     }
     world.run_for(if random.percent(70) { ABSENT_MS } else { random.below(500) })?;
     for host in shuffled(mounted.iter().chain(unmounted).copied(), random) {
-        let stranger = world.plan.data_dir(unmounted[0]).join("foundings");
-        let stranger = std::fs::read(stranger).ok();
+        let stranger = record(world, unmounted[0]).get();
         stop(world, host);
         if unmounted.contains(&host) {
             world.nodes[host].replace_folder(&world.plan);
         }
-        if let (Some(Planted::IdentityIsName), Some(stranger)) = (world.plan.planted, stranger) {
-            let dir = world.plan.data_dir(host);
-            std::fs::write(dir.join("foundings"), stranger).expect("a temporary folder");
-            std::fs::remove_file(dir.join("heard")).expect("it has met the others");
+        if world.plan.planted == Some(Planted::IdentityIsName) {
+            let confused =
+                record(world, host).update(|state| raft::sim::confuse_foundings(state, &stranger));
+            confused.expect("a temporary folder");
         }
         world.nodes[host].starts_ns = Some(world.now_ns);
         world.run_for(random.below(2_000))?;
@@ -171,4 +189,52 @@ fn addresses(world: &mut World, random: &mut Random) -> Result<(), String> {
             Err("service: the cluster stays down although every name has its address again".into())
         }
     }
+}
+
+fn names(world: &mut World, random: &mut Random) -> Result<(), String> {
+    let key = copies::key_of_first_shard(world);
+    let &(delay_ms, fail) = random.pick(&[(700, false), (5_000, false), (0, true), (5_000, true)]);
+    os::net(|net| {
+        net.names = Names { delay: Duration::from_millis(delay_ms), fail, ..Names::default() }
+    });
+    let leader = (0..world.plan.replicas).find(|host| leads(world, *host)).unwrap_or(0);
+    stop(world, leader);
+    for host in (0..world.plan.replicas).filter(|host| *host != leader && random.percent(70)) {
+        stop(world, host);
+        if world.plan.planted == Some(Planted::AddressesForgotten) {
+            record(world, host).update(|state| state.resolved.clear()).expect("a temporary folder");
+        }
+        world.nodes[host].starts_ns = Some(world.now_ns);
+    }
+    let written = world.insist(&format!("SET {key} 1"), RECOVERY_MS)?;
+    os::net(|net| net.names = Names::default());
+    world.nodes[leader].starts_ns = Some(world.now_ns);
+    written.map(drop).ok_or_else(|| "service: no failover while names do not resolve".into())
+}
+
+/// Whether a seed's cluster is formed while one of its nodes is absent.
+pub fn has_absent_founder(seed: u64, planted: Option<Planted>) -> bool {
+    planted.map_or(seed % 16 == 9, |planted| planted == Planted::ServedBelowLevel)
+}
+
+/// Forms the cluster so, and checks that its first clients get all of the guarantees.
+pub fn form_without_a_founder(world: &mut World) -> Result<(), String> {
+    let absent = world.plan.replicas - 1;
+    trace::note(&format!("accident: node {} is absent at first", absent + 1));
+    world.nodes[absent].starts_ns = Some(u64::MAX);
+    world.run_for(100)?;
+    if world.insist("PING", ABSENT_MS + RECOVERY_MS)?.is_none() {
+        return Err("service: a cluster with a quorum of its founders is not formed".into());
+    }
+    for server in world.servers().iter().filter(|server| server.is_open.load(Ordering::Relaxed)) {
+        let keyspace = server.shard.keyspace();
+        if world.plan.planted == Some(Planted::ServedBelowLevel) {
+            keyspace.set_level(level::LEGACY);
+        }
+        if keyspace.level() < level::TRANSACTIONS {
+            return Err(format!("levels: a node serves at feature level {}", keyspace.level()));
+        }
+    }
+    world.nodes[absent].starts_ns = Some(world.now_ns);
+    Ok(())
 }

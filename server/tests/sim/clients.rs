@@ -55,6 +55,8 @@ pub struct Clients {
     pub history: RefCell<History>,
     /// The same for the clients of `transactions`.
     pub transactions: RefCell<Workload>,
+    /// What a client of `transaction_limits` has found wrong.
+    pub violation: RefCell<Option<String>>,
     /// Set to make them stop.
     pub over: Cell<bool>,
     /// The number of clients that have not stopped.
@@ -110,6 +112,7 @@ impl Clients {
         Rc::new(Clients {
             history: RefCell::default(),
             transactions: RefCell::new(Workload::new(&format!("across{seed}"), seed)),
+            violation: RefCell::default(),
             over: Cell::new(false),
             busy: Cell::new(0),
             servers: plan.nodes(),
@@ -518,8 +521,14 @@ fn interpret(command: &Command, replies: &[Value]) -> Answer {
             return Answer::Unknown;
         }
         // The last ones are ONCE under wrong clocks, and before the upgrade is finished.
-        let refused =
-            ["CLUSTERDOWN ", "TRYAGAIN ", "EXECABORT ", "ERR the token's time is ahead", TOO_NEW];
+        let refused = [
+            "CLUSTERDOWN ",
+            "TRYAGAIN ",
+            "OOM ",
+            "EXECABORT ",
+            "ERR the token's time is ahead",
+            TOO_NEW,
+        ];
         assert!(
             refused.iter().any(|prefix| text.starts_with(prefix)),
             "{command:?} was answered {text}"

@@ -12,12 +12,12 @@ use cluster::topology::Change;
 use keyspace::{Call, Clock};
 use raft::{Hang, Survival};
 
-use super::net::{Host, LinkQuality, address};
+use super::net::{Host, LinkQuality};
 use super::node::{Death, Plan};
 use super::planted::Planted;
 use super::random::Random;
 use super::world::World;
-use super::{MS, PEER_PORT, os, trace};
+use super::{MS, PEER_PORT, names, os, trace};
 use ringfort::node::Node;
 
 /// A kind of fault.
@@ -388,6 +388,9 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         | Planted::IdentityIsName
         | Planted::TimeOnlyRises
         | Planted::HangNotNoticed
+        | Planted::CopyNotNoticed
+        | Planted::AddressesForgotten
+        | Planted::ServedBelowLevel
         | Planted::AddressesKept => Vec::new(),
     }
 }
@@ -511,7 +514,7 @@ pub fn repair_members(world: &mut World) -> bool {
         let Some(absent) = absent else { continue };
         missing = true;
         let group = server.shard.group().clone();
-        let at = address(absent as usize - 1, PEER_PORT).to_string();
+        let at = format!("{}:{PEER_PORT}", names::name(absent as usize - 1));
         world.nodes[host].machine.spawn(world.now_ns, async move {
             // The next call finds out whether that succeeded.
             if group.add_learner(absent, &at).await.is_ok() {

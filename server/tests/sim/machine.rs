@@ -1,13 +1,15 @@
 //! A simulated machine: its clocks, and the one process that runs on it.
 
 use std::future::Future;
+use std::sync::Arc;
 
+use tls::Resolver;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
 use super::net::Host;
 use super::os::{self, Clocks};
-use super::threads;
+use super::{names, threads};
 
 /// Machines were started some time before the simulation: clocks near zero would hide mistakes.
 const STARTED_NS: u64 = 1_000_000_000_000;
@@ -35,6 +37,7 @@ pub struct Machine {
 struct Process {
     runtime: Runtime,
     tasks: LocalSet,
+    resolver: Arc<Resolver>,
     /// When its next timer is due.
     wakes_ns: u64,
 }
@@ -108,7 +111,12 @@ impl Machine {
         self.enter(now_ns);
         let (runtime, tasks) = (threads::runtime(), LocalSet::new());
         tasks.spawn_local(main);
-        self.process = Some(Process { runtime, tasks, wakes_ns: now_ns });
+        self.process = Some(Process {
+            runtime,
+            tasks,
+            resolver: Resolver::new(names::look_up),
+            wakes_ns: now_ns,
+        });
     }
 
     /// Adds a task to its process.
@@ -141,6 +149,7 @@ impl Machine {
     pub fn turn(&mut self, now_ns: u64) {
         self.enter(now_ns);
         let Some(process) = &mut self.process else { return };
+        process.resolver.use_on_this_thread();
         let rest_ms = os::turn(&process.runtime, &process.tasks);
         process.wakes_ns = rest_ms.map_or(u64::MAX, |rest| {
             let rest_ns = u128::from(rest) * u128::from(MILLION) * u128::from(MILLION);

@@ -11,8 +11,8 @@
 //!   clients  send commands, and record the replies (history)
 //!   faults   kills, power cuts, packet loss, migrations
 //! transactions  more clients, with `--transactions`: transactions across shards
-//! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses
-//! upgrade  begins at the lowest feature level, and raises it while faults are injected
+//! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses, copies, no DNS
+//! upgrade  begins at the previous release's feature level, and raises it while faults are injected
 //! runs     many seeds, each in a process of its own, since a process keeps global state
 //! stories  one fault at a fixed moment, and exactly what clients get, and when
 //! ```
@@ -25,10 +25,12 @@
 
 mod accidents;
 mod clients;
+mod copies;
 mod faults;
 mod history;
 mod invariants;
 mod machine;
+mod names;
 mod net;
 mod node;
 mod os;
@@ -38,6 +40,7 @@ mod runs;
 mod stories;
 mod threads;
 mod trace;
+mod transaction_limits;
 mod transactions;
 mod upgrade;
 mod world;
@@ -218,6 +221,12 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         upgrade::finish(world);
     }
     let mut first_ns = START_NS;
+    if !is_upgraded && accidents::has_absent_founder(options.seed, options.planted) {
+        world.faults.begin(u64::MAX);
+        accidents::form_without_a_founder(world)?;
+        first_ns += world.now_ns;
+        world.faults.begin(if options.has_transactions { u64::MAX } else { first_ns });
+    }
     if options.has_transactions {
         transactions::start(world, random)?;
         first_ns = world.now_ns;

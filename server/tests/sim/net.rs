@@ -12,6 +12,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use bytes::{Buf, Bytes, BytesMut};
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
+use super::names::Names;
 use super::random::Random;
 use super::trace;
 
@@ -63,6 +64,8 @@ pub struct Net {
     cut: BTreeSet<(Host, Host)>,
     /// Where new connections arrive that are meant for a machine's peer port, as if its name had an outdated address.
     pub misdirected: BTreeMap<Host, Host>,
+    /// The name servers.
+    pub names: Names,
     /// Machines without power.
     powered_off: BTreeSet<Host>,
     sockets: BTreeMap<c_int, SocketRole>,
@@ -152,6 +155,7 @@ impl Net {
             link_quality: LinkQuality::default(),
             cut: BTreeSet::new(),
             misdirected: BTreeMap::new(),
+            names: Names::default(),
             powered_off: BTreeSet::new(),
             sockets: BTreeMap::new(),
             listeners: BTreeMap::new(),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::Address;
-use raft::{MemoryStore, SimDisk, SkippedSyncs, Storage, Survival};
+use raft::{MemoryStore, SimDisk, Site, SkippedSyncs, Storage, Survival};
 use settings::Settings;
 use tokio::sync::Notify;
 
@@ -17,7 +17,7 @@ use super::machine::Machine;
 use super::net::{Host, address};
 use super::planted::Planted;
 use super::random::Random;
-use super::{CLIENT_PORT, PEER_PORT, os, trace};
+use super::{CLIENT_PORT, PEER_PORT, names, os, trace};
 use raft::sim::create_legacy_storage;
 use ringfort::config::startup::Startup;
 use ringfort::config::{ClusterConfig, Config, ReplicaConfig, SeedNode, ShardConfig};
@@ -69,7 +69,8 @@ impl Plan {
         self.dir.join(host.to_string())
     }
 
-    fn config(&self, host: Host, has_next: bool) -> Config {
+    /// That of the node of `host`, for a process on the machine `on`.
+    fn config(&self, host: Host, on: Host, has_next: bool) -> Config {
         let settings = Settings::default();
         let next = has_next.then_some(&self.settings_next).into_iter().flatten();
         for (name, value) in self.settings.iter().chain(next) {
@@ -78,7 +79,8 @@ impl Plan {
         settings.complete(true).expect("the plan's settings fit together");
         let replica = |host: Host| {
             let at = |port| Address { host: address(host, port).ip().to_string(), port };
-            let (client, peer, http) = (at(CLIENT_PORT), at(PEER_PORT), at(PEER_PORT + 1));
+            let peer = Address { host: names::name(host), port: PEER_PORT };
+            let (client, http) = (at(CLIENT_PORT), at(PEER_PORT + 1));
             ReplicaConfig { node_id: host as u64 + 1, client, peer, http }
         };
         let shard = |id: usize| ShardConfig {
@@ -97,11 +99,11 @@ impl Plan {
             }
         };
         Config {
-            listen: address(host, CLIENT_PORT).into(),
-            peer_listen: Some(address(host, PEER_PORT).into()),
+            listen: address(on, CLIENT_PORT).into(),
+            peer_listen: Some(address(on, PEER_PORT).into()),
             http_listen: None,
             outside_listen: None,
-            data_dir: self.data_dir(host),
+            data_dir: self.data_dir(on),
             tls: None,
             settings: Arc::new(settings),
             cluster: Some(ClusterConfig {
@@ -157,6 +159,9 @@ fn read_files(dir: &Path) -> Vec<(OsString, Vec<u8>)> {
 pub struct SimNode {
     /// Its machine.
     pub machine: Machine,
+    /// The machine whose node it is, or is a copy of.
+    original: Host,
+    site: Site,
     /// The disk of the log and of the packs.
     pub log: SimDisk,
     /// The checkpoints at feature level 0.
@@ -183,6 +188,8 @@ impl SimNode {
         std::fs::create_dir_all(plan.data_dir(host)).expect("a temporary folder");
         SimNode {
             machine: Machine::new(host),
+            original: host,
+            site: Site { inode: Some(host as u64), ..Site::default() },
             log: SimDisk::default(),
             checkpoints: Arc::default(),
             stale: None,
@@ -226,8 +233,12 @@ impl SimNode {
         self.log.behave(self.random.next(), plan.sync_time_max, skipped);
         (self.handle, self.stop_request) = (Rc::default(), Rc::default());
         let (handle, stop_request) = (self.handle.clone(), self.stop_request.clone());
-        let (log, checkpoints, config) =
-            (self.log.clone(), self.checkpoints.clone(), plan.config(host, self.has_next));
+        let (log, checkpoints, config) = (
+            self.log.clone(),
+            self.checkpoints.clone(),
+            plan.config(self.original, host, self.has_next),
+        );
+        let site = self.site.clone();
         trace::note(&format!("node {} starts", host + 1));
         let is_legacy = plan.is_legacy && self.lives.get() == 1;
         self.machine.start(now_ns, async move {
@@ -236,7 +247,7 @@ impl SimNode {
                 create_legacy_storage(&log, checkpoints.clone(), &options)
                     .expect("the disks are new");
             }
-            let ended = run(config, &log, checkpoints, &handle, &stop_request).await;
+            let ended = run(config, site, &log, checkpoints, &handle, &stop_request).await;
             handle.borrow_mut().ended = Some(ended.map_err(|error| error.to_string()));
         });
     }
@@ -255,6 +266,19 @@ impl SimNode {
             checkpoints: self.checkpoints.crash(self.checkpoints.unflushed()),
             files: read_files(&plan.data_dir(self.machine.host)),
         });
+    }
+
+    /// A copy on another machine, which starts at once. Unless it `notices`, nothing on its disk tells it so.
+    pub fn clone_to(&mut self, plan: &Plan, host: Host, notices: bool) -> SimNode {
+        self.keep_copy(plan);
+        let mut clone = SimNode::new(plan, host, self.random.branch());
+        (clone.original, clone.copy) = (self.original, self.copy.take());
+        clone.lives.set(1);
+        if !notices {
+            clone.site = self.site.clone();
+        }
+        clone.replace_folder(plan);
+        clone
     }
 
     /// Replaces the data folder of a node that does not run by its copy, or by an empty folder if there is
@@ -321,6 +345,7 @@ impl SimNode {
 
 async fn run(
     config: Config,
+    site: Site,
     log: &SimDisk,
     checkpoints: Arc<MemoryStore>,
     handle: &RefCell<ServerHandle>,
@@ -328,7 +353,7 @@ async fn run(
 ) -> Result<(), serve::ServeError> {
     let sockets = listener::bind_sockets(&config)?;
     let storage = Storage::simulated(log, checkpoints, &serve::storage_options(&config));
-    let storage = storage?;
+    let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
     let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;
     // All files have been read by now, so later reads must not fail.

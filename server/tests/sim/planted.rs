@@ -41,6 +41,12 @@ pub enum Planted {
     HangNotNoticed,
     /// Nodes go on using the address that a name once had.
     AddressesKept,
+    /// A node does not notice that its data folder was copied.
+    CopyNotNoticed,
+    /// A restart loses the last good addresses of names.
+    AddressesForgotten,
+    /// A cluster that lacks a founder serves at the lowest feature level.
+    ServedBelowLevel,
     /// ONCE does not recognize a command that is sent again.
     TokenForgotten,
     /// A mistake in transactions across shards.
@@ -49,7 +55,7 @@ pub enum Planted {
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 20] = [
+pub const ALL: [(&str, Planted, &[&str]); 25] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -70,9 +76,14 @@ pub const ALL: [(&str, Planted, &[&str]); 20] = [
     ("time-only-rises", Planted::TimeOnlyRises, &["expiry: "]),
     ("hang-not-noticed", Planted::HangNotNoticed, &["service: a leader whose disk hangs"]),
     ("addresses-kept", Planted::AddressesKept, &["service: the cluster stays down"]),
+    ("copy-not-noticed", Planted::CopyNotNoticed, LOST_ENTRIES),
+    ("addresses-forgotten", Planted::AddressesForgotten, &["service: no failover"]),
+    ("served-below-level", Planted::ServedBelowLevel, &["levels: "]),
     ("token-forgotten", Planted::TokenForgotten, &["was added", "linearizability: "]),
     ("lock-released-early", Planted::Across(Flaw::LockReleasedEarly), &["transactions: "]),
     ("read-past-lock", Planted::Across(Flaw::ReadPastLock), &["transactions: "]),
+    ("full-for-all", Planted::Across(Flaw::FullForAll), &["maxmemory: "]),
+    ("expiry-overlooked", Planted::Across(Flaw::ExpiryOverlooked), &["expiry: lease"]),
     ("decision-forgotten", Planted::Across(Flaw::DecisionForgotten), &["transactions: "]),
 ];
 

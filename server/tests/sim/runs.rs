@@ -11,6 +11,7 @@
 //! | `SIM_TRACE` | prints its trace, if set |
 
 use std::env;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -30,7 +31,7 @@ const SEEDS_ACROSS: u64 = 6;
 const SECONDS: u64 = 4;
 /// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents, ONCE and locks.
 /// `--planted all` tests all.
-const PLANTED: [&str; 9] = [
+const PLANTED: [&str; 14] = [
     "answer-before-fsync",
     "unknown-is-repeated",
     "replica-diverges",
@@ -38,8 +39,13 @@ const PLANTED: [&str; 9] = [
     "time-only-rises",
     "hang-not-noticed",
     "addresses-kept",
+    "copy-not-noticed",
+    "addresses-forgotten",
+    "served-below-level",
     "token-forgotten",
     "lock-released-early",
+    "full-for-all",
+    "expiry-overlooked",
 ];
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
@@ -84,6 +90,12 @@ fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -
     (report, stdout)
 }
 
+/// Where a run that fails keeps its trace: after the next change of the code, the seed gives another.
+fn trace_file(seed: u64, seconds: u64, has_transactions: bool) -> PathBuf {
+    let kind = if has_transactions { "-transactions" } else { "" };
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("seed-{seed}-{seconds}s{kind}.log"))
+}
+
 /// Runs seeds on all cores, until there are no more or `each` returns false.
 fn run_many(
     seeds: impl Iterator<Item = u64> + Send,
@@ -125,11 +137,17 @@ fn one_seed() {
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
     let options = RunOptions { seed, seconds, is_traced, has_transactions, planted };
     let dir = tempfile::tempdir().expect("a temporary folder");
+    let keep_trace = move || {
+        if planted.is_none() {
+            trace::keep(&trace_file(seed, seconds, has_transactions));
+        }
+    };
     // A panic anywhere is a violation, even in a task whose result is not awaited. So it ends the process.
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         print(info);
         trace::last().iter().for_each(|line| eprintln!("{line}"));
+        keep_trace();
         std::process::abort();
     }));
     // A new thread, on which no random generator is seeded yet.
@@ -140,6 +158,7 @@ fn one_seed() {
     if let Some(violation) = &report.violation {
         trace::last().iter().for_each(|line| println!("{line}"));
         println!("seed {seed}: {violation}");
+        keep_trace();
         std::process::exit(1);
     }
 }
@@ -163,6 +182,10 @@ fn expect_no_violation(seeds: u64, variant: Variant<'_>) {
         if let Some(violation) = &report.violation {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {violation}");
+            println!(
+                "  its trace: {}",
+                trace_file(seed, seconds, variant.has_transactions).display()
+            );
             let flag = if variant.has_transactions { " --transactions" } else { "" };
             println!(
                 "  to repeat it: cargo xtask sim{flag} --seed {seed} --seconds {seconds} --trace"

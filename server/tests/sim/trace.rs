@@ -11,7 +11,9 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// Lines that are kept to be printed with a violation.
+/// Lines that are kept for the file of a failed run: those of some simulated minutes.
+const LINES_MAX: usize = 500_000;
+/// Lines that are printed with a violation.
 const LAST_LINES: usize = 40;
 
 /// Threads for blocking work write here too, while the simulation waits for them.
@@ -52,7 +54,7 @@ pub fn note(line: &str) {
     if trace.shown {
         println!("{line}");
     }
-    if trace.last.len() == LAST_LINES {
+    if trace.last.len() == LINES_MAX {
         trace.last.pop_front();
     }
     trace.last.push_back(line);
@@ -72,7 +74,17 @@ pub fn checksum() -> u64 {
 
 /// The last lines.
 pub fn last() -> Vec<String> {
-    TRACE.lock().as_ref().map_or_else(Vec::new, |trace| trace.last.iter().cloned().collect())
+    TRACE.lock().as_ref().map_or_else(Vec::new, |trace| {
+        trace.last.range(trace.last.len().saturating_sub(LAST_LINES)..).cloned().collect()
+    })
+}
+
+/// Writes the trace to a file.
+pub fn keep(file: &std::path::Path) {
+    let text = TRACE.lock().as_mut().map(|trace| trace.last.make_contiguous().join("\n"));
+    if let Err(error) = std::fs::write(file, text.unwrap_or_default()) {
+        eprintln!("cannot keep the trace in {}: {error}", file.display());
+    }
 }
 
 /// Adds the nodes' log lines to the trace.

@@ -13,7 +13,7 @@ use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
 use super::net::Host;
 use super::random::Random;
 use super::world::World;
-use super::{MS, faults, trace, wait_until};
+use super::{MS, faults, trace, transaction_limits, wait_until};
 
 /// Time for a new cluster to reach the feature level that has transactions across shards.
 const RISE_NS: u64 = 10_000 * MS;
@@ -34,7 +34,10 @@ pub fn start(world: &mut World, random: &mut Random) -> Result<(), String> {
     })?;
     if world.plan.joins {
         faults::spread_slots(world);
+    } else {
+        transaction_limits::fill_a_shard(world)?;
     }
+    transaction_limits::renew_leases(world, random);
     for (name, role) in Role::CLIENTS.into_iter().enumerate() {
         let mut client = Client::new(world, name, random.branch());
         world.add_client(async move {
@@ -61,6 +64,7 @@ pub fn write_all(world: &mut World, random: Random) {
 
 /// Checks what the clients saw.
 pub fn check(world: &World) -> Result<(), String> {
+    world.clients.violation.take().map_or(Ok(()), Err)?;
     world.clients.transactions.borrow().check().map_err(|why| format!("transactions: {why}"))
 }
 
@@ -74,8 +78,8 @@ pub fn expect_enough(world: &World, seconds: u64) -> Result<(), String> {
 }
 
 /// Counts as busy for as long as it exists.
-struct Client {
-    all: Rc<Clients>,
+pub struct Client {
+    pub all: Rc<Clients>,
     name: usize,
     nodes: usize,
     random: Random,
@@ -83,7 +87,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(world: &World, name: usize, random: Random) -> Client {
+    pub fn new(world: &World, name: usize, random: Random) -> Client {
         let all = world.clients.clone();
         all.busy.set(all.busy.get() + 1);
         Client { all, name, nodes: world.nodes.len(), random, connection: None }
@@ -105,6 +109,22 @@ impl Client {
         outcome
     }
 
+    /// Sends commands whose words are separated by spaces. Returns the last reply; `None`: there is none.
+    pub async fn say(&mut self, lines: &[String]) -> Option<Reply> {
+        let words = |line: &String| line.split(' ').map(str::to_owned).collect();
+        let replies = self.send(&lines.iter().map(words).collect::<Vec<_>>()).await;
+        if replies.is_err() {
+            self.connection = None;
+        }
+        replies.ok()?.pop()
+    }
+
+    /// Connects only to the first node, so that it shares batches with other such clients.
+    pub fn at_first_node(mut self) -> Client {
+        self.nodes = 1;
+        self
+    }
+
     async fn send(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, SendError> {
         if self.connection.is_none() {
             let host = self.random.below(self.nodes as u64) as usize;
@@ -119,7 +139,7 @@ impl Client {
         replies
     }
 
-    async fn pause(&mut self, (from_ms, to_ms): (u64, u64)) {
+    pub async fn pause(&mut self, (from_ms, to_ms): (u64, u64)) {
         sleep(Duration::from_millis(self.random.between(from_ms, to_ms))).await;
     }
 }

@@ -31,6 +31,8 @@ pub struct World {
     pub now_ns: u64,
     /// The cluster's nodes.
     pub nodes: Vec<SimNode>,
+    /// A copy of one of them. It stays down once it has ended.
+    pub copy: Option<SimNode>,
     /// The machine on which the clients run.
     client_machine: Machine,
     /// The clients.
@@ -74,6 +76,7 @@ impl World {
             plan,
             now_ns: 0,
             nodes,
+            copy: None,
             client_machine,
             clients: all,
             invariants: Invariants::default(),
@@ -160,6 +163,14 @@ impl World {
             for host in 0..self.nodes.len() {
                 self.run_node(host)?;
             }
+            if let Some(copy) = self.copy.as_mut().filter(|copy| is_due(&copy.machine, self.now_ns))
+            {
+                copy.machine.turn(self.now_ns);
+                if let Some(why) = copy.has_ended() {
+                    trace::note(&format!("the copy ended: {why}"));
+                    copy.die(&self.plan, self.now_ns, Death::Process, u64::MAX - self.now_ns);
+                }
+            }
             if is_due(&self.client_machine, self.now_ns) {
                 self.client_machine.turn(self.now_ns);
             }
@@ -179,7 +190,12 @@ impl World {
     }
 
     fn next_ns(&self) -> Option<u64> {
-        let machines = self.nodes.iter().map(|node| &node.machine).chain([&self.client_machine]);
+        let machines = self
+            .nodes
+            .iter()
+            .chain(&self.copy)
+            .map(|node| &node.machine)
+            .chain([&self.client_machine]);
         let events = machines.filter_map(next_event_ns);
         let starts = self.nodes.iter().filter_map(|node| node.starts_ns);
         let arrives = os::net(|net| net.next_ns());
