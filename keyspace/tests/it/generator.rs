@@ -397,6 +397,13 @@ impl Generator {
             self.generate_limit(&mut args);
         } else if ["ringfort.import"].contains(&spec.name) {
             args = self.import();
+        } else if spec.name.starts_with("ringfort.restore-part") {
+            // Always the same value, so that the last command finds its part.
+            let key = Generator::keys().next().expect("there are keys").as_bytes();
+            let payload = self.payloads.first().map_or(&b"none yet"[..], Vec::as_slice);
+            let restore =
+                keyspace::RestoreInParts { key, payload, expires_at_ms: None, replaces: true };
+            args = restore.commands().find(|call| call[0] == args[0]).expect("it has both");
         } else if spec.spread == Spread::AtEarlierTime {
             self.generate_earlier(&mut args);
         } else {

@@ -72,6 +72,8 @@ const START_NS: u64 = 1_200 * MS;
 const FINISH_NS: u64 = 20_000 * MS;
 /// Time for replicas to become equal after that.
 const CONVERGE_NS: u64 = 20_000 * MS;
+/// The faults go on for at most this much longer while a run has tested too little.
+const EXTENSION_NS_MAX: u64 = 20_000 * MS;
 /// Executed operations in each simulated second. A run with fewer fails, since it tested too little.
 const OPERATIONS_MIN: u64 = 10;
 
@@ -233,6 +235,11 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         world.faults.begin(first_ns);
     }
     world.run(first_ns + options.seconds * 1_000 * MS)?;
+    // A short run may have had no fault, or nothing but one outage.
+    let latest_ns = world.now_ns + EXTENSION_NS_MAX;
+    while expect_enough(options, world).is_err() && world.now_ns < latest_ns {
+        world.run_for(500)?;
+    }
     let mut faults = std::mem::take(&mut world.faults);
     faults.cease(world);
     world.faults = faults;
@@ -262,7 +269,9 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
     if accident == Some(Accident::Clocks) || world.faults.counts.keys().any(had_wrong_clocks) {
         invariants::expiry::check(world)?;
     }
-    judge(options, world)
+    world.invariants.judge_comparisons()?;
+    invariants::judge(&world.clients.history.borrow())?;
+    expect_enough(options, world)
 }
 
 /// Reads every key, and waits until the replicas are equal.
@@ -303,11 +312,12 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
     .map_err(|why| format!("{why}: {different}"))
 }
 
-/// Checks what the clients saw, and that it was enough.
-fn judge(options: &RunOptions, world: &World) -> Result<(), String> {
-    world.invariants.judge_comparisons()?;
+/// Fails if the run has tested too little.
+fn expect_enough(options: &RunOptions, world: &World) -> Result<(), String> {
+    if options.has_transactions {
+        transactions::expect_enough(world, options.seconds)?;
+    }
     let history = world.clients.history.borrow();
-    invariants::judge(&history)?;
     let done =
         |operation: &&history::Operation| matches!(operation.outcome, Some(Outcome::Done(_)));
     let done = history.operations.iter().filter(done).count() as u64;

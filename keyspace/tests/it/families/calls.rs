@@ -172,8 +172,8 @@ proptest! {
             if words.contains(&"IDLETIME") && words.contains(&"FREQ") {
                 continue;
             }
-            // The table cannot say that the last arguments are a command.
-            if command.spec.spread == Spread::AtEarlierTime {
+            // The table cannot say that the last arguments are a command, or that one is a binary header.
+            if command.spec.spread == Spread::AtEarlierTime || words[0].starts_with("ringfort.restore-part") {
                 continue;
             }
             let reply = store.words(0, &words);
