@@ -42,13 +42,11 @@ struct Plan {
 pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool) -> Result<()> {
     let mut survey = settled(crate::survey(args).await?).await;
     let plans = plans(&survey, shard)?;
-    if args.json {
-        eprintln!("{ONLY_CUT_OFF}");
-    }
     match (args.json, lose_writes) {
         (false, _) => plans.iter().for_each(|plan| println!("{}", describe(&survey, plan))),
         (true, false) => {
             crate::print_json(&plans);
+            eprintln!("{ONLY_CUT_OFF}");
             return Err(unconfirmed());
         }
         (true, true) => {}
@@ -204,6 +202,9 @@ fn describe(survey: &Survey, plan: &Plan) -> String {
         text.push_str(
             "\n  a transaction across shards among them keeps only its parts on the other shards",
         );
+    }
+    if plan.shard == 0 {
+        text.push_str("\n  may be undone: changes of users, passwords and settings since then; check them afterwards");
     }
     if plan.given_up.iter().any(|node| answer(survey, *node).is_none()) {
         text.push_str(&format!("\n  {ONLY_CUT_OFF}"));

@@ -179,7 +179,7 @@ pub(super) async fn restore(
         }
     }
     if !options.replace && !args.json && contents.iter().any(|content| content.has_library) {
-        println!("existing function libraries were kept: --replace overwrites them");
+        println!("any existing function libraries were kept: --replace overwrites them");
     }
     crate::evictions::expect_none_since(&survey).await?;
     match too_large {

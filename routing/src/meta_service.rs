@@ -47,7 +47,7 @@ impl MetaApi for MetaService {
         request: Request<proto::Change>,
     ) -> Result<Response<proto::ChangeResponse>, Status> {
         let router = &self.0;
-        router.identity().admit(&request)?;
+        router.admit_for_clients(&request)?;
         let change = Change::of_message(request.get_ref()).map_err(|malformed| {
             Status::invalid_argument(format!("the topology change is malformed: {malformed}"))
         })?;

@@ -56,6 +56,22 @@ pub struct Router {
 }
 
 impl Router {
+    /// Admits a peer's call for its clients. A node that has left has no address by which its copies could be told.
+    pub(crate) fn admit_for_clients<T>(
+        &self,
+        request: &tonic::Request<T>,
+    ) -> Result<raft::Caller, tonic::Status> {
+        let caller = self.identity().admit(request)?;
+        match self.topology().has_removed(caller.node)
+            && !self.identity().has_latest_folder(&caller)
+        {
+            true => {
+                Err(tonic::Status::unavailable("the caller is an old copy of a node that has left"))
+            }
+            false => Ok(caller),
+        }
+    }
+
     /// This node's id in the cluster; 1 standalone.
     pub fn node_id(&self) -> NodeId {
         self.node_id

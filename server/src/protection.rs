@@ -4,8 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use cluster::admin::proto::Protection;
+use futures::future::join_all;
+use routing::META_SHARD;
+use routing::upgrade::ask_status;
 use settings::{Id, Scope};
 use tls::{ClientAuth, Credentials, Wire};
 
@@ -63,6 +67,27 @@ pub fn of(node: &Node) -> Protection {
         needs_peer_certificate: matches!(node.router.peers().wire(), Wire::Tls(_)),
         has_only_local_clients: is_protected || listeners.iter().all(|(ip, _)| ip.is_loopback()),
         has_only_local_peers,
+    }
+}
+
+/// Says so if this node asks less of its clients than a node of shard 0 does. That may be meant, so it still serves.
+pub async fn compare_with_cluster(node: Arc<Node>) {
+    let (router, topology, own) = (&node.router, node.router.topology(), of(&node));
+    let replicas = topology.shard(META_SHARD).into_iter().flat_map(|shard| &shard.replicas);
+    let others = replicas.map(|replica| replica.node_id).filter(|id| *id != router.node_id());
+    for other in join_all(others.map(|id| ask_status(router, id))).await.into_iter().flatten() {
+        let (id, theirs) = (other.node_id, other.protection.unwrap_or_default());
+        let (what, settings) = if theirs.needs_client_certificate && !own.needs_client_certificate {
+            ("a certificate", "tls-required and tls-auth-clients")
+        } else if theirs.needs_tls && !own.needs_tls {
+            ("TLS", "tls-required")
+        } else {
+            continue;
+        };
+        return tracing::error!(
+            "this node lets clients in without {what}, which node {id} requires: unless that is meant, set \
+             {settings} here too"
+        );
     }
 }
 

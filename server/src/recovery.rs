@@ -1,7 +1,7 @@
 //! A node's side of a recovery: as a shard's survivor, or as the replacement of all its replicas. Decision 0042.
 //!
-//! The survivor restarts, since Raft cannot be told to forget its members. While its record has the request, every start
-//! makes it the only member of its groups, so a kill at any moment only repeats that.
+//! The survivor restarts, since Raft cannot be told to forget its members. While its record has the request, every
+//! start makes it the only member of its groups, so a kill at any moment only repeats that.
 
 use std::io;
 use std::time::Duration;

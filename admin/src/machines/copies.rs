@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use cluster::topology::Topology;
 use cluster::{Address, PEER_PORT_OFFSET};
-use settings::shared::is_shared;
+use settings::Scope;
+use settings::shared::{is_shared, scope_of};
 
 use crate::archive::DataFolders;
 use crate::args::{AdminArgs, InitArgs, RestoreArgs};
@@ -27,17 +29,24 @@ pub(super) async fn read(
     } else if init.password_file.is_none() && copies.users().is_none() {
         return Err(Error::Refused("these copies have no users: add --password-file".into()));
     }
-    if let Some(known) = &copies.topology {
-        let shared = known.settings().values.iter().filter(|(name, _)| is_shared(name));
-        let shared =
-            shared.map(|(name, value)| (name.clone(), String::from_utf8_lossy(value).into()));
-        for (name, value) in
-            shared.chain(known.fleet().into_iter().flat_map(|fleet| fleet.settings.clone()))
-        {
-            settings.entry(name).or_insert(value);
-        }
+    for (name, value) in copies.topology.iter().flat_map(settings_of) {
+        settings.entry(name).or_insert(value);
     }
     Ok(Some(copies))
+}
+
+/// A cluster's settings, the one that counts first: the shared ones, those of its nodes' flags and of CONFIG REWRITE
+/// (`NODE/NAME`, then `all/NAME`), and those of `init`.
+fn settings_of(known: &Topology) -> impl Iterator<Item = (String, String)> {
+    let stored = known.settings().values.iter().filter_map(|(key, value)| {
+        let saved = key
+            .split_once('/')
+            .map(|(_, name)| name)
+            .filter(|name| scope_of(name) == Some(Scope::Replicas));
+        let name = saved.or(is_shared(key).then_some(key))?;
+        Some((name.to_owned(), String::from_utf8_lossy(value).into()))
+    });
+    stored.chain(known.fleet().into_iter().flat_map(|fleet| fleet.settings.clone()))
 }
 
 /// Gives the cluster that was just created on `founder` their users and keys.
@@ -52,7 +61,7 @@ pub(super) async fn restore(
     let options = RestoreArgs { users: init.password_file.is_none(), ..RestoreArgs::default() };
     copies.restore(&args, &options).await.map_err(|error| {
         Error::context(
-            "the cluster was created, but lacks keys until `ringfort admin restore COPY` succeeds",
+            "the cluster was created, but lacks keys until `ringfort admin restore --users COPY` succeeds",
             error,
         )
     })

@@ -53,6 +53,11 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         return Ok(());
     }
     let (machines, standalone) = found_machines?;
+    if standalone.is_some() && !init.from.is_empty() {
+        return Err(Error::Refused(
+            "a machine has a standalone node's data: --from needs empty folders".into(),
+        ));
+    }
     let copies = copies::read(init, &mut settings).await?;
     let founder = machines[standalone.unwrap_or(0)].address.clone();
     let fleet = Fleet {
@@ -65,7 +70,10 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         machines,
         drained: Vec::new(),
     };
-    found(&fleet, &founder, &password, &wire).await?;
+    // A client that got in before the users of the copies are there would stay logged in.
+    let first_password =
+        if copies.is_some() && password.is_empty() { random_id() } else { password.clone() };
+    found(&fleet, &founder, &first_password, &wire).await?;
     wait(args, first_survey(&founder, &wire).await?, is_as_wanted).await?;
     if let Some(copies) = &copies {
         copies::restore(args, init, copies, &founder).await?;

@@ -213,6 +213,11 @@ impl Identity {
         if is_first_contact { Reach::Unspecified } else { reach }
     }
 
+    /// Whether a caller has shown that its data folder is the last one that was known of its node.
+    pub fn has_latest_folder(&self, caller: &Caller) -> bool {
+        self.folder().is_none_or(|folder| folder.trusts(caller.node, caller.process))
+    }
+
     pub(super) fn set_copy_found_by(&self, node: NodeId) {
         // An error means that another node has said so first.
         let _ = self.shared.copy_found_by.set(node);

@@ -106,8 +106,8 @@ impl Receiver {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<(VoteRequest<TypeConfig>, Group), Status> {
-        let (Caller { node, process, .. }, group) = self.admitted(&request)?;
-        if self.groups.identity.folder().is_some_and(|folder| !folder.trusts(node, process)) {
+        let (caller @ Caller { node, .. }, group) = self.admitted(&request)?;
+        if !self.groups.identity.has_latest_folder(&caller) {
             // It soon will, unless the folder is an old one.
             return Err(Status::unavailable(format!(
                 "node {node} has not shown that its data folder is the latest"

@@ -85,7 +85,7 @@ impl Marks {
     }
 
     /// Whether a mark is of this folder, whose data are of `founding`, or of an empty one that stood in for it without
-    /// ever getting data. A later state of this folder would have its bits, and a number from that of its last start on.
+    /// ever getting data. A later state of this folder would have its bits, and no lower number than its last start.
     pub(super) fn covers(&self, received: ReceivedMark, founding: Option<Founding>) -> bool {
         // Nodes from before 0.3.0 name no founding, whatever they have.
         let had_no_data = received.founding.is_none() && founding.is_some_and(|own| own != UNDRAWN);

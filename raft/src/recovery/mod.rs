@@ -2,8 +2,8 @@
 //!
 //! Raft assumes that a replica never forgets its vote or an entry that it acknowledged. One that does could help to
 //! elect a leader that lacks committed entries. So it neither votes nor leads until it has caught up;
-//! `group::condition` has the rules. A replica loses data in three ways, each with a part on disk and a part that runs in
-//! the group:
+//! `group::condition` has the rules. A replica loses data in three ways, each with a part on disk and a part that runs
+//! in the group:
 //!
 //! | cause | on disk | in the group |
 //! |---|---|---|

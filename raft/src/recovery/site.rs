@@ -17,8 +17,8 @@ pub struct Site {
     pub inode: Option<u64>,
     /// When it was created, in Unix microseconds: new file systems hand out the same inodes.
     pub created_us: Option<u64>,
-    /// A checksum of the host's name and id, which differ for an image of the disk. Unknown in our container images: they
-    /// have no id, and get a new name whenever they are created.
+    /// A checksum of the host's name and id, which differ for an image of the disk. Unknown in our container images:
+    /// they have no id, and get a new name whenever they are created.
     pub host: Option<u32>,
     /// The address of the `ringfort start` that runs the node.
     pub machine: Option<String>,

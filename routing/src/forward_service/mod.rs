@@ -53,7 +53,7 @@ impl Forward for ForwardService {
         request: Request<Streaming<ExecuteRequest>>,
     ) -> Result<Response<Self::ExecuteStream>, Status> {
         let router = &self.0;
-        let caller = router.identity().admit(&request)?;
+        let caller = router.admit_for_clients(&request)?;
         expect_data(router)?;
         if router.shard.group().level() < base::level::TRANSACTIONS {
             return Err(Status::unavailable("the shard's feature level is too low"));
@@ -132,7 +132,7 @@ impl Forward for ForwardService {
         request: Request<Streaming<PublishRequest>>,
     ) -> Result<Response<PublishResponse>, Status> {
         let router = &self.0;
-        router.identity().admit(&request)?;
+        router.admit_for_clients(&request)?;
         let clients = router.clients.clone();
         let mut messages = request.into_inner();
         while let Some(PublishRequest { channel, message, shard }) = messages.message().await? {
@@ -146,7 +146,7 @@ impl Forward for ForwardService {
         request: Request<proto::ConfigureRequest>,
     ) -> Result<Response<proto::ConfigureResponse>, Status> {
         let router = &self.0;
-        router.identity().admit(&request)?;
+        router.admit_for_clients(&request)?;
         let proto::ConfigureRequest { settings, active_expire } = request.into_inner();
         if let Some(expires) = active_expire {
             router.shard.set_active_expiry(expires);

@@ -104,6 +104,9 @@ impl Folder {
 
     /// Learns the topology with which this machine has begun a cluster, if it has.
     pub(super) fn read_first_topology(&mut self) -> Result<()> {
+        if self.topology.is_some() {
+            return Ok(());
+        }
         let first = assignment::stored(&self.replica(META_SHARD))?;
         let first = first.and_then(|first| Topology::decode(&first.origin.topology).ok());
         first.map_or(Ok(()), |first| self.learn(first))

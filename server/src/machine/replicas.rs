@@ -12,6 +12,7 @@ use base::Backoff;
 use base::atomic_file::{self, Readers};
 use cluster::topology::Topology;
 use cluster::{Address, PEER_PORT_OFFSET};
+use raft::StorageError;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -22,7 +23,7 @@ use super::error::MachineError;
 use super::folder::Folder;
 use super::identity::Identity;
 use crate::process::child::{self, TargetState};
-use crate::serve::assignment;
+use crate::serve::{ServeError, assignment};
 
 /// Delays before a node that has ended is started again. They double while it keeps ending.
 const RESTART_DELAY_MIN: Duration = Duration::from_millis(250);
@@ -55,6 +56,30 @@ enum Fate {
     Retire,
     /// A recovery has given its node up.
     GivenUp,
+}
+
+/// The node in a shard's folder, and the folder's fate.
+fn judge(folder: &Folder, shard: u32) -> Result<(Option<u64>, Fate), MachineError> {
+    let dir = folder.replica(shard);
+    // In this order, since a node stores its assignment before it has a log.
+    let (has_log, stored) = (raft::Storage::exists(&dir), assignment::stored(&dir));
+    let Some(topology) = folder.topology() else { return Ok((None, Fate::Run(0))) };
+    let is_damaged = match &stored {
+        Ok(stored) => has_log && stored.is_none(),
+        Err(error) => matches!(
+            error,
+            ServeError::Storage(StorageError::Corrupt(_)) | ServeError::Assignment(_)
+        ),
+    };
+    let seat = topology.fleet().and_then(|fleet| fleet.machine(folder.id())?.seat_id(shard));
+    // It cannot say which node it was, but no replica is left that it could be.
+    if is_damaged
+        && !topology.replicas().any(|(of, replica)| seat == Some((of.id, replica.client.clone())))
+    {
+        return Ok((None, Fate::Retire));
+    }
+    let node = stored?.map(|assignment| assignment.node_id);
+    Ok((node, fate(topology, folder.id(), shard, node)))
 }
 
 /// `node` is the id in the folder's assignment.
@@ -115,10 +140,7 @@ impl Replicas {
         identity: &Identity,
     ) -> Result<(), MachineError> {
         let dir = folder.replica(shard);
-        let node = assignment::stored(&dir)?.map(|assignment| assignment.node_id);
-        let fate = folder
-            .topology()
-            .map_or(Fate::Run(0), |topology| fate(topology, folder.id(), shard, node));
+        let (node, fate) = judge(folder, shard)?;
         if let Some(process) = self.running.get(&shard) {
             if fate == Fate::GivenUp {
                 // While it drains, it would acknowledge more writes.

@@ -173,6 +173,7 @@ async fn serve_clients(
     }
     let listeners = sockets.into_iter().map(ClientSocket::open).collect::<io::Result<Vec<_>>>()?;
     node.is_open.store(true, Ordering::Relaxed);
+    node.tasks.spawn(crate::protection::compare_with_cluster(node.clone()));
     systemd::notify(systemd::READY);
     let (startup, address) = (&node.config.startup, node.bound.client);
     match &startup.unix_socket {

@@ -6,10 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use base::level;
+use cluster::admin::proto::NodeSetting;
 use cluster::fleet::Fleet;
 use cluster::meta::proto;
 use cluster::topology::{Change, SharedSettings, Topology, UserList, Values};
+use futures::future::join_all;
 use prost::Message as _;
+use routing::upgrade::ask_status;
 use routing::{ChangeError, UPGRADE_UNFINISHED};
 use settings::shared::{Texts, shared};
 use settings::{CheckedValues, Id, Settings};
@@ -171,6 +175,9 @@ pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
         Some(saved) => **saved != *now.as_bytes(),
         None => at_start.get(name) != Some(now),
     });
+    if settings.is_single_redis() {
+        add_unsaved_of_others(&node, &mut changed).await?;
+    }
     if changed.is_empty() {
         return Ok(());
     } else if let Some((name, _)) = changed.iter().find(|(_, value)| value.len() > SAVED_BYTES_MAX)
@@ -188,6 +195,41 @@ pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
     let unknown =
         |why| UpdateError::Unknown(format!("the settings may not have been saved: {why}"));
     wait_for_all_nodes(&node, change(&node, edit).await.map_err(unknown)?).await;
+    Ok(())
+}
+
+/// Adds the values that only another node would lose at a restart. Fails if this node lacks one of them: it has
+/// restarted since CONFIG SET, or was down.
+async fn add_unsaved_of_others(node: &Node, changed: &mut Texts) -> Result<(), UpdateError> {
+    let (own, topology) = (node.router.node_id(), node.router.topology());
+    let (values, at_start) =
+        (&topology.settings().values, node.shared_settings.at_start.lock().clone());
+    let others = topology.replicas().map(|(_, replica)| replica.node_id).filter(|id| *id != own);
+    let asked =
+        others.map(|id| tokio::time::timeout(REPORT_INTERVAL, ask_status(&node.router, id)));
+    let answers = join_all(asked).await.into_iter().flatten().flatten();
+    let here = own_values(&node.config.settings);
+    // An older version ignores what is saved.
+    for other in answers.filter(|other| other.ready && other.level_max >= level::INCARNATIONS) {
+        for NodeSetting { name, value, .. } in &other.settings {
+            // Each machine's limit of open files lowers `maxclients`.
+            let is_common =
+                !saved::had_flag(values, own, name) && name != Id::Maxclients.row().name;
+            let Some(usual) = at_start.get(&**name).filter(|_| is_common) else { continue };
+            let after_restart =
+                saved::value(values, other.node_id, name).map_or(usual.as_bytes(), |saved| saved);
+            if after_restart != value.as_bytes() && here.get(&**name) == Some(value) {
+                changed.extend(
+                    here.get_key_value(&**name).map(|(name, value)| (*name, value.clone())),
+                );
+            } else if after_restart != value.as_bytes() && !changed.contains_key(&**name) {
+                return Err(UpdateError::Refused(format!(
+                    "Rewriting config file: node {} has another '{name}' than this one: repeat its CONFIG SET first",
+                    other.node_id
+                )));
+            }
+        }
+    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use compat_tests::process::Process;
 use compat_tests::standalone::{Standalone, admin, program};
 use compat_tests::{disk, http, ports, wait};
 
-use super::{LIMIT, insist, metric};
+use super::{LIMIT, insist, metric, try_call};
 
 /// Three nodes with one key, of which the last is down.
 fn cluster() -> Cluster {
@@ -44,6 +44,25 @@ fn a_copy_of_a_node_is_refused_with_the_reason() {
     assert!(copy.log().contains("this is a copy of node 3"), "{}", copy.log());
     cluster.kill_node(0);
     assert_eq!(insist(cluster.nodes[2].port, "GET stored"), "yes", "the original still votes");
+}
+
+#[test]
+fn an_image_of_a_node_that_has_left_cannot_flush_its_cluster() {
+    let (mut cluster, image) = (cluster(), tempfile::tempdir().unwrap());
+    let (dir, image) = (cluster.nodes[2].data_dir.clone(), image.path().join("data"));
+    disk::copy(&dir, &image);
+    cluster.start_node(2);
+    cluster.wait_for_node(2);
+    let (is_ok, said) = cluster.admin(&["remove-replica", "3"]);
+    assert!(is_ok, "{said}");
+    cluster.kill_node(2);
+    // Within the same folder, so that the node cannot notice.
+    disk::files(&dir).into_iter().for_each(|file| fs::remove_file(file).unwrap());
+    disk::copy(&image.join("."), &dir);
+    cluster.start_node(2);
+    let reply = wait::until("a reply", LIMIT, || try_call(cluster.nodes[2].port, "FLUSHALL"));
+    assert!(reply.is_error(), "{reply}");
+    assert_eq!(insist(cluster.nodes[0].port, "GET stored"), "yes");
 }
 
 fn is_waiting(port: u16) -> bool {
@@ -95,4 +114,25 @@ fn a_flipped_bit_in_a_nodes_state_does_not_look_like_a_second_cluster() {
     let (is_ok, said) = admin(rescue.port, &["restore", &dir, "--spool", &format!("{dir}/..")]);
     assert!(is_ok, "{said}");
     assert_eq!(insist(rescue.port, "GET stored"), "yes");
+}
+
+#[test]
+fn an_interrupted_restore_leaves_no_copy_of_the_data() {
+    let (mut source, target, spool) =
+        (Standalone::start(&[]), Standalone::start(&[]), tempfile::tempdir().unwrap());
+    source.process.kill();
+    // Reading the record blocks on this pipe.
+    let record = source.data_dir().join("node");
+    let _ = fs::remove_file(&record);
+    assert!(Command::new("mkfifo").arg(&record).status().unwrap().success());
+    let mut command = Command::new(program());
+    command
+        .args(["admin", "--node", &target.port.to_string(), "restore"])
+        .arg(source.data_dir())
+        .current_dir(&spool);
+    let mut restore = Process::start("restore", &mut command, &source.data_dir());
+    let _writer = fs::File::options().write(true).open(record).unwrap();
+    assert!(!disk::files(spool.path()).is_empty());
+    assert!(!restore.terminate().success());
+    assert!(disk::files(spool.path()).is_empty());
 }

@@ -28,7 +28,7 @@ fn send(client: &mut Client, lines: &[&str]) {
 
 fn say(client: &mut Client, lines: &[&str]) -> String {
     send(client, lines);
-    lines.iter().map(|_| client.reply().unwrap().to_string()).collect::<Vec<_>>().join(" ")
+    lines.iter().map(|_| client.reply().expect("a reply").to_string()).collect::<Vec<_>>().join(" ")
 }
 
 #[test]

@@ -43,7 +43,8 @@ fn replicas_that_were_given_up_return_without_harm() {
     });
     [1, 2].into_iter().for_each(|host| machines.kill(host));
     machines.expect_refusal(0, &format!("drain {}", machines.ip(0)), "may have the last good copy");
-    assert!(machines.admin(0, "recover --lose-writes").contains("may only be cut off"));
+    let said = machines.admin(0, "recover --lose-writes");
+    assert!(said.contains("may only be cut off") && said.contains("changes of users"), "{said}");
     assert_eq!(machines.client(0).call(&["SET", "key", "after", "GET"]).text(), "before");
 
     machines.network().heal();

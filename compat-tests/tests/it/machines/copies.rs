@@ -2,6 +2,7 @@
 
 use std::fs::rename;
 
+use compat_tests::client::Client;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::wait;
 
@@ -18,9 +19,13 @@ fn cluster(hosts: usize, shards: u32) -> Machines {
 fn a_test_system_from_a_snapshot_does_not_join_production() {
     let mut machines = cluster(5, 2);
     let mut client = machines.client(0);
-    for command in
-        ["MSET a 1 b 2 c 3 d 4", "SELECT 5", "RPUSH list x", "CONFIG SET maxmemory 99999999"]
-    {
+    for command in [
+        "MSET a 1 b 2 c 3 d 4",
+        "SELECT 5",
+        "RPUSH list x",
+        "CONFIG SET maxmemory 99999999 tls-auth-clients yes",
+        "CONFIG REWRITE",
+    ] {
         assert!(!client.call(&command.split(' ').collect::<Vec<_>>()).is_error());
     }
     wait::until_true("equal replicas", LIMIT, || machines.try_admin(0, "digest").0);
@@ -39,10 +44,16 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
     machines.start(4);
     let init = format!("init --replicas 1 --from {}", machines.data_dir(3).display());
     machines.expect_refusal(4, &format!("{init}/shard-1"), "name a replica of every shard");
-    machines.admin(4, &init);
+    std::thread::scope(|scope| {
+        let init = scope.spawn(|| machines.admin(4, &init));
+        let mut first = wait::until("its port", LIMIT, || Client::connect(machines.port(4)).ok());
+        assert!(first.call(&["DBSIZE"]).is_error(), "the first client got in without a password");
+        init.join().expect("no panic");
+    });
     let mut test = machines.client(4);
     assert_eq!(test.call(&["MGET", "a", "b", "c", "d"]).to_string(), r#"["1", "2", "3", "4"]"#);
     assert_eq!(test.call(&["CONFIG", "GET", "maxmemory"]).items()[1].text(), "99999999");
+    assert_eq!(test.call(&["CONFIG", "GET", "tls-auth-clients"]).items()[1].text(), "yes");
     test.call(&["SELECT", "5"]);
     assert_eq!(test.call(&["LPOP", "list"]).text(), "x");
     assert_eq!(test.call(&["FLUSHALL"]).text(), "OK");
@@ -100,4 +111,19 @@ fn a_volume_that_returns_is_not_erased_while_its_shard_has_no_leader() {
     machines.start(1);
     wait::until_true("it to be deleted", LIMIT, || !kept.exists());
     assert_eq!(machines.client(2).call(&["GET", "key"]).text(), "kept");
+}
+
+#[test]
+fn a_replica_whose_record_is_destroyed_can_be_replaced() {
+    let mut machines = cluster(3, 1);
+    machines.client(0).call(&["SET", "key", "kept"]);
+    machines.kill(0);
+    std::fs::write(machines.data_dir(0).join("shard-0/node"), "").expect("a writable folder");
+    machines.start(0);
+    wait::until_true("the file's name", LIMIT, || {
+        machines.process(0).log().contains("node is damaged")
+    });
+    assert_eq!(machines.client(1).call(&["GET", "key"]).text(), "kept");
+    machines.admin(1, "replace 1");
+    assert_eq!(machines.client(0).call(&["GET", "key"]).text(), "kept");
 }

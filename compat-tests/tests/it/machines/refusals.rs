@@ -30,3 +30,22 @@ fn machines_begin_one_cluster_once_and_do_not_change_to_another() {
     assert!(!status.success() && machines.process(2).log().contains("belong to another cluster"));
     machines.wait_until(0, "nothing has changed", |all| counts(all, "shards") == [1, 1]);
 }
+
+#[test]
+fn a_node_that_has_missed_a_setting_says_so_and_rewrites_nothing() {
+    let mut machines = Machines::create(2, 2);
+    (0..2).for_each(|host| machines.start(host));
+    machines.admin(0, "init --replicas 2 --single-redis --password-file password");
+    assert_eq!(machines.client(0).call(&["CONFIG", "SET", "tls-required", "yes"]).text(), "OK");
+    machines.kill(1);
+    machines.start(1);
+    let mut client = machines.client(1);
+    machines.wait_until(0, "both are ready", |all| all.len() == 2);
+    timing::until_true("its warning", LIMIT, || {
+        machines.process(1).log().contains("lets clients in without TLS")
+    });
+    let refusal = client.call(&["CONFIG", "REWRITE"]).to_string();
+    assert!(refusal.contains("has another 'tls-required'"), "{refusal}");
+    assert_eq!(client.call(&["CONFIG", "SET", "tls-required", "no"]).text(), "OK");
+    assert_eq!(client.call(&["CONFIG", "REWRITE"]).text(), "OK");
+}
