@@ -81,7 +81,7 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
     let is_data_folder =
         |path| archive::DataFolders::is_one(path) && rdb_files(&[path.to_owned()]).is_err();
     if options.from.iter().map(PathBuf::as_path).any(is_data_folder) {
-        return archive::DataFolders::read(&options.from, &options.spool)
+        return archive::DataFolders::read(&options.from, &options.spool, options.partial)
             .await?
             .restore(args, options)
             .await;

@@ -101,7 +101,13 @@ impl Admin {
     /// The status of the node and its Raft group, and the topology that it knows.
     pub async fn status(&mut self) -> Result<proto::StatusResponse, AdminError> {
         let asked = self.client.status(with_timeout(proto::StatusRequest {}, STATUS_TIMEOUT)).await;
-        self.answer(asked)
+        // Every version has this call, once it is assigned.
+        self.answer(asked.map_err(|status| match status.code() {
+            Code::Unimplemented => Status::failed_precondition(
+                "no replica runs here: this is a node on an empty data folder, or a machine's own port"
+            ),
+            _ => status,
+        }))
     }
 
     /// Asks a shard's leader to transfer leadership to another voter; `None`: to the one with the

@@ -133,7 +133,8 @@ impl Storage {
             records.format();
             refill.moved()?;
         }
-        let log = Log::simulated(disk, log_options)?;
+        let log =
+            Log::simulated(disk, LogOptions { end_min: record.get().own.log_end, ..log_options })?;
         if Stores::is_all_in_packs(disk)? {
             records.format();
         }

@@ -11,7 +11,7 @@ use crate::disk::{Disk, RealDisk, files};
 use crate::legacy::records::CheckpointStore;
 use crate::legacy::{self, SLED_DIR};
 use crate::level::NodeLevel;
-use crate::log::{GroupLog, Log, LogOptions, PersistentState};
+use crate::log::{GroupLog, Log, LogEnd, LogOptions, PersistentState};
 use crate::recovery::folder::Folder;
 use crate::recovery::refill::Refill;
 use crate::{Fsync, GroupId, Life, NodeId, NodeRecord, Site, StorageError, StorageResult};
@@ -59,8 +59,11 @@ impl Storage {
             error,
         })?;
         // The log first: it locks its directory, so that no other process uses this data directory.
-        let log_options = LogOptions { fsync: options.fsync, ..LogOptions::default() };
-        let open_log = || Log::open_dir(&options.dir.join(LOG_DIR), log_options);
+        let open_log = || {
+            let end_min = NodeRecord::open(&options.dir)?.get().own.log_end;
+            let log_options = LogOptions { fsync: options.fsync, end_min, ..LogOptions::default() };
+            StorageResult::Ok(Log::open_dir(&options.dir.join(LOG_DIR), log_options)?)
+        };
         let mut log = open_log()?;
         let record = NodeRecord::open_locked(&options.dir)?;
         let refill = Refill::new(Arc::clone(&record));
@@ -142,6 +145,12 @@ impl Storage {
         self.is_loading.subscribe()
     }
 
+    /// Records how far the log is durable, when the node stops. A shorter one is then known to be cut.
+    pub async fn record_log_end(&self) -> StorageResult<()> {
+        let end = self.log.durable_end();
+        self.record().save(move |state| state.own.log_end = state.own.log_end.max(end)).await
+    }
+
     /// The node's state.
     pub fn record(&self) -> &Arc<NodeRecord> {
         self.folder.record()
@@ -194,12 +203,12 @@ impl Storage {
         self.log.is_in_place() && self.stores.is_in_place()
     }
 
-    /// Returns a function that reads each group's persistent state, as long as the log is open.
+    /// Returns a function that reads each group's persistent state and the log's durable end, while it is open.
     pub(crate) fn persistent_states(
         &self,
-    ) -> impl Fn() -> Option<Vec<PersistentState>> + Send + use<> {
+    ) -> impl Fn() -> Option<(Vec<PersistentState>, LogEnd)> + Send + use<> {
         let log = Arc::downgrade(&self.log);
-        move || log.upgrade().map(|log| log.persistent_states())
+        move || log.upgrade().map(|log| (log.persistent_states(), log.durable_end()))
     }
 
     pub(crate) fn refill(&self) -> &Arc<Refill> {

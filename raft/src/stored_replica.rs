@@ -10,7 +10,7 @@ use crate::archive::{archived, position};
 use crate::checkpoint::{Checkpoints, Stores};
 use crate::disk::RealDisk;
 use crate::disk::files::cannot;
-use crate::log::{Log, LogOptions};
+use crate::log::{Log, LogOptions, is_cut_short};
 use crate::storage::{LOG_DIR, PACKS_DIR};
 use crate::{
     ArchivedCheckpoint, ArchivedEntry, GroupId, NodeState, Position, Storage, StorageError,
@@ -25,13 +25,19 @@ pub struct StoredReplica {
     pub group: GroupId,
     /// Whether the folder also has a replica of the meta group.
     pub has_meta_group: bool,
+    /// Whether its log ends too early, so that any number of entries may be missing.
+    pub is_cut_short: bool,
     log: Log,
     checkpoints: Arc<Checkpoints>,
 }
 
 impl StoredReplica {
     /// Opens `dir` by way of the new folder `scratch`. `None`: it never had an entry. Blocks on the disk.
-    pub fn open(dir: &Path, scratch: &Path) -> StorageResult<Option<StoredReplica>> {
+    pub fn open(
+        dir: &Path,
+        state: &NodeState,
+        scratch: &Path,
+    ) -> StorageResult<Option<StoredReplica>> {
         let refused = |what: &str| StorageError::Refused(what.to_owned());
         if Storage::is_in_use(dir) {
             return Err(refused("its node runs: stop it, or use `ringfort admin backup`"));
@@ -40,9 +46,12 @@ impl StoredReplica {
             copy_files(&dir.join(part), &scratch.join(part))
                 .map_err(|error| cannot("copy", &dir.join(part), error))?;
         }
+        let open = |part| {
+            RealDisk::open(&scratch.join(part)).map_err(|error| cannot("open", scratch, error))
+        };
+        let is_cut_short = is_cut_short(&open(LOG_DIR)?, state.own.log_end)?;
         let log = Log::open_dir(&scratch.join(LOG_DIR), LogOptions::default())?;
-        let packs = RealDisk::open(&scratch.join(PACKS_DIR))
-            .map_err(|error| cannot("open", scratch, error))?;
+        let packs = open(PACKS_DIR)?;
         let (node, cluster) = Stores::owner(&packs)?.ok_or_else(|| {
             refused("it is incomplete, or has the formats of 0.1.0: start its node, and use `ringfort admin backup`")
         })?;
@@ -57,6 +66,7 @@ impl StoredReplica {
             cluster,
             group,
             has_meta_group: groups.len() > 1,
+            is_cut_short,
             log,
             checkpoints,
         }))

@@ -46,10 +46,22 @@ impl DataFolders {
         !replica_dirs(path).is_empty()
     }
 
-    /// Replays each shard to the end of its log, into a folder within `spool`.
-    pub(crate) async fn read(named: &[PathBuf], spool: &Path) -> Result<DataFolders> {
+    /// Replays each shard to the end of its log, into a folder within `spool`. `partial` accepts a log that is cut
+    /// short.
+    pub(crate) async fn read(
+        named: &[PathBuf],
+        spool: &Path,
+        partial: bool,
+    ) -> Result<DataFolders> {
         let spool = Spool::create(spool)?;
         let sources = choose(named, &spool.0)?;
+        if let Some(cut) = sources.values().find(|source| source.replica.is_cut_short && !partial) {
+            return Err(Error::Damaged(format!(
+                "the log in {} is cut short, and nothing was changed: copy the folder again, or take what is there \
+                 with `ringfort admin restore --partial`",
+                cut.dir.display()
+            )));
+        }
         let (mut replayed, mut committed) = (BTreeMap::new(), Vec::new());
         for is_first_pass in [true, false] {
             for (shard, source) in &sources {
@@ -88,7 +100,7 @@ impl DataFolders {
     }
 
     /// The encoded users, unless they were only in a standalone node's configuration.
-    pub(crate) fn users(&self) -> Option<Vec<u8>> {
+    fn users(&self) -> Option<Vec<u8>> {
         match &self.topology {
             None => self.users.clone(),
             Some(known) if known.users().version > 0 => {
@@ -149,10 +161,10 @@ fn choose(named: &[PathBuf], spool: &Path) -> Result<BTreeMap<u32, Source>> {
     }
     let mut sources: BTreeMap<u32, Source> = BTreeMap::new();
     for (number, dir) in named.iter().flat_map(|path| replica_dirs(path)).enumerate() {
-        let opened = StoredReplica::open(&dir, &spool.join(number.to_string()));
-        let Some(replica) = opened.map_err(|why| unreadable(&dir, why))? else { continue };
         // The keys do not depend on it, and its damage may be why they are read here.
         let state = NodeRecord::open(&dir).unwrap_or_default().get();
+        let opened = StoredReplica::open(&dir, &state, &spool.join(number.to_string()));
+        let Some(replica) = opened.map_err(|why| unreadable(&dir, why))? else { continue };
         if let Some(other) = sources.get(&replica.group) {
             if other
                 .replica

@@ -74,22 +74,21 @@ fn delete_at_signal(path: PathBuf) -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     /// As shells report the end by a signal.
     const BY_SIGNAL: i32 = 128;
-    let wait = async || {
-        let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
-        let (mut first, mut second) = (signal(kinds[0])?, signal(kinds[1])?);
-        std::io::Result::Ok(
-            tokio::select! { _ = first.recv() => kinds[0], _ = second.recv() => kinds[1] },
-        )
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
+    let (mut first, mut second) = {
+        let _entered = runtime.enter();
+        (signal(kinds[0])?, signal(kinds[1])?)
     };
     let watch = move || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build();
-        if let Ok(kind) = runtime.and_then(|runtime| runtime.block_on(wait())) {
-            drop(Spool(path));
-            eprintln!(
-                "ringfort: interrupted, so keys may be missing: `ringfort admin restore` adds them"
-            );
-            std::process::exit(BY_SIGNAL + kind.as_raw_value());
-        }
+        let kind = runtime.block_on(async {
+            tokio::select! { _ = first.recv() => kinds[0], _ = second.recv() => kinds[1] }
+        });
+        drop(Spool(path));
+        eprintln!(
+            "ringfort: interrupted, so keys may be missing: `ringfort admin restore` adds them"
+        );
+        std::process::exit(BY_SIGNAL + kind.as_raw_value());
     };
     std::thread::Builder::new().spawn(watch).map(drop)
 }

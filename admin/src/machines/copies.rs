@@ -20,14 +20,16 @@ pub(super) async fn read(
     if init.from.is_empty() {
         return Ok(None);
     }
-    let copies = DataFolders::read(&init.from, Path::new(".")).await?;
+    let copies = DataFolders::read(&init.from, Path::new("."), false).await?;
     if copies.missing_slots > 0 {
         return Err(Error::Refused(format!(
             "these copies lack {} slots, and nothing was created: name a replica of every shard in --from",
             copies.missing_slots
         )));
-    } else if init.password_file.is_none() && copies.users().is_none() {
-        return Err(Error::Refused("these copies have no users: add --password-file".into()));
+    } else if copies.topology.as_ref().and_then(Topology::fleet).is_none() {
+        return Err(Error::Refused(
+            "these copies are not of machines, so they lack settings such as tls-required: run `init` with those, and \
+             then `ringfort admin restore --users COPY`".into()));
     }
     for (name, value) in copies.topology.iter().flat_map(settings_of) {
         settings.entry(name).or_insert(value);

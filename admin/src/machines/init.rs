@@ -52,6 +52,10 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         done(args, "the cluster exists already, and stays as it is");
         return Ok(());
     }
+    if found_machines.is_err() && !init.from.is_empty() && has_cluster().await {
+        let why = "this machine belongs to a cluster already: `ringfort admin restore --users COPY` fills it";
+        return Err(Error::Refused(why.into()));
+    }
     let (machines, standalone) = found_machines?;
     if standalone.is_some() && !init.from.is_empty() {
         return Err(Error::Refused(

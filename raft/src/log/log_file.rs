@@ -175,6 +175,18 @@ pub(super) fn scan(disk: &dyn Disk, sequence: u64, end: Option<u64>) -> Result<S
 }
 
 impl Scanned {
+    /// Whether the file ends within a record. A copy that was interrupted does; a crash only amid a large write.
+    pub(super) fn is_cut_short(&self) -> bool {
+        let (rest, sequence) = (&self.data[self.end..], self.header.sequence);
+        match rest.len() < record::HEADER_BYTES {
+            true => rest.iter().any(|byte| *byte != 0),
+            false => {
+                record::claims_sequence(rest, sequence)
+                    && record::checked_bytes(rest, sequence) == 0
+            }
+        }
+    }
+
     /// The records with their offsets.
     pub(super) fn records(&self) -> impl Iterator<Item = (usize, Record<'_>)> {
         let mut at = FILE_HEADER_BYTES;

@@ -23,7 +23,7 @@
 //!   finds a consistent log.
 //! - Recovery refuses damage and never skips it; see `recovery`. Unacknowledged entries in a torn tail are
 //!   dropped with a warning. One kind of damage looks the same: to the very last write of a node that died
-//!   before its log was idle for [`TICK`].
+//!   before its log was idle for [`TICK`]. A log that was cut short is told by [`LogOptions::end_min`].
 //!
 //! The commit index is a hint and waits for the next write or tick. Losing it delays a restarted node and
 //! harms nothing, because nothing is served before an entry of the new term is applied.
@@ -57,6 +57,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub(crate) use self::group_log::{GroupLog, GroupReader};
 use self::queue::Shared;
+pub(crate) use self::recovery::is_cut_short;
 use self::state::{GroupState, Inner};
 use self::writer::{Sizes, Writer};
 use crate::GroupId;
@@ -118,6 +119,8 @@ pub(crate) struct LogOptions {
     pub(crate) thread: bool,
     /// The format in which an empty log begins. Only tests choose that of an earlier release.
     pub(crate) new_log_format: u32,
+    /// The log is known to have been durable up to here.
+    pub(crate) end_min: LogEnd,
 }
 
 impl Default for LogOptions {
@@ -128,6 +131,7 @@ impl Default for LogOptions {
             tail_bytes_max: TAIL_BYTES_MAX,
             thread: true,
             new_log_format: log_file::FORMAT_2,
+            end_min: LogEnd::default(),
         }
     }
 }
@@ -177,6 +181,24 @@ pub(crate) struct PersistentState {
     pub(crate) last: Option<LogId>,
 }
 
+/// A place in the log's files.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub(crate) struct LogEnd {
+    sequence: u64,
+    offset: u64,
+}
+
 /// An open file of the log, and the salt of its records.
 #[derive(Clone, Debug)]
 struct LogFile {
@@ -220,6 +242,14 @@ impl Log {
     fn recover(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Arc<Shared>, LogError> {
         let files = Files::default();
         let recovered = recovery::recover(&*disk, &files, options.new_log_format)?;
+        let (sequence, offset) = recovered.start.previous;
+        if (LogEnd { sequence, offset }) < options.end_min {
+            return Err(LogError::Corrupt {
+                path: disk.path(&log_file::file_name(options.end_min.sequence)),
+                offset: if sequence == options.end_min.sequence { offset } else { 0 },
+                what: "durable entries are missing: the file was cut short or deleted, or its disk is not mounted".into(),
+            });
+        }
         let groups = recovered.groups.into_iter().map(|(id, written)| {
             (id, Arc::new(GroupState { id, inner: Mutex::new(Inner::recovered(written)) }))
         });
@@ -287,6 +317,11 @@ impl Log {
         // Between the two checks the file may have got a successor, and have been freed.
         self.shared.disk.is_in_place()
             && newest().is_none_or(|sequence| is_there(sequence) || newest() != Some(sequence))
+    }
+
+    /// Up to where this process has synced the log.
+    pub(crate) fn durable_end(&self) -> LogEnd {
+        *self.shared.durable_end.lock()
     }
 
     /// The persistent state of each group, as far as it is written.

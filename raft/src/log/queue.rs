@@ -41,6 +41,7 @@ pub(super) struct Shared {
     pub(super) groups: Groups,
     pub(super) level: Arc<NodeLevel>,
     pub(super) disk_wait: DiskWait,
+    pub(super) durable_end: Arc<Mutex<super::LogEnd>>,
     queue: Mutex<Queue>,
     /// Wakes the thread.
     wake: Condvar,
@@ -101,6 +102,7 @@ impl Shared {
             #[cfg(feature = "sim")]
             task_wake: Notify::new(),
             room: Notify::new(),
+            durable_end: Arc::clone(&writer.durable_end),
             writer: Mutex::new(writer),
             poison: OnceLock::new(),
         }

@@ -12,7 +12,7 @@ use super::log_file::{self, FileHeader, Scanned};
 use super::record::{Kind, Record};
 use super::state::{RecordLocation, Summary, WrittenState};
 use super::writer::Start;
-use super::{Files, LogError, LogFile};
+use super::{Files, LogEnd, LogError, LogFile};
 use crate::GroupId;
 use crate::disk::Disk;
 
@@ -84,6 +84,15 @@ pub(super) fn recover(
     };
     sequences.retain(|sequence| *sequence < oldest);
     Ok(Recovered { groups, start, leftovers: sequences })
+}
+
+/// Whether the log's last file ends within a record, or before `end_min`.
+pub(crate) fn is_cut_short(disk: &dyn Disk, end_min: LogEnd) -> Result<bool, LogError> {
+    let names = disk.list().map_err(|source| LogError::Io { path: disk.path(""), source })?;
+    let last = names.iter().filter_map(|name| log_file::sequence_of(name)).max();
+    let Some(sequence) = last else { return Ok(true) };
+    let tail = log_file::scan(disk, sequence, None)?;
+    Ok(tail.is_cut_short() || LogEnd { sequence, offset: tail.end as u64 } < end_min)
 }
 
 /// The oldest file that is needed, as the last file says.

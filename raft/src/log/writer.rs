@@ -82,6 +82,8 @@ pub(super) struct Writer {
     pub(super) live: BTreeMap<u64, u64>,
     pub(super) spares: Vec<String>,
     current: Current,
+    /// Shared, since the writer is locked while it syncs.
+    pub(super) durable_end: Arc<parking_lot::Mutex<super::LogEnd>>,
     buffer: Vec<u8>,
     pub(super) effects: Vec<Effect>,
     done: Vec<IOFlushed<TypeConfig>>,
@@ -161,6 +163,7 @@ impl Writer {
             files,
             groups,
             level: Arc::default(),
+            durable_end: Arc::default(),
             live,
             spares,
             current,
@@ -267,7 +270,7 @@ impl Writer {
     /// The file of this point was synced.
     pub(super) fn synced(&mut self, point: &SyncPoint) {
         if point.sequence == self.current.header.sequence {
-            self.current.synced = self.current.synced.max(point.position);
+            self.set_synced(self.current.synced.max(point.position));
             self.current.unsynced &= self.current.position > point.position;
         }
     }
@@ -277,10 +280,15 @@ impl Writer {
         if self.current.synced < self.current.position {
             let result = self.current.file.sync_data();
             self.add_context_at("sync", result)?;
-            self.current.synced = self.current.position;
+            self.set_synced(self.current.position);
         }
         self.current.unsynced = false;
         Ok(())
+    }
+
+    fn set_synced(&mut self, offset: u64) {
+        self.current.synced = offset;
+        *self.durable_end.lock() = super::LogEnd { sequence: self.sequence(), offset };
     }
 
     fn put(&mut self, group: &Arc<GroupState>, op: Op) -> io::Result<()> {

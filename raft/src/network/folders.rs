@@ -16,7 +16,7 @@ use super::identity::Caller;
 use super::{Groups, Peers};
 use crate::founding::Founding;
 use crate::level::NodeLevel;
-use crate::log::PersistentState;
+use crate::log::{LogEnd, PersistentState};
 use crate::pb::Reach;
 use crate::pb::folders_client::FoldersClient;
 use crate::pb::folders_server::Folders;
@@ -147,11 +147,11 @@ pub(crate) async fn introduce(
     folder: Weak<Folder>,
     peers: Peers,
     node_level: Arc<NodeLevel>,
-    persistent_states: impl Fn() -> Option<Vec<PersistentState>>,
+    persistent_states: impl Fn() -> Option<(Vec<PersistentState>, LogEnd)>,
 ) {
     let mut tasks: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
-    let mut last_mark = (Instant::now(), persistent_states());
+    let mut last_mark = (Instant::now(), persistent_states().unzip().0);
     loop {
         tokio::select! {
             _ = checks.tick() => {}
@@ -166,7 +166,7 @@ pub(crate) async fn introduce(
         }
         // No new mark if nothing changed: a copy of the folder is then as good as the folder.
         let is_due = last_mark.0.elapsed() >= MARK_INTERVAL;
-        let now = if is_due { persistent_states() } else { None };
+        let (now, log_end) = is_due.then(&persistent_states).flatten().unzip();
         let needs_mark = now.is_some() && now != last_mark.1;
         if needs_mark {
             last_mark = (Instant::now(), now);
@@ -177,7 +177,7 @@ pub(crate) async fn introduce(
                 folder.record().convert()?;
             }
             if needs_mark {
-                folder.add_mark()?;
+                folder.add_mark(log_end.unwrap_or_default())?;
             }
             folder.save_received_marks(checked_at)
         });

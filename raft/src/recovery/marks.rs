@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Site;
 use crate::founding::{Founding, UNDRAWN};
+use crate::log::LogEnd;
 
 /// An older copy of the folder is detected if it lacks the writes of more than this. Each mark costs the
 /// sync of a small file, beside a log that is synced with every write.
@@ -131,4 +132,7 @@ pub(crate) struct OwnMarks {
     /// Where its groups last accepted it.
     #[serde(default)]
     pub(super) site: Site,
+    /// How far the log was durable at the last mark or stop. Marks vouch for the log, so it must not be shorter.
+    #[serde(default)]
+    pub(crate) log_end: LogEnd,
 }

@@ -153,6 +153,7 @@ impl Refill {
             *known = lost_state.merge(*known);
         }
         next.stage = Stage::Moving;
+        self.node.update(|state| state.own.log_end = Default::default())?;
         self.write(&mut record, Some(next))
     }
 

@@ -22,6 +22,9 @@ pub(crate) enum MachineError {
          start its machines on empty folders, and run `ringfort admin init --from COPY`"
     )]
     Copy(String),
+    /// Its volume went away, or another was mounted over it.
+    #[error("{dir} was unmounted or replaced while this machine ran: check its mount, and start again", dir = .0.display())]
+    FolderReplaced(std::path::PathBuf),
     /// The operating system refused what was attempted.
     #[error("cannot {0}: {1}")]
     System(String, io::Error),

@@ -36,7 +36,7 @@ pub(super) struct Folder {
     dir: PathBuf,
     record: MachineRecord,
     topology: Option<Topology>,
-    _lock: File,
+    lock: File,
 }
 
 impl Folder {
@@ -62,7 +62,7 @@ impl Folder {
         }
         let tls_dir = identity.tls_dir.as_ref().filter(|_| identity.cluster_id.is_some());
         record.tls_dir = tls_dir.map(|dir| dir.display().to_string()).unwrap_or_default();
-        let mut folder = Folder { dir: dir.clone(), record, topology, _lock: lock };
+        let mut folder = Folder { dir: dir.clone(), record, topology, lock };
         let is_of_node =
             |root: NodeRecord| root.get().topology.is_some() || root.get().assignment.is_some();
         if is_new && is_of_node(NodeRecord::open(&dir).map_err(crate::serve::ServeError::from)?) {
@@ -72,6 +72,18 @@ impl Folder {
         }
         folder.read_first_topology()?;
         Ok(folder)
+    }
+
+    /// Fails if its path leads to another folder by now, in which nothing of this machine may be written.
+    pub(super) fn expect_in_place(&self) -> Result<()> {
+        use std::os::unix::fs::MetadataExt as _;
+        let identity = |found: fs::Metadata| (found.dev(), found.ino());
+        let named = fs::metadata(self.dir.join(LOCK)).map(identity);
+        let is_replaced = match (named, self.lock.metadata().map(identity)) {
+            (Ok(named), Ok(locked)) => named != locked,
+            (named, _) => named.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound),
+        };
+        if is_replaced { Err(MachineError::FolderReplaced(self.dir.clone())) } else { Ok(()) }
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -113,6 +125,7 @@ impl Folder {
     }
 
     pub(super) fn save(&self) -> Result<()> {
+        self.expect_in_place()?;
         record::write(&self.dir, &self.record)
     }
 
@@ -125,6 +138,7 @@ impl Folder {
         let mut next = self.record.clone();
         change(&mut next);
         if next != self.record {
+            self.expect_in_place()?;
             record::write(&self.dir, &next)?;
             self.record = next;
         }

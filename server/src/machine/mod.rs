@@ -167,6 +167,9 @@ impl Machine {
         let looking_after = async {
             let mut before = Vec::new();
             loop {
+                if let Err(error) = self.folder.lock().expect_in_place() {
+                    return error;
+                }
                 let errors = replicas.reconcile(&mut self.folder.lock(), &self.identity);
                 let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
                 errors
@@ -179,7 +182,7 @@ impl Machine {
         };
         let others = async {
             tokio::join!(
-                looking_after,
+                std::future::pending(),
                 planner::run(self.identity.wire.clone(), leads),
                 self.dispose()
             )
@@ -187,6 +190,7 @@ impl Machine {
         };
         tokio::select! {
             error = self.follow(&leader) => error,
+            error = looking_after => error,
             never = others => never,
         }
     }

@@ -44,6 +44,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Longest wait for a successor to take over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than the sync of a small file takes. A disk that hangs must not hold up a stop.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for writing the last replies. A write may wait for a slow disk, but clients that keep
 /// sending commands must not delay the shutdown.
@@ -102,6 +104,11 @@ fn has_no_successor(node: &Node) -> bool {
 pub async fn shut_down(node: &Node) {
     for group in node.router.groups() {
         group.shutdown().await;
+    }
+    let recorded =
+        tokio::time::timeout(RECORD_TIMEOUT, node.shard.group().storage().record_log_end());
+    if let Ok(Err(error)) = recorded.await {
+        tracing::warn!("the end of the log is not recorded: {error}");
     }
 }
 

@@ -132,7 +132,57 @@ fn an_interrupted_restore_leaves_no_copy_of_the_data() {
         .current_dir(&spool);
     let mut restore = Process::start("restore", &mut command, &source.data_dir());
     let _writer = fs::File::options().write(true).open(record).unwrap();
-    assert!(!disk::files(spool.path()).is_empty());
+    assert_eq!(fs::read_dir(&spool).unwrap().count(), 1);
     assert!(!restore.terminate().success());
-    assert!(disk::files(spool.path()).is_empty());
+    assert_eq!(fs::read_dir(&spool).unwrap().count(), 0);
+}
+
+#[test]
+fn a_copy_whose_log_is_cut_short_is_not_restored_as_if_it_were_whole() {
+    let (mut source, target) = (Standalone::start(&[]), Standalone::start(&[]));
+    for line in ["SET first 1", "SET cut-here 2", "SET last 3"] {
+        insist(source.port, line);
+    }
+    source.process.kill();
+    for file in disk::files(&source.data_dir().join("log")) {
+        let bytes = fs::read(&file).unwrap();
+        if let Some(at) = bytes.windows(8).position(|some| some == b"cut-here") {
+            fs::write(file, &bytes[..at]).unwrap();
+        }
+    }
+    let dir = source.data_dir().display().to_string();
+    let words = ["restore", &dir, "--spool", &format!("{dir}/.."), "--partial"];
+    let (is_ok, said) = admin(target.port, &words[..4]);
+    assert!(!is_ok && said.contains("is cut short"), "{said}");
+    let (is_ok, said) = admin(target.port, &words);
+    assert!(is_ok, "{said}");
+    assert_eq!(insist(target.port, "DBSIZE"), "1");
+}
+
+#[test]
+fn a_node_does_not_take_a_log_that_was_cut_short_for_a_crash() {
+    for is_stopped in [true, false] {
+        let mut node = Standalone::start(&[]);
+        insist(node.port, "SET cut-here 1");
+        wait::until_true("the node record", LIMIT, || node.data_dir().join("node").exists());
+        if is_stopped {
+            assert!(node.process.terminate().success());
+        }
+        let mut logs = disk::files(&node.data_dir().join("log")).into_iter();
+        let file = logs.find(|file| file.extension().is_some_and(|end| end == "log")).unwrap();
+        let bytes = fs::read(&file).unwrap();
+        let at = bytes.windows(8).position(|some| some == b"cut-here").unwrap();
+        wait::until("the log's end to be recorded", LIMIT, || {
+            let record = fs::read_to_string(node.data_dir().join("node")).ok()?;
+            let offset = record.split_once(r#""offset":"#)?.1.split_once('}')?.0;
+            offset.parse::<usize>().ok().filter(|offset| *offset > at)
+        });
+        node.process.kill();
+        fs::write(file, &bytes[..at]).unwrap();
+        for starts in 1..=2 {
+            node.start_again();
+            wait::until("it to refuse", LIMIT, || node.process.exit_status());
+            assert_eq!(node.process.log().matches("was cut short").count(), starts);
+        }
+    }
 }

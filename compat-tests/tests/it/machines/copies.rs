@@ -44,12 +44,22 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
     machines.start(4);
     let init = format!("init --replicas 1 --from {}", machines.data_dir(3).display());
     machines.expect_refusal(4, &format!("{init}/shard-1"), "name a replica of every shard");
+    let mut other = compat_tests::standalone::Standalone::start(&[]);
+    other.process.kill();
+    machines.expect_refusal(
+        4,
+        &format!("init --replicas 1 --from {}", other.data_dir().display()),
+        "not of machines",
+    );
+    let own_port = format!("--node {}:{} status", machines.ip(0), machines.port(0) + 9_999);
+    machines.expect_refusal(0, &own_port, "no replica runs here");
     std::thread::scope(|scope| {
         let init = scope.spawn(|| machines.admin(4, &init));
         let mut first = wait::until("its port", LIMIT, || Client::connect(machines.port(4)).ok());
         assert!(first.call(&["DBSIZE"]).is_error(), "the first client got in without a password");
         init.join().expect("no panic");
     });
+    machines.expect_refusal(4, &init, "restore --users");
     let mut test = machines.client(4);
     assert_eq!(test.call(&["MGET", "a", "b", "c", "d"]).to_string(), r#"["1", "2", "3", "4"]"#);
     assert_eq!(test.call(&["CONFIG", "GET", "maxmemory"]).items()[1].text(), "99999999");
@@ -126,4 +136,15 @@ fn a_replica_whose_record_is_destroyed_can_be_replaced() {
     assert_eq!(machines.client(1).call(&["GET", "key"]).text(), "kept");
     machines.admin(1, "replace 1");
     assert_eq!(machines.client(0).call(&["GET", "key"]).text(), "kept");
+}
+
+#[test]
+fn a_machine_whose_volume_vanishes_stops_instead_of_running_empty_nodes() {
+    let mut machines = Machines::create(1, 1);
+    machines.start(0);
+    machines.admin(0, "init --replicas 1");
+    let dir = machines.data_dir(0);
+    rename(&dir, dir.with_extension("volume")).expect("a writable folder");
+    wait::until("it to stop", LIMIT, || machines.process(0).exit_status());
+    assert!(machines.process(0).log().contains("was unmounted or replaced") && !dir.exists());
 }

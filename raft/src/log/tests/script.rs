@@ -63,6 +63,7 @@ pub(super) struct History {
 /// A log that begins in the format of 0.1.0, so that tests can raise it.
 pub(super) fn options(fsync: Fsync) -> LogOptions {
     LogOptions {
+        end_min: Default::default(),
         fsync,
         file_bytes_max: FILE_BYTES_MAX,
         tail_bytes_max: 512,

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::marks::{MARK_INTERVAL, Mark, Marks, OwnMarks, ReceivedMark, Relation};
 use crate::founding::{Founding, Foundings};
+use crate::log::LogEnd;
 use crate::{GroupId, Level, NodeId, NodeRecord, Site, StorageResult, uptime};
 
 /// Received marks are saved at most this often, unless a node has restarted. As often as there are new
@@ -135,18 +136,18 @@ impl Folder {
             self.is_lost.store(true, Ordering::SeqCst);
         }
         drop(state);
-        self.add_mark()
+        self.add_mark(LogEnd::default())
     }
 
     /// Adds a mark. It is on disk when this returns. A copy adds none, which would make its original look old.
-    pub(crate) fn add_mark(&self) -> StorageResult<()> {
+    pub(crate) fn add_mark(&self, log_end: LogEnd) -> StorageResult<()> {
         let _alone = self.writing.lock();
         if self.is_moved() {
             return Ok(());
         }
         let site = self.state.lock().site.clone();
         self.change(|own| {
-            own.site = site;
+            (own.site, own.log_end) = (site, own.log_end.max(log_end));
             own.marks.add_mark();
         })
     }

@@ -84,7 +84,7 @@ fn a_node_that_was_away_for_long_makes_no_folder_lost() {
     let (one, two) = (Node::new(1), Node::new(2));
     introduce((1, &one.start()), (2, &two.start()));
     let b = two.start();
-    (0..3 * MARKS_MAX).for_each(|_| b.add_mark().unwrap());
+    (0..3 * MARKS_MAX).for_each(|_| b.add_mark(LogEnd::default()).unwrap());
     let a = one.start();
     introduce((1, &a), (2, &b));
     assert!(!a.lacks(0) && !b.lacks(0));
