@@ -3,7 +3,7 @@
 //!
 //! This program defines these functions of the C library itself, and the linker prefers its definitions. On the
 //! simulation's thread they answer for the machine that is currently running. On every other thread they pass
-//! the call on to the kernel.
+//! the call on to the kernel, except that a node's blocking work reads its machine's monotonic clock.
 //!
 //! A simulated socket has a real one underneath, which is never connected. It provides the descriptor and
 //! accepts the socket options.
@@ -79,6 +79,11 @@ pub fn net<R>(access: impl FnOnce(&mut Net) -> R) -> R {
 /// The machine that is currently running.
 pub fn host() -> Host {
     HOST.get()
+}
+
+/// The clocks of the running machine.
+pub fn clocks() -> Clocks {
+    CLOCKS.get()
 }
 
 /// Makes a machine the running one. Needed before code of its server is called from outside.
@@ -158,10 +163,21 @@ unsafe fn write_address(from: SocketAddrV4, to: *mut sockaddr, bytes: *mut sockl
     }
 }
 
+fn kernel_monotonic_ns() -> u64 {
+    let (clock, mut now) = (libc::CLOCK_MONOTONIC, timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: `now` has room for the answer.
+    unsafe { libc::syscall(libc::SYS_clock_gettime, c_long::from(clock), &raw mut now) };
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, now: *mut timespec) -> c_int {
     let clocks = CLOCKS.get();
     let ns = match clock {
+        libc::CLOCK_MONOTONIC if !SIMULATES.get() => {
+            // The kernel gets this thread's deadlines, and would wait for one that is ahead of its own clock.
+            threads::monotonic_ns().map(|ns| ns.min(kernel_monotonic_ns()))
+        }
         _ if !SIMULATES.get() => None,
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(clocks.unix_ns),
         libc::CLOCK_MONOTONIC | libc::CLOCK_MONOTONIC_COARSE | libc::CLOCK_MONOTONIC_RAW => {

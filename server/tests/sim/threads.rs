@@ -4,13 +4,21 @@
 //! tasks are idle. Then it runs to its end, before simulated time continues. So its effects, and the tasks that
 //! it wakes, do not depend on the scheduler. Such work must not wait for a task, which could not run meanwhile.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 
-static GATE: Mutex<Gate> = Mutex::new(Gate { created: 0, admitted: 0, entered: 0, ended: 0 });
+use super::os;
+
+static GATE: Mutex<Gate> =
+    Mutex::new(Gate { created: 0, admitted: 0, entered: 0, ended: 0, monotonic_ns: None });
 static CHANGED: Condvar = Condvar::new();
+
+thread_local! {
+    static MONOTONIC_NS: Cell<Option<u64>> = const { Cell::new(None) };
+}
 
 /// Counts threads.
 struct Gate {
@@ -18,6 +26,14 @@ struct Gate {
     admitted: u64,
     entered: u64,
     ended: u64,
+    /// The clock of the machine whose threads are admitted.
+    monotonic_ns: Option<u64>,
+}
+
+/// On a held thread: its machine's clock. Tasks compare it with theirs, as for the age of a transaction that was
+/// loaded from a checkpoint.
+pub fn monotonic_ns() -> Option<u64> {
+    MONOTONIC_NS.get()
 }
 
 /// A runtime for a simulated node.
@@ -32,6 +48,7 @@ pub fn runtime() -> Runtime {
             CHANGED.wait(&mut gate);
         }
         gate.entered += 1;
+        MONOTONIC_NS.set(gate.monotonic_ns);
     };
     let ended = || {
         GATE.lock().ended += 1;
@@ -53,6 +70,7 @@ pub fn run_held() -> bool {
     if gate.ended == gate.created {
         return false;
     }
+    gate.monotonic_ns = Some(os::clocks().monotonic_ns);
     while gate.ended < gate.created {
         gate.admitted = gate.ended + 1;
         CHANGED.notify_all();
@@ -60,6 +78,7 @@ pub fn run_held() -> bool {
             CHANGED.wait(&mut gate);
         }
     }
+    gate.monotonic_ns = None;
     true
 }
 
