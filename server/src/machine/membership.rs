@@ -53,7 +53,8 @@ impl Machine {
     }
 
     /// Asks other machines for a newer topology, or for the first one. An error says why this machine cannot join them.
-    pub(super) async fn ask_other_machines(&self) -> Result<(), MachineError> {
+    /// Returns what it waits for, if there is no cluster.
+    pub(super) async fn ask_other_machines(&self) -> Result<Option<String>, MachineError> {
         let known = self.topology();
         let fleet = known.as_ref().and_then(Topology::fleet);
         let members =
@@ -80,10 +81,9 @@ impl Machine {
         else {
             let why =
                 if silent.is_empty() { String::new() } else { format!(" ({})", silent.join("; ")) };
-            self.say(format!(
+            return Ok(Some(format!(
                 "this machine belongs to no cluster yet: waiting for `ringfort admin init`{why}"
-            ));
-            return Ok(());
+            )));
         };
         let (ours, foreign): (Vec<_>, Vec<_>) =
             clusters.iter().partition(|(_, answer)| answer.fleet_id == *fleet_id);
@@ -109,7 +109,7 @@ impl Machine {
                      --data-dir, and copy the data with `ringfort admin import`",
                     folder.dir().display()
                 ))),
-                false => Ok(()),
+                false => Ok(None),
             };
         }
         for (other, answer) in ours {
@@ -120,7 +120,7 @@ impl Machine {
             }
             folder.learn(topology)?;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Adds this machine to the fleet, or corrects its entry. Returns whether the entry was right.

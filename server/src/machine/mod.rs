@@ -140,7 +140,7 @@ impl Machine {
                 known.cluster_id()
             )));
         }
-        self.ask_other_machines().await?;
+        let awaited = self.ask_other_machines().await?;
         self.expect_no_copy().await?;
         let at = SocketAddr::new(*listen, address.higher(MACHINE_PORT_OFFSET).port);
         let socket = listener::listen(listener::available(at, listener::has_ipv6()))
@@ -156,6 +156,8 @@ impl Machine {
         let service = MachineServiceServer::new(founding::Service::new(self.clone()));
         let server = tonic::transport::Server::builder().add_service(service);
         tokio::spawn(server.serve_with_incoming(wire.incoming(socket, cluster_id.as_deref())));
+        // Not earlier: a script may answer this line with `init`.
+        awaited.into_iter().for_each(|state| self.say(state));
         systemd::notify(systemd::READY);
         Ok(())
     }
@@ -207,7 +209,7 @@ impl Machine {
                 leader.send_replace(own.meta_leader);
                 if !own.any_is_ready || asked_at.elapsed() > ASK_INTERVAL {
                     asked_at = Instant::now();
-                    self.ask_other_machines().await?;
+                    self.ask_other_machines().await?.into_iter().for_each(|state| self.say(state));
                 }
                 self.folder
                     .lock()
