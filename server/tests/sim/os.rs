@@ -3,7 +3,7 @@
 //!
 //! This program defines these functions of the C library itself, and the linker prefers its definitions. On the
 //! simulation's thread they answer for the machine that is currently running. On every other thread they pass
-//! the call on to the kernel, except that a node's blocking work reads its machine's monotonic clock.
+//! the call on to the kernel, except that a node's blocking work gets a simulated monotonic clock and random numbers.
 //!
 //! A simulated socket has a real one underneath, which is never connected. It provides the descriptor and
 //! accepts the socket options.
@@ -201,11 +201,13 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, now: *mut timespec) -> c_in
 unsafe extern "C" fn getrandom(buffer: *mut c_void, bytes: size_t, flags: c_uint) -> ssize_t {
     // SAFETY: as promised by the caller.
     unsafe {
-        if !SIMULATES.get() || bytes == 0 {
+        let mut held = threads::random();
+        if !(SIMULATES.get() || held.is_some()) || bytes == 0 {
             return libc::syscall(libc::SYS_getrandom, buffer, bytes, c_long::from(flags))
                 as ssize_t;
         }
         RANDOM.with_borrow_mut(|random| {
+            let random = held.as_mut().unwrap_or(random);
             for some in from_raw_parts_mut(buffer.cast::<u8>(), bytes).chunks_mut(8) {
                 some.copy_from_slice(&random.next().to_le_bytes()[..some.len()]);
             }

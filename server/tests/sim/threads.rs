@@ -11,6 +11,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 
 use super::os;
+use super::random::Random;
 
 static GATE: Mutex<Gate> =
     Mutex::new(Gate { created: 0, admitted: 0, entered: 0, ended: 0, monotonic_ns: None });
@@ -18,6 +19,7 @@ static CHANGED: Condvar = Condvar::new();
 
 thread_local! {
     static MONOTONIC_NS: Cell<Option<u64>> = const { Cell::new(None) };
+    static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// Counts threads.
@@ -36,6 +38,13 @@ pub fn monotonic_ns() -> Option<u64> {
     MONOTONIC_NS.get()
 }
 
+/// On a held thread: numbers that repeat in every run of a seed.
+pub fn random() -> Option<Random> {
+    let seed = NEXT_SEED.get()?;
+    NEXT_SEED.set(Some(seed + 1));
+    Some(Random::new(seed))
+}
+
 /// A runtime for a simulated node.
 pub fn runtime() -> Runtime {
     let created = || {
@@ -48,6 +57,7 @@ pub fn runtime() -> Runtime {
             CHANGED.wait(&mut gate);
         }
         gate.entered += 1;
+        NEXT_SEED.set(Some(gate.entered << u32::BITS));
         MONOTONIC_NS.set(gate.monotonic_ns);
     };
     let ended = || {
