@@ -24,6 +24,8 @@ use crate::restore::{self as files, Part, RestoreOptions};
 /// The keys of some data folders, in temporary RDB files.
 pub(crate) struct DataFolders {
     parts: Vec<Part>,
+    /// The folders of all replicas that were named.
+    pub(crate) replicas: Vec<PathBuf>,
     /// Slots that none of the folders has.
     pub(crate) missing_slots: usize,
     /// The newest that they know.
@@ -92,6 +94,7 @@ impl DataFolders {
             states().filter_map(|state| Topology::decode(&state.topology.as_ref()?.0).ok());
         Ok(DataFolders {
             parts: replayed.into_iter().map(part).collect(),
+            replicas: named.iter().flat_map(|path| replica_dirs(path)).collect(),
             missing_slots: owners.iter().filter(|owner| owner.is_none()).count(),
             topology: topologies.max_by_key(Topology::epoch),
             users: states().find_map(|state| Some(state.users.as_ref()?.0.to_vec())),

@@ -86,7 +86,7 @@ fn delete_at_signal(path: PathBuf) -> std::io::Result<()> {
         });
         drop(Spool(path));
         eprintln!(
-            "ringfort: interrupted, so keys may be missing: `ringfort admin restore` adds them"
+            "ringfort: interrupted, so keys may be missing: `ringfort admin restore` adds them, and with --users the users"
         );
         std::process::exit(BY_SIGNAL + kind.as_raw_value());
     };

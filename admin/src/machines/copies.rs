@@ -31,24 +31,46 @@ pub(super) async fn read(
             "these copies are not of machines, so they lack settings such as tls-required: run `init` with those, and \
              then `ringfort admin restore --users COPY`".into()));
     }
-    for (name, value) in copies.topology.iter().flat_map(settings_of) {
+    let saved = copies.topology.iter().flat_map(saved_settings);
+    let started: Vec<_> =
+        copies.replicas.iter().map(|dir| started_with(dir)).collect::<Result<_>>()?;
+    let of_init =
+        copies.topology.iter().filter_map(Topology::fleet).flat_map(|fleet| fleet.settings.clone());
+    for (name, value) in saved.chain(started.into_iter().flatten()).chain(of_init) {
         settings.entry(name).or_insert(value);
     }
     Ok(Some(copies))
 }
 
 /// A cluster's settings, the one that counts first: the shared ones, those of its nodes' flags and of CONFIG REWRITE
-/// (`NODE/NAME`, then `all/NAME`), and those of `init`.
-fn settings_of(known: &Topology) -> impl Iterator<Item = (String, String)> {
-    let stored = known.settings().values.iter().filter_map(|(key, value)| {
+/// (`NODE/NAME`, then `all/NAME`).
+fn saved_settings(known: &Topology) -> impl Iterator<Item = (String, String)> {
+    known.settings().values.iter().filter_map(|(key, value)| {
         let saved = key
             .split_once('/')
             .map(|(_, name)| name)
             .filter(|name| scope_of(name) == Some(Scope::Replicas));
         let name = saved.or(is_shared(key).then_some(key))?;
         Some((name.to_owned(), String::from_utf8_lossy(value).into()))
-    });
-    stored.chain(known.fleet().into_iter().flat_map(|fleet| fleet.settings.clone()))
+    })
+}
+
+/// The settings in the file with which a machine last started a replica. Release 0.3.0 keeps `start --set` only there.
+fn started_with(replica: &Path) -> Result<BTreeMap<String, String>> {
+    #[derive(serde::Deserialize)]
+    struct NodeFile {
+        settings: BTreeMap<String, String>,
+    }
+    let path = replica.with_extension("toml");
+    let file = std::fs::read_to_string(&path).ok().and_then(|text| toml::from_str(&text).ok());
+    let Some(NodeFile { mut settings }) = file else {
+        return Err(Error::Refused(format!(
+            "{} is missing or damaged, and may have had settings such as tls-required: copy the machine's whole folder",
+            path.display()
+        )));
+    };
+    settings.retain(|name, _| matches!(scope_of(name), Some(Scope::Cluster | Scope::Replicas)));
+    Ok(settings)
 }
 
 /// Gives the cluster that was just created on `founder` their users and keys.

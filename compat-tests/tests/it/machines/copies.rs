@@ -51,6 +51,11 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
         &format!("init --replicas 1 --from {}", other.data_dir().display()),
         "not of machines",
     );
+    let file = machines.data_dir(3).join("shard-1.toml");
+    std::fs::remove_file(&file).expect("each replica has one");
+    machines.expect_refusal(4, &init, "copy the machine's whole folder");
+    // As in a folder of 0.3.0, nothing else has this setting.
+    std::fs::write(&file, "[settings]\nmaxclients = \"77\"\n").expect("its folder");
     let own_port = format!("--node {}:{} status", machines.ip(0), machines.port(0) + 9_999);
     machines.expect_refusal(0, &own_port, "no replica runs here");
     std::thread::scope(|scope| {
@@ -64,6 +69,7 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
     assert_eq!(test.call(&["MGET", "a", "b", "c", "d"]).to_string(), r#"["1", "2", "3", "4"]"#);
     assert_eq!(test.call(&["CONFIG", "GET", "maxmemory"]).items()[1].text(), "99999999");
     assert_eq!(test.call(&["CONFIG", "GET", "tls-auth-clients"]).items()[1].text(), "yes");
+    assert_eq!(test.call(&["CONFIG", "GET", "maxclients"]).items()[1].text(), "77");
     test.call(&["SELECT", "5"]);
     assert_eq!(test.call(&["LPOP", "list"]).text(), "x");
     assert_eq!(test.call(&["FLUSHALL"]).text(), "OK");
