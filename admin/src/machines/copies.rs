@@ -61,7 +61,9 @@ fn started_with(replica: &Path) -> Result<BTreeMap<String, String>> {
     struct NodeFile {
         settings: BTreeMap<String, String>,
     }
-    let path = replica.with_extension("toml");
+    // A standalone node that has grown keeps its data in the machine's folder itself.
+    let within = replica.join("shard-0.toml");
+    let path = if within.exists() { within } else { replica.with_extension("toml") };
     let file = std::fs::read_to_string(&path).ok().and_then(|text| toml::from_str(&text).ok());
     let Some(NodeFile { mut settings }) = file else {
         return Err(Error::Refused(format!(

@@ -56,6 +56,11 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
     machines.expect_refusal(4, &init, "copy the machine's whole folder");
     // As in a folder of 0.3.0, nothing else has this setting.
     std::fs::write(&file, "[settings]\nmaxclients = \"77\"\n").expect("its folder");
+    // As in the folder of a standalone node that has grown.
+    for entry in machines.data_dir(3).join("shard-0").read_dir().expect("a replica").flatten() {
+        let moved = machines.data_dir(3).join(entry.file_name());
+        std::fs::rename(entry.path(), moved).expect("its folder");
+    }
     let own_port = format!("--node {}:{} status", machines.ip(0), machines.port(0) + 9_999);
     machines.expect_refusal(0, &own_port, "no replica runs here");
     std::thread::scope(|scope| {
