@@ -70,6 +70,12 @@ impl Machines {
         self.write("hosts", "");
     }
 
+    /// From now on every name has this address.
+    pub fn mislead_dns(&self, ip: &str) {
+        let line = |host| format!("{ip} {}\n", self.name(host));
+        self.write("hosts", &(0..self.running.len()).map(line).collect::<String>());
+    }
+
     fn write(&self, file: &str, text: &str) {
         std::fs::write(self.dir.path().join(file), text).expect("the folder is writable");
     }

@@ -1,8 +1,9 @@
 //! Resolves the names of nodes apart from connecting, so that a failover does not depend on DNS.
 //!
 //! A lookup runs to its end however long its caller waits, and at most one runs for a name. A resolver that
-//! *remembers* uses a name's last good addresses while the lookup is slow or fails. That is safe for callers that check
-//! who answers, as nodes and machines do. The operator does not remember: the address of a deleted pod goes to another.
+//! *remembers* uses a name's last addresses while the lookup is slow or fails, and also offers the one that was last
+//! reached, since an answer may be wrong. That is safe for callers that check who answers, as nodes and machines do.
+//! The operator does not remember: the address of a deleted pod goes to another.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -50,10 +51,29 @@ struct State {
 #[derive(Default)]
 struct Name {
     addresses: Vec<IpAddr>,
+    /// Where the last connection was made. Only if the resolver remembers.
+    reached: Option<IpAddr>,
     /// Why the last lookup failed.
     failure: Option<String>,
     /// When the last lookup began. The channel closes at its end.
     lookup: Option<(Instant, watch::Receiver<()>)>,
+}
+
+impl Name {
+    /// In the order in which they are tried. The name server is believed first, unless it sends a name of another
+    /// machine to this one, as it does with names that it blocks.
+    fn candidates(&self) -> Vec<IpAddr> {
+        let mut all = self.addresses.clone();
+        if let Some(reached) = self.reached.filter(|reached| !all.contains(reached)) {
+            let is_blocked = !is_local(reached) && all.iter().copied().all(is_local);
+            all.insert(if is_blocked { 0 } else { all.len() }, reached);
+        }
+        all
+    }
+}
+
+fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback() || ip.is_unspecified()
 }
 
 impl Resolver {
@@ -77,16 +97,19 @@ impl Resolver {
         let mut state = self.state.lock();
         state.remembers = true;
         for (host, addresses) in earlier.iter().filter_map(|line| line.split_once('=')) {
-            let addresses = addresses.split(',').filter_map(|ip| ip.parse().ok()).collect();
-            state.names.entry(host.to_owned()).or_insert(Name { addresses, ..Name::default() });
+            let addresses: Vec<_> = addresses.split(',').filter_map(|ip| ip.parse().ok()).collect();
+            let name = Name { reached: addresses.first().copied(), addresses, ..Name::default() };
+            state.names.entry(host.to_owned()).or_insert(name);
         }
     }
 
-    /// Every name that has an address, as `NAME=IP,IP`.
+    /// Every name that has an address, as `NAME=IP,IP`. The one that was reached comes first.
     pub fn remembered(&self) -> Vec<String> {
         let state = self.state.lock();
         let line = |(host, name): (&String, &Name)| {
-            let addresses: Vec<String> = name.addresses.iter().map(IpAddr::to_string).collect();
+            let others = name.addresses.iter().filter(|ip| Some(**ip) != name.reached);
+            let addresses: Vec<_> =
+                name.reached.iter().chain(others).map(IpAddr::to_string).collect();
             (!addresses.is_empty()).then(|| format!("{host}={}", addresses.join(",")))
         };
         state.names.iter().filter_map(line).collect()
@@ -94,7 +117,7 @@ impl Resolver {
 
     /// A name's last good addresses, without a lookup.
     pub fn last_good(&self, host: &str) -> Vec<IpAddr> {
-        self.state.lock().names.get(host).map(|name| name.addresses.clone()).unwrap_or_default()
+        self.state.lock().names.get(host).map(Name::candidates).unwrap_or_default()
     }
 
     /// Notifies when a name has got other addresses.
@@ -112,11 +135,23 @@ impl Resolver {
         let _ = timeout_at(deadline, lookup.changed()).await;
         let state = self.state.lock();
         match state.names.get(host) {
-            Some(name) if !name.addresses.is_empty() => Ok(name.addresses.clone()),
+            Some(name) if !name.addresses.is_empty() => Ok(name.candidates()),
             name => {
                 let why = name.and_then(|name| name.failure.as_deref());
                 Err(io::Error::other(why.unwrap_or("no name server answers")))
             }
+        }
+    }
+
+    /// Notes that a connection to a name was made at this address.
+    pub(crate) fn note_reached(&self, host: &str, ip: IpAddr) {
+        let State { remembers, names } = &mut *self.state.lock();
+        if let Some(name) = names.get_mut(host).filter(|_| *remembers)
+            // Something on this machine answers in place of a blocked name.
+            && name.reached.is_none_or(|before| before != ip && (is_local(before) || !is_local(ip)))
+        {
+            name.reached = Some(ip);
+            self.changed.send_replace(());
         }
     }
 
@@ -197,22 +232,29 @@ mod tests {
         match &*host {
             "silent" => std::mem::forget(resolved),
             "moved" => resolved(Ok(vec![[10, 0, 0, 9].into()])),
+            "blocked" => resolved(Ok(vec![[127, 0, 0, 1].into()])),
             _ => resolved(Err(io::Error::other("no such name"))),
         }
     }
 
     #[tokio::test]
-    async fn the_last_good_address_counts_until_there_is_a_new_one() {
+    async fn the_last_good_address_counts_until_a_new_one_is_reached() {
         let resolver = Resolver::new(look_up);
-        resolver
-            .remember(&["failing=10.0.0.1", "moved=10.0.0.2", "silent=10.0.0.3"].map(String::from));
-        for (host, last) in [("failing", 1), ("moved", 9), ("silent", 3)] {
-            assert_eq!(resolver.resolve(host).await.unwrap(), [IpAddr::from([10, 0, 0, last])]);
-        }
+        let earlier = ["blocked=10.0.0.4", "failing=10.0.0.1", "moved=10.0.0.2", "silent=10.0.0.3"];
+        resolver.remember(&earlier.map(String::from));
+        let resolve = async |host| format!("{:?}", resolver.resolve(host).await.unwrap());
+        assert_eq!(resolve("failing").await, "[10.0.0.1]");
+        assert_eq!(resolve("silent").await, "[10.0.0.3]");
+        assert_eq!(resolve("moved").await, "[10.0.0.9, 10.0.0.2]");
+        assert_eq!(resolve("blocked").await, "[10.0.0.4, 127.0.0.1]");
         assert_eq!(resolver.resolve("new").await.unwrap_err().to_string(), "no such name");
+        assert_eq!(resolver.remembered()[2], "moved=10.0.0.2,10.0.0.9");
+
+        resolver.note_reached("moved", [10, 0, 0, 9].into());
+        resolver.note_reached("blocked", [127, 0, 0, 1].into());
         assert_eq!(
             resolver.remembered(),
-            ["failing=10.0.0.1", "moved=10.0.0.9", "silent=10.0.0.3"]
+            ["blocked=10.0.0.4,127.0.0.1", "failing=10.0.0.1", "moved=10.0.0.9", "silent=10.0.0.3"]
         );
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -24,6 +25,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent handshakes; more connections wait in the kernel's queue. High,
 /// since anyone who reaches the port can occupy one by sending nothing.
 const HANDSHAKES_MAX: usize = 1024;
+/// How long a connection to one address of a name is waited for before the next is tried too, as in RFC 8305.
+const HEAD_START: Duration = Duration::from_millis(250);
 /// Pause after a failed accept, such as when no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The error of a connection that was only a probe. No handshake fails with it.
@@ -151,6 +154,7 @@ impl Wire {
         }
     }
 
+    /// `tcp_timeout` is for each of the host's addresses, and does not include their lookup.
     async fn connect_stream(
         self,
         uri: Uri,
@@ -159,7 +163,33 @@ impl Wire {
     ) -> io::Result<PeerStream> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let port = uri.port_u16().ok_or_else(|| io::Error::other("the address has no port"))?;
-        let stream = connect_tcp(host, port, tcp_timeout).await?;
+        let resolver = Resolver::current();
+        let connect = async |ip| {
+            let connected = tokio::time::timeout(tcp_timeout, TcpStream::connect((ip, port))).await;
+            (ip, connected)
+        };
+        let (mut left, mut attempts) =
+            (resolver.resolve(host).await?.into_iter(), FuturesUnordered::new());
+        let (mut failure, mut failed_handshake) = (io::ErrorKind::TimedOut.into(), None);
+        loop {
+            attempts.extend(left.next().map(connect));
+            let wait = if left.len() > 0 { HEAD_START } else { Duration::MAX };
+            match tokio::time::timeout(wait, attempts.next()).await {
+                Ok(Some((ip, Ok(Ok(stream))))) => match self.secure(stream, &whom).await {
+                    Ok(stream) => {
+                        resolver.note_reached(host, ip);
+                        return Ok(stream);
+                    }
+                    Err(error) => failed_handshake = failed_handshake.or(Some(error)),
+                },
+                Ok(Some((_, Ok(Err(error))))) => failure = error,
+                Ok(Some((_, Err(_)))) | Err(_) => {}
+                Ok(None) => return Err(failed_handshake.unwrap_or(failure)),
+            }
+        }
+    }
+
+    async fn secure(&self, stream: TcpStream, whom: &ExpectedPeer) -> io::Result<PeerStream> {
         stream.set_nodelay(true)?;
         let Wire::Tls(credentials) = self else { return Ok(stream.into()) };
         let connector = TlsConnector::from(credentials.client());
@@ -167,7 +197,7 @@ impl Wire {
         let stream =
             TlsStream::from(with_handshake_timeout(connector.connect(name, stream)).await?);
         let stream = PeerStream::from(stream);
-        let is_expected = |certificate: Certificate| match &whom {
+        let is_expected = |certificate: Certificate| match whom {
             ExpectedPeer::Anyone => true,
             ExpectedPeer::Node { cluster, id } => certificate.is_node(cluster, *id),
         };
@@ -176,19 +206,6 @@ impl Wire {
             false => Err(io::Error::other("its certificate is another node's")),
         }
     }
-}
-
-/// `timeout` is for each of the host's addresses, and does not include their lookup.
-async fn connect_tcp(host: &str, port: u16, timeout: Duration) -> io::Result<TcpStream> {
-    let mut failure = io::ErrorKind::TimedOut.into();
-    for ip in Resolver::current().resolve(host).await? {
-        match tokio::time::timeout(timeout, TcpStream::connect((ip, port))).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failure = error,
-            Err(_) => {}
-        }
-    }
-    Err(failure)
 }
 
 /// Whether the other side only tries whether it can connect, as load balancers and Kubernetes do every few seconds:

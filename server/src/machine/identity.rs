@@ -99,15 +99,18 @@ fn read_settings(
     Ok((named, checked))
 }
 
-/// Whether the machine keeps its name without the help of DNS: that name's last address is still here, or it has none
-/// now. Otherwise the machine would take its IP address for a new name.
+/// Whether the machine keeps its name whatever DNS says: that name's last good address is still here, or it does not
+/// lead to another machine now. Otherwise the machine would take its IP address for a new name.
 fn still_has(earlier: &Address, args: &StartArgs, name: &str) -> bool {
-    let is_here = |ip: IpAddr| !ip.is_loopback() && UdpSocket::bind((ip, 0)).is_ok();
+    let is_here = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
+    let was_here = || {
+        let last_good = tls::Resolver::current().last_good(&earlier.host);
+        last_good.into_iter().any(|ip| !ip.is_loopback() && is_here(ip))
+    };
     let is_listed = args.join.contains(earlier);
     earlier.port == args.port
-        && ((is_listed
-            && tls::Resolver::current().last_good(&earlier.host).into_iter().any(is_here))
-            || ((is_listed || earlier.host == name) && ips(earlier).next().is_none()))
+        && (is_listed || earlier.host == name)
+        && (was_here() || ips(earlier).all(|ip| is_listed && is_here(ip)))
 }
 
 /// This machine's entry in `--join`. Otherwise the address from which it reaches the others, by name if it has one.

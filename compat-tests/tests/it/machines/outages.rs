@@ -1,4 +1,4 @@
-//! Machines that know each other by name, while DNS is down.
+//! Machines that know each other by name, while DNS is down or wrong.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,26 @@ use super::counts;
 
 #[test]
 fn a_failover_and_a_restart_need_no_dns() {
-    let mut machines = Machines::create(3, 3).with_names();
+    fail_over_and_restart(Machines::lose_dns);
+}
+
+#[test]
+fn a_failover_and_a_restart_work_while_names_lead_nowhere() {
+    fail_over_and_restart(|machines| machines.mislead_dns(&machines.ip(3)));
+}
+
+#[test]
+fn a_failover_and_a_restart_work_while_names_lead_to_loopback() {
+    fail_over_and_restart(|machines| machines.mislead_dns("127.0.0.1"));
+}
+
+/// The fourth host stays cut off.
+fn fail_over_and_restart(break_dns: fn(&Machines)) {
+    let mut machines = Machines::create(4, 3).with_names();
+    machines.network().isolate(3);
     (0..3).for_each(|host| machines.start(host));
     machines.admin(0, "init --single-redis --password-file password");
-    machines.lose_dns();
+    break_dns(&machines);
     machines.admin(0, "transfer-leader 0 1");
     machines.kill(0);
     assert_eq!(machines.client(1).call(&["INCR", "writes"]).text(), "1");
