@@ -394,8 +394,8 @@ pub(crate) struct RestoreArgs {
     /// Replace existing keys; otherwise they stay as they are.
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Leave out what cannot be restored: data of modules, damaged values, and what follows
-    /// where a file is damaged. Otherwise nothing is changed if a file has any of this.
+    /// Leave out what cannot be restored: data of modules, damaged values, what follows where a
+    /// file is damaged, and shards whose file is missing. Otherwise nothing is changed then.
     #[arg(long)]
     pub(crate) partial: bool,
     /// With a URL: the moment to restore, such as 2026-12-22T04:00:00+01:00 or "10min ago"; without a zone

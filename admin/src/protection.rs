@@ -1,6 +1,6 @@
 //! The protection that the nodes say is in force, for `ringfort admin init` and `status`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::admin::proto::StatusResponse;
 use cluster::survey::Survey;
@@ -11,6 +11,9 @@ use serde::Serialize;
 pub(crate) struct ProtectionReport {
     clients: BTreeMap<&'static str, Vec<u64>>,
     peers: BTreeMap<&'static str, Vec<u64>>,
+    /// Exceptions from the password that `clients` names.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    users_without_password: BTreeSet<String>,
     /// The settings of a grown node that end with its process.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     settings_left_behind: Vec<String>,
@@ -25,6 +28,8 @@ impl ProtectionReport {
             let (clients, peers) = needs(answer).unwrap_or((UNKNOWN, UNKNOWN));
             report.clients.entry(clients).or_default().push(answer.node_id);
             report.peers.entry(peers).or_default().push(answer.node_id);
+            let open = answer.protection.iter().flat_map(|has| &has.users_without_password);
+            report.users_without_password.extend(open.cloned());
             report.settings_left_behind.extend_from_slice(&answer.settings_left_behind);
         }
         answers().any(|answer| answer.protection.is_some()).then_some(report)
@@ -32,8 +37,12 @@ impl ProtectionReport {
 
     /// As lines of text.
     pub(crate) fn render(&self) -> String {
-        let mut text =
-            line("clients", &self.clients) + &line("peers and `ringfort admin`", &self.peers);
+        let mut text = line("clients", &self.clients);
+        if !self.users_without_password.is_empty() {
+            let names: Vec<&str> = self.users_without_password.iter().map(String::as_str).collect();
+            text += &format!("clients need no password to log in as: {}\n", names.join(", "));
+        }
+        text += &line("peers and `ringfort admin`", &self.peers);
         if !self.settings_left_behind.is_empty() {
             let names = self.settings_left_behind.join(", ");
             text += &format!(

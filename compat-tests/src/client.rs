@@ -130,12 +130,16 @@ impl Client {
         }
     }
 
-    /// Reads everything up to and including `end`.
+    /// Reads everything up to and including the first `end`.
     pub fn read_until(&mut self, end: &[u8]) -> io::Result<Vec<u8>> {
-        while !self.unread.ends_with(end) {
+        let mut from = 0;
+        loop {
+            if let Some(at) = self.unread[from..].windows(end.len()).position(|it| it == end) {
+                return Ok(self.unread.drain(..from + at + end.len()).collect());
+            }
+            from = self.unread.len().saturating_sub(end.len());
             self.read_more()?;
         }
-        Ok(std::mem::take(&mut self.unread))
     }
 
     /// Closes the sending direction.

@@ -47,25 +47,21 @@ impl Router {
     /// The databases that have keys, in order.
     pub fn key_counts(&self) -> Vec<DatabaseKeys> {
         let mut all = self.shard.key_counts().databases;
-        let (others, last) = (self.other_counted_shards(), self.last_counts.lock());
-        all.extend(
-            others.iter().filter_map(|shard| last.get(shard)).flat_map(|last| &last.databases),
-        );
+        let (shards, last) = (self.counted_shards(), self.last_counts.lock());
+        let others = shards.iter().filter(|shard| **shard != self.shard.id());
+        all.extend(others.filter_map(|shard| last.get(shard)).flat_map(|last| &last.databases));
         all.sort_by_key(|counts| counts.db);
         all.chunk_by(|one, other| one.db == other.db).map(sum).collect()
     }
 
-    /// How many shards are missing from that, or count with an earlier answer.
+    /// How many shards are missing from that, or may have changed since they were counted.
     pub fn uncounted_shards(&self) -> usize {
-        let (others, last) = (self.other_counted_shards(), self.last_counts.lock());
-        others.iter().filter(|shard| last.get(shard).is_none_or(|last| last.is_stale)).count()
+        let (shards, last) = (self.counted_shards(), self.last_counts.lock());
+        shards.iter().filter(|shard| last.get(shard).is_none_or(|last| last.is_stale)).count()
     }
 
-    fn other_counted_shards(&self) -> Vec<u32> {
-        let mut shards =
-            if self.counts_all_shards() { self.shards_with_slots() } else { Vec::new() };
-        shards.retain(|shard| *shard != self.shard.id());
-        shards
+    fn counted_shards(&self) -> Vec<u32> {
+        if self.counts_all_shards() { self.shards_with_slots() } else { Vec::new() }
     }
 
     async fn count_shard(self: Arc<Router>, shard: u32) {
@@ -74,9 +70,10 @@ impl Router {
         let mut counts = timeout(ANSWER_TIMEOUT, of_leader).await.ok().flatten();
         match (&counts, shard == self.shard.id()) {
             // This replica is counted itself, also if it stays behind.
-            (Some(counts), true) => {
-                let _ =
-                    timeout(ANSWER_TIMEOUT, self.shard.group().wait_applied(counts.index)).await;
+            (Some(of_leader), true) => {
+                let applied = self.shard.group().wait_applied(of_leader.index);
+                let has_caught_up = matches!(timeout(ANSWER_TIMEOUT, applied).await, Ok(Ok(_)));
+                counts = counts.filter(|_| has_caught_up);
             }
             (None, false) => {
                 counts = timeout(ANSWER_TIMEOUT, self.ask_any_replica(shard)).await.ok().flatten();
@@ -86,7 +83,8 @@ impl Router {
         let mut all = self.last_counts.lock();
         let last = all.entry(shard).or_default();
         if last.asked_at <= asked_at {
-            (last.asked_at, last.is_stale) = (asked_at, counts.is_none());
+            last.asked_at = asked_at;
+            last.is_stale = counts.as_ref().is_none_or(|counts| counts.may_be_old);
             if let Some(counts) = counts {
                 last.databases = counts.databases;
             }

@@ -30,6 +30,11 @@ pub enum Weaker {
     )]
     OtherAddresses,
     #[error(
+        "lets user {0} in without a password, and its replicas would accept clients from more addresses: first give \
+         that user a password with ACL SETUSER, or give --listen to every `ringfort start`"
+    )]
+    OpenUser(String),
+    #[error(
         "requires TLS, but its machine has no certificates: give --tls-dir to every `ringfort start`"
     )]
     NoCertificates,
@@ -67,6 +72,7 @@ pub fn of(node: &Node) -> Protection {
         needs_peer_certificate: matches!(node.router.peers().wire(), Wire::Tls(_)),
         has_only_local_clients: is_protected || listeners.iter().all(|(ip, _)| ip.is_loopback()),
         has_only_local_peers,
+        users_without_password: node.acl.users().others_without_password(),
     }
 }
 
@@ -105,12 +111,16 @@ pub fn check_growth(
             return Err(Weaker::OlderTls);
         }
     }
-    if !node.acl.users().default.is_open() || now.needs_client_certificate || listen.is_loopback() {
+    let listens_there = !now.has_only_local_clients
+        && listeners(node).iter().any(|(ip, _)| ip.is_unspecified() || *ip == listen);
+    if listens_there || now.needs_client_certificate || listen.is_loopback() {
         Ok(())
+    } else if !node.acl.users().default.is_open() {
+        now.users_without_password
+            .first()
+            .map_or(Ok(()), |name| Err(Weaker::OpenUser(name.clone())))
     } else if now.has_only_local_clients {
         Err(Weaker::NotLocal)
-    } else if listeners(node).iter().any(|(ip, _)| ip.is_unspecified() || *ip == listen) {
-        Ok(())
     } else {
         Err(Weaker::OtherAddresses)
     }

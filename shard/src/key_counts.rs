@@ -16,6 +16,9 @@ const SAMPLE_MAX: usize = 1_000;
 /// Time for prepared batches to finish: a few commits. One whose home is down is not waited for any longer.
 const FINISH_WAIT_MAX: Duration = Duration::from_millis(150);
 
+/// After this time without an answer from its quorum, a leader's counts may be old: another one may have been elected.
+const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(1);
+
 impl Shard {
     /// The keys that this replica has now.
     pub fn key_counts(&self) -> KeyCounts {
@@ -31,7 +34,13 @@ impl Shard {
             }
         };
         let used = (0..keyspace.databases()).filter(|db| keyspace.len(*db) > 0);
-        KeyCounts { databases: used.map(count).collect(), index: self.reached_index() }
+        let has_quorum = self.group.leads()
+            && self.group.quorum_answered_ago().is_some_and(|ago| ago < QUORUM_SILENCE_MAX);
+        KeyCounts {
+            databases: used.map(count).collect(),
+            index: self.reached_index(),
+            may_be_old: !has_quorum,
+        }
     }
 
     /// The same after the batches that are prepared now: their clients may already have their replies.

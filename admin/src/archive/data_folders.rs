@@ -128,7 +128,8 @@ impl DataFolders {
                     is_default: false,
                 }
             });
-        let stored = Configuration { users: users.into(), settings: settings.collect() };
+        let stored =
+            Configuration { users: users.into(), settings: settings.collect(), shards: Vec::new() };
         let configure = configuration::restore(
             args,
             (options.users || options.settings).then_some(stored),

@@ -1,6 +1,7 @@
 //! `ringfort admin backup`: one RDB file for each shard. Any cluster can restore the files of another. Backups in
 //! object storage are in `archive`.
 
+mod folder;
 mod joined;
 mod sources;
 
@@ -15,6 +16,7 @@ use cluster::admin::proto;
 use futures::future::try_join_all;
 use keyspace::RdbTarget;
 
+pub(crate) use self::folder::expect_whole;
 pub use self::joined::copy_all_shards;
 use self::sources::Source;
 use super::archive;
@@ -74,9 +76,9 @@ async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str
         return Err(Error::Unavailable(SLOTS_MOVING.into()));
     }
     std::fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
-    let path = |shard: u32| dir.join(format!("shard-{shard}.rdb"));
+    let path = |shard: u32| folder::file(dir, shard);
     // One shard's file alone is no backup, so the files get their final names only when all are complete.
-    let temporary = |shard: u32| dir.join(format!("shard-{shard}.rdb.new"));
+    let temporary = |shard: u32| folder::unfinished_file(dir, shard);
     let shards: Vec<u32> = before.topology.shards.iter().map(|shard| shard.id).collect();
     if let Some(there) = shards.iter().map(|shard| path(*shard)).find(|path| path.exists()) {
         return Err(Error::Usage(format!(

@@ -140,8 +140,8 @@ fn source(
     }
     if !without_leader {
         return Err(Error::Unavailable(format!(
-            "shard {shard} has no leader: wait for one, or add --without-leader to back up the \
-             most recent replica"
+            "shard {shard} has no leader: wait for one, or back up the most recent replica with \
+             `ringfort admin backup --without-leader`"
         )));
     }
     let applied = |node: &&Surveyed| node.group().map(|group| group.applied);

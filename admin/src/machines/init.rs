@@ -130,7 +130,7 @@ fn report_protection(survey: &Survey, has_password: bool) -> Result<()> {
                  aclfile, and send CONFIG SET requirepass",
                 answer.node_id
             )));
-        } else if !answer.protection.is_some_and(|has| has.needs_client_certificate) {
+        } else if !answer.protection.as_ref().is_some_and(|has| has.needs_client_certificate) {
             eprintln!(
                 "the cluster has no password, so everyone who reaches it can use it: CONFIG SET requirepass sets one"
             );

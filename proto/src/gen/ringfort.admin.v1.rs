@@ -213,6 +213,9 @@ pub struct Configuration {
     pub users: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<NodeSetting>,
+    /// In the folder of a backup: the shards whose files belong there. 0.3.0 does not list them.
+    #[prost(uint32, repeated, tag = "3")]
+    pub shards: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetConfigurationResponse {}
@@ -921,7 +924,7 @@ pub struct ChangeMemberResponse {
     pub leader: ::core::option::Option<u64>,
 }
 /// What a node asks of those who connect to it now, at the least strict of its TCP ports. See also `needs_login`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Protection {
     #[prost(bool, tag = "1")]
     pub needs_tls: bool,
@@ -934,6 +937,9 @@ pub struct Protection {
     pub has_only_local_clients: bool,
     #[prost(bool, tag = "5")]
     pub has_only_local_peers: bool,
+    /// The users besides `default` as whom anybody can log in.
+    #[prost(string, repeated, tag = "6")]
+    pub users_without_password: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -11,6 +11,9 @@ pub struct KeyCounts {
     /// The last entry that the replica has applied.
     #[prost(uint64, tag = "2")]
     pub index: u64,
+    /// The replica does not lead, or no quorum answers it.
+    #[prost(bool, tag = "3")]
+    pub may_be_old: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DatabaseKeys {

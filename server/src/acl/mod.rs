@@ -92,6 +92,12 @@ impl Users {
         self.by_name.get(name)
     }
 
+    /// The names of those who need no password, other than the default user.
+    pub fn others_without_password(&self) -> Vec<String> {
+        let open = self.all().filter(|user| user.is_open() && user.name != DEFAULT_USER);
+        open.map(|user| String::from_utf8_lossy(&user.name).into_owned()).collect()
+    }
+
     /// All of them, in the order of their names.
     pub fn all(&self) -> impl Iterator<Item = &Arc<User>> {
         self.by_name.values()
@@ -165,9 +171,9 @@ impl Acl {
         self.users.read().clone()
     }
 
-    /// Applies a list, and closes the connections of users who were deleted, or who subscribed to
-    /// channels that they may no longer use. Until users are changed, those that were `configured` in the cluster are
-    /// in force, or else this node's.
+    /// Applies a list, and closes the connections of users who were deleted, or who monitor or subscribed to
+    /// what they may no longer see. Until users are changed, those that were `configured` in the cluster are in force,
+    /// or else this node's.
     pub fn apply(
         &self,
         list: &UserList,
@@ -190,7 +196,8 @@ impl Acl {
         };
         for client in clients.all() {
             let UserName { name, id } = client.user();
-            if now.get_by_id(&name, id).is_none() {
+            let monitors = client.monitors.load(Ordering::Relaxed);
+            if now.get_by_id(&name, id).is_none_or(|user| monitors && !user.may_run("monitor")) {
                 close(&client);
             }
         }

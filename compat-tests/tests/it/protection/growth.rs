@@ -40,6 +40,23 @@ fn a_node_that_required_certificates_is_not_open_after_it_has_grown() {
     assert!(status.contains(in_force), "{status}");
 }
 
+#[test]
+fn a_local_user_without_a_password_is_not_open_to_the_network_after_growth() {
+    let host = Host::new();
+    let _node = host.serve("requirepass plum\nuser app on nopass ~* +@all\nuser old off nopass\n");
+    let _machine = host.start(0, "--listen 0.0.0.0");
+    host.expect_refusal(&format!("admin {INIT}"), "lets user app in without a password");
+
+    let mut client = host.client(0);
+    expect_ok(&mut client, "AUTH plum");
+    expect_ok(&mut client, "ACL SETUSER app >pear");
+    let said = host.admin(INIT);
+    assert!(said.contains("clients need a password") && !said.contains("log in as"), "{said}");
+    expect_ok(&mut client, "ACL SETUSER old on");
+    let status = host.admin("--dir m0 status");
+    assert!(status.contains("clients need no password to log in as: old\n"), "{status}");
+}
+
 /// Walks the table of settings, as the reference has it.
 #[test]
 fn growth_a_new_node_and_a_restart_do_with_every_setting_what_its_row_says() {

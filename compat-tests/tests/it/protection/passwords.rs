@@ -74,6 +74,23 @@ fn tls_required_is_not_ignored_without_certificates() {
 }
 
 #[test]
+fn a_monitor_does_not_keep_a_permission_that_it_has_lost() {
+    let host = Host::new();
+    let _node = host.serve("");
+    let (mut admin, mut monitor) = (host.client(0), host.client(0));
+    expect_ok(&mut admin, "ACL SETUSER watcher on >pear +monitor");
+    expect_ok(&mut monitor, "AUTH watcher pear");
+    expect_ok(&mut monitor, "MONITOR");
+    expect_ok(&mut admin, "ACL SETUSER watcher +ping");
+    expect_ok(&mut admin, "SET public 1");
+    monitor.read_until(b"public").expect("it still monitors");
+    expect_ok(&mut admin, "ACL SETUSER watcher -monitor");
+    expect_ok(&mut admin, "SET secret 1");
+    let rest = monitor.read_to_close().expect("it is disconnected");
+    assert!(!String::from_utf8_lossy(&rest).contains("secret"));
+}
+
+#[test]
 fn a_blocked_client_does_not_keep_a_permission_that_it_has_lost() {
     let cluster = Cluster::start(2, 2, &["single-redis=yes"]);
     let mut admin = cluster.client(0);

@@ -131,7 +131,7 @@ impl User {
         }
     }
 
-    /// If this is the default user: whether connections can use it without AUTH.
+    /// Whether any password will do. Connections can then use the default user without AUTH.
     pub fn is_open(&self) -> bool {
         self.enabled && self.any_password
     }
@@ -157,6 +157,13 @@ impl User {
     /// The permissions.
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
+    }
+
+    /// Whether the user may run a command that has no keys or channels.
+    pub fn may_run(&self, name: &str) -> bool {
+        let catalog = self.catalog();
+        let spec = catalog.named(name.as_bytes()).map(|number| catalog.entries[number].spec);
+        spec.is_some_and(|spec| self.check(spec, &[name.as_bytes()]).is_ok())
     }
 
     /// Whether the user may run a command; the error is the reason. A script's call may lack arguments.
