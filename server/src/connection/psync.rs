@@ -3,8 +3,8 @@
 //! It gets a full copy as an RDB file, and then the commands that repeat every write (`shard::psync`).
 //! After a lost connection it continues where it was, if the node still has what follows.
 //!
-//! The stream is that of one shard. A single Redis of several shards sends a copy of all of them to a program that
-//! wants no stream, and lets others follow only with `psync-one-shard`.
+//! The stream is that of one replica. A program that wants no stream makes a backup, so a single Redis sends it every
+//! acknowledged write of all shards. With several shards it lets others follow only with `psync-one-shard`.
 //!
 //! The copy is first written to an unlinked file in the data folder. So the pinned data are released
 //! soon, however slow the other side is, and data that it could not load are detected before anything is sent.
@@ -50,15 +50,19 @@ pub async fn serve(
     let (client, feed) = (session.client.id, node.shard.psync());
     let target = session.replica.target();
     let mut follower = Follower { stream, node, client, can: target.has(), acks: Acks::default() };
+    // `redis-cli --rdb` goes on if it may not say what it wants.
+    let is_backup =
+        session.replica.wants_only_copy || (!request.is_psync && !session.user.may_run("replconf"));
     let result = match request.position {
-        _ if session.replica.wants_only_copy && is_part_of_single_redis(node) => {
+        // Also with one shard: this replica may lag or be cut off, and still calls itself the master.
+        _ if is_backup && is_clustered_single_redis(node) => {
             let copying = copy_all_shards(node.clone(), client, session.replica.target_name());
             return follower.send_only(copying, request.is_psync).await;
         }
         _ if session.replica.wants_only_copy => {
             follower.send_only(copy(node.clone(), client, target), request.is_psync).await
         }
-        _ if is_part_of_single_redis(node) && !admit_to_one_shard(node) => {
+        _ if is_clustered_single_redis(node) && lacks_slots(node) && !admit_to_one_shard(node) => {
             return Err(follower.refuse(&CopyError::OneShard).await);
         }
         Some(position) if request.is_psync && feed.resume(client, &position, target.has()) => {
@@ -80,14 +84,16 @@ pub async fn serve(
     result
 }
 
-/// Whether this node calls itself a standalone Redis, and its shard lacks slots.
-fn is_part_of_single_redis(node: &Node) -> bool {
-    node.config.settings.is_single_redis()
-        && node.router.is_clustered()
-        && !(0..SLOTS).all(|slot| node.shard.gate().serves(slot))
+/// Whether this node is in a cluster, and calls itself a standalone Redis.
+fn is_clustered_single_redis(node: &Node) -> bool {
+    node.config.settings.is_single_redis() && node.router.is_clustered()
 }
 
-/// Whether a server may follow such a node. Warns if nobody has chosen that.
+fn lacks_slots(node: &Node) -> bool {
+    !(0..SLOTS).all(|slot| node.shard.gate().serves(slot))
+}
+
+/// Whether a server may follow one shard of a single Redis. Warns if nobody has chosen that.
 fn admit_to_one_shard(node: &Node) -> bool {
     if node.config.settings.psync_one_shard() {
         return true;

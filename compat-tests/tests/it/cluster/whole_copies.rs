@@ -1,16 +1,18 @@
 //! Backups lack nothing: those that Redis' tools make of a single Redis with several shards, and those of large keys.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use compat_tests::client::Client;
-use compat_tests::cluster::{Cluster, info_field};
+use compat_tests::cluster::{Cluster, info_field, role};
 use compat_tests::redis::Redis;
 use compat_tests::standalone::{Standalone, admin};
-use compat_tests::timing;
+use compat_tests::{timing, wait};
 use rustix::process::Signal;
 
 const SINGLE_REDIS: &[&str] = &["single-redis=yes", "fsync=no"];
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Enough for some in every shard.
 fn keys() -> impl Iterator<Item = String> {
@@ -21,6 +23,12 @@ fn set_all(client: &mut Client, value: usize) {
     let pairs = keys().flat_map(|key| [key, value.to_string()]);
     let mset: Vec<String> = ["MSET".into()].into_iter().chain(pairs).collect();
     assert_eq!(client.call(&mset).text(), "OK");
+}
+
+fn save_rdb(port: u16, dir: &Path) -> Command {
+    let mut save = Command::new("redis-cli");
+    save.args(["-h", "127.0.0.1", "-p", &port.to_string(), "--rdb"]).arg(dir.join("dump.rdb"));
+    save
 }
 
 #[test]
@@ -38,9 +46,7 @@ fn redis_cli_saves_all_shards_at_one_moment_or_fails() {
     client.call(&["HSETEX", &cluster.tags()[1], "EX", "1000", "FIELDS", "1", "f", "v"]);
     client.call(&["SELECT", "0"]);
     set_all(&mut client, 0);
-    let mut save = Command::new("redis-cli");
-    save.args(["-h", "127.0.0.1", "-p", &cluster.nodes[1].port.to_string(), "--rdb"])
-        .arg(dir.path().join("dump.rdb"));
+    let mut save = save_rdb(cluster.nodes[1].port, dir.path());
     let saved = std::thread::scope(|scope| {
         let saving = scope.spawn(|| save.output().unwrap());
         (1..).take_while(|_| !saving.is_finished()).for_each(|value| set_all(&mut client, value));
@@ -64,6 +70,88 @@ fn redis_cli_saves_all_shards_at_one_moment_or_fails() {
         String::from_utf8_lossy(&refused.stderr).contains("shard 2 has no leader"),
         "{refused:?}"
     );
+}
+
+#[test]
+fn redis_cli_does_not_save_the_old_data_of_a_replica_without_a_leader() {
+    let (mut cluster, dir) = (Cluster::start(1, 3, SINGLE_REDIS), tempfile::tempdir().unwrap());
+    let leader = cluster.leader(0);
+    let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.wait_until_replicas_agree();
+    cluster.kill_node(behind);
+    set_all(&mut cluster.client(leader), 0);
+    cluster.kill_node(leader);
+    cluster.kill_node(other);
+    cluster.start_node(behind);
+    let port = cluster.nodes[behind].port;
+    wait::until_true("the node to accept clients", PATIENCE, || role(port).is_some());
+    let refused = save_rdb(port, dir.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("has no leader"), "{refused:?}");
+
+    cluster.start_node(leader);
+    cluster.leader(0);
+    let save = || save_rdb(port, dir.path()).output().unwrap().status.success();
+    wait::until_true("a backup", PATIENCE, save);
+    let redis = Redis::start_newer(&["--dir", dir.path().to_str().unwrap()]);
+    assert_eq!(Client::connect(redis.port).unwrap().call(&["DBSIZE"]).integer(), 30);
+}
+
+#[test]
+fn redis_cli_saves_all_shards_also_for_a_user_without_replconf() {
+    let (cluster, dir) = (Cluster::start(2, 1, SINGLE_REDIS), tempfile::tempdir().unwrap());
+    let mut client = cluster.client(0);
+    set_all(&mut client, 0);
+    client.call(&["CONFIG", "SET", "psync-one-shard", "yes"]);
+    client.call(&["ACL", "SETUSER", "saver", "on", ">pear", "+sync"]);
+    let mut save = save_rdb(cluster.nodes[0].port, dir.path());
+    let saved = save.args(["--user", "saver", "--pass", "pear"]).output().unwrap();
+    assert!(saved.status.success(), "{saved:?}");
+    let redis = Redis::start_newer(&["--dir", dir.path().to_str().unwrap()]);
+    assert_eq!(Client::connect(redis.port).unwrap().call(&["DBSIZE"]).integer(), 30);
+}
+
+#[test]
+fn a_backup_that_lacks_the_file_of_a_shard_is_not_restored_as_if_it_were_whole() {
+    let (cluster, dir) = (Cluster::start(3, 1, SINGLE_REDIS), tempfile::tempdir().unwrap());
+    let mut client = cluster.client(0);
+    set_all(&mut client, 0);
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (folder, first, second) = (path(""), path("shard-0.rdb"), path("shard-1.rdb"));
+    assert!(cluster.admin(&["backup", &folder]).0);
+    client.call(&["FLUSHALL"]);
+    let expect_refusal = || {
+        for words in [&["restore", &folder][..], &["restore", &first, &second]] {
+            let (is_done, said) = cluster.admin(words);
+            assert!(!is_done && said.contains("lacks shard-2.rdb"), "{said}");
+        }
+    };
+    std::fs::rename(path("shard-2.rdb"), path("elsewhere")).unwrap();
+    expect_refusal();
+    // An interrupted backup of 0.3.0, which does not list its shards.
+    std::fs::remove_file(path("configuration")).unwrap();
+    std::fs::rename(path("elsewhere"), path("shard-2.rdb.new")).unwrap();
+    expect_refusal();
+    assert_eq!(client.call(&["DBSIZE"]).integer(), 0);
+
+    assert!(cluster.admin(&["restore", &first]).0, "one of several files is a choice");
+    assert!(cluster.admin(&["restore", &folder, "--partial"]).0);
+    assert!((1..30).contains(&client.call(&["DBSIZE"]).integer()));
+}
+
+#[test]
+fn info_does_not_call_the_counts_of_shards_without_a_quorum_current() {
+    let mut cluster = Cluster::start(2, 3, SINGLE_REDIS);
+    let leaders = [cluster.leader(0), cluster.leader(1)];
+    let mut client = cluster.client(leaders[0]);
+    let mut expect_stale = |count: usize| {
+        let line = format!("keyspace_stale_shards:{count}");
+        wait::until_true(&line, PATIENCE, || client.call(&["INFO"]).text().contains(&line));
+    };
+    expect_stale(0);
+    for (stale, nodes) in [(1, 3..6), (2, 0..3)] {
+        nodes.filter(|node| !leaders.contains(node)).for_each(|node| cluster.kill_node(node));
+        expect_stale(stale);
+    }
 }
 
 #[test]
@@ -91,6 +179,8 @@ fn info_lists_the_databases_of_all_shards_also_while_one_is_down() {
 fn nobody_follows_one_shard_of_a_single_redis_unawares() {
     let psync = |cluster: &Cluster| {
         let mut client = cluster.client(1);
+        // A shard that claims its first slots ends the streams of its followers.
+        assert_eq!(client.call(&["SET", &cluster.tags()[1], "1"]).text(), "OK");
         client.send(b"PSYNC ? -1\r\n").unwrap();
         String::from_utf8_lossy(&client.read_until(b"\r\n").unwrap()).trim().to_owned()
     };
