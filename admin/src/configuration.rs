@@ -41,18 +41,9 @@ pub(crate) async fn read(survey: &Survey) -> Result<Option<Configuration>> {
 
 /// Writes them into the folder of a backup. Only its owner may read the file, which has digests of passwords.
 pub(crate) async fn save(survey: &Survey, dir: &Path) -> Result<()> {
-    let (Some(mut configuration), path) = (read(survey).await?, dir.join(FILE)) else {
-        return Ok(());
-    };
-    configuration.shards = survey.topology.shards.iter().map(|shard| shard.id).collect();
+    let (Some(configuration), path) = (read(survey).await?, dir.join(FILE)) else { return Ok(()) };
     atomic_file::write(&path, &configuration.encode_to_vec(), Readers::Owner)
         .map_err(|error| Error::file("write", &path, error))
-}
-
-/// The shards of the backup in that folder, if it lists them.
-pub(crate) fn shards(dir: &Path) -> Option<Vec<u32>> {
-    let stored = Configuration::decode(&std::fs::read(dir.join(FILE)).ok()?[..]).ok()?;
-    Some(stored.shards).filter(|shards| !shards.is_empty())
 }
 
 /// Loads the users and settings from the folder of the first RDB file, if `--users` or `--settings` is given.
@@ -76,12 +67,12 @@ pub(crate) async fn restore(
     stored: Option<Configuration>,
     options: &RestoreArgs,
 ) -> Result<()> {
-    let Some(Configuration { users, mut settings, .. }) = stored else { return Ok(()) };
+    let Some(Configuration { users, mut settings }) = stored else { return Ok(()) };
     settings.retain(|setting| options.settings && !setting.is_default);
     let shown: Vec<String> =
         settings.iter().map(|one| format!("{} = {}", one.name, one.value)).collect();
-    let users = if options.users { users } else { Default::default() };
-    let wanted = Configuration { users, settings, shards: Vec::new() };
+    let wanted =
+        Configuration { users: if options.users { users } else { Default::default() }, settings };
     let survey = crate::survey(args).await?;
     let node = survey
         .nodes

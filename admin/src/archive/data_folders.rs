@@ -128,8 +128,7 @@ impl DataFolders {
                     is_default: false,
                 }
             });
-        let stored =
-            Configuration { users: users.into(), settings: settings.collect(), shards: Vec::new() };
+        let stored = Configuration { users: users.into(), settings: settings.collect() };
         let configure = configuration::restore(
             args,
             (options.users || options.settings).then_some(stored),

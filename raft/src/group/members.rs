@@ -2,8 +2,8 @@
 //!
 //! A replica joins as a learner, which receives the log and does not vote, and becomes a voter when it has
 //! caught up. It leaves in the reverse order. Every step can be requested again, from any leader: a
-//! completed step succeeds at once, and one that a lost leader left half done (two sets of voters) is
-//! completed first. Waiting for a learner to catch up does not block other changes.
+//! completed step succeeds at once. One that a lost leader left half done (two sets of voters) is completed
+//! by the next leader, also if nobody asks again. Waiting for a learner to catch up does not block other changes.
 //!
 //! Invariant: a voter leaves only if the remaining ones can still commit, that is, a majority of them
 //! answers.
@@ -11,8 +11,8 @@
 //! Left out: choosing ids. The caller makes sure that a new replica's id was never used before.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -30,6 +30,8 @@ use crate::{Group, NodeId, TransferError};
 const LAG_ENTRIES_MAX: u64 = 256;
 /// A change is two entries that a quorum has to write.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a leader looks for a change that was left half done.
+const PENDING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait until a removed voter knows of its removal.
 const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that answers none of this many heartbeats counts as unreachable.
@@ -232,6 +234,19 @@ async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
     commit(inner, ChangeMembers::RemoveNodes(BTreeSet::from([node]))).await
 }
 
+/// Completes changes that nobody asks for again; ends with the group. Two sets of voters need two majorities, so the
+/// group would survive fewer failures than its voters suggest.
+pub(super) async fn complete_abandoned_changes(group: Weak<Inner>) {
+    loop {
+        tokio::time::sleep(PENDING_CHECK_INTERVAL).await;
+        let Some(group) = group.upgrade().map(|inner| Group { inner }) else { return };
+        if group.leads() && is_joint(&group.inner.metrics().borrow_watched()) {
+            // The next check repeats a failed attempt.
+            let _ = group.change(|_| async { Ok(()) }).await;
+        }
+    }
+}
+
 /// Completes a change that another leader began.
 ///
 /// A leader that this change removes transfers leadership instead: openraft lets a leader continue that is
@@ -239,10 +254,7 @@ async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
 async fn complete_pending_change(inner: &Inner) -> Result<(), MemberError> {
     let (is_joint, remains_voter) = {
         let metrics = leader_metrics(inner)?;
-        (
-            membership(&metrics).get_joint_config().len() > 1,
-            remains_voter(&metrics, inner.options.node),
-        )
+        (is_joint(&metrics), remains_voter(&metrics, inner.options.node))
     };
     if !remains_voter {
         return Err(transfer_away(inner).await);
@@ -302,6 +314,10 @@ fn leader_metrics(inner: &Inner) -> Result<Box<RaftMetrics<TypeConfig>>, MemberE
 
 fn membership(metrics: &RaftMetrics<TypeConfig>) -> &Membership {
     metrics.membership_config.membership()
+}
+
+fn is_joint(metrics: &RaftMetrics<TypeConfig>) -> bool {
+    membership(metrics).get_joint_config().len() > 1
 }
 
 fn is_voter(metrics: &RaftMetrics<TypeConfig>, node: NodeId) -> bool {

@@ -17,6 +17,7 @@ use super::election_timer::{ElectionTimer, run_election_timer};
 use super::forming::{form, form_unless_formed, keep_founding};
 use super::growth::RaftParts;
 use super::lease::{Clock, Lease};
+use super::members::complete_abandoned_changes;
 use super::purging::purge_after_checkpoints;
 use super::sequencer::Sequencer;
 use super::standalone::Standalone;
@@ -265,6 +266,7 @@ pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<Once
     tokio::spawn(publish_leadership(group.clone(), failure));
     tokio::spawn(run_election_timer(group.clone(), raft));
     tokio::spawn(keep_founding(group.clone()));
+    tokio::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
     // Begins the recovery of a folder that is known to need one.
     group.has_unknown_loss();
 }

@@ -278,3 +278,28 @@ async fn leaders_that_die_between_the_steps_leave_nothing_half_done() {
     println!("{} proposals were acknowledged", acknowledged.len());
     expect_kept(&cluster, &acknowledged).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_nobody_asks_for_again_does_not_leave_two_sets_of_voters() {
+    let mut cluster = TestCluster::with(3, of(3)).await;
+    let is_half_done = |group: &Group| !group.status().fewer_voters.is_empty();
+    // The leader has to die within a millisecond or two, which takes a few attempts.
+    for _ in 0..100 {
+        let leader = cluster.leader().await;
+        let (stays, leaves) = ((leader + 1) % 3, (leader + 2) % 3);
+        let group = cluster.group(leader).clone();
+        let change = tokio::spawn(async move { group.remove(TestCluster::id(leaves)).await });
+        while !change.is_finished() && !is_half_done(cluster.group(leader)) {
+            tokio::task::yield_now().await;
+        }
+        cluster.kill(leader).await;
+        let was_in_time = is_half_done(cluster.group(stays));
+        cluster.restart(leader).await;
+        if was_in_time {
+            let is_done = || (!is_half_done(cluster.group(stays))).then_some(());
+            return eventually("one set of voters", is_done).await;
+        }
+        cluster.join(leaves).await.unwrap();
+    }
+    panic!("the leader never died between the steps");
+}

@@ -22,7 +22,7 @@ pub(super) fn get(node: &Node) -> Configuration {
         NodeSetting { name: id.row().name.into(), value, is_default }
     });
     let users = node.acl.users().list.to_message().encode_to_vec().into();
-    Configuration { users, settings: settings.collect(), shards: Vec::new() }
+    Configuration { users, settings: settings.collect() }
 }
 
 /// Applies them, except for settings that had their defaults.

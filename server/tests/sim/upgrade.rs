@@ -4,7 +4,7 @@ use raft::{Group, LEVEL_MAX};
 use routing::upgrade;
 
 use super::faults::repair_members;
-use super::node::Death;
+use super::node::{Death, SimNode};
 use super::world::World;
 use super::{MS, wait_until};
 use ringfort::node::Node;
@@ -49,14 +49,17 @@ pub fn expect_old(world: &World) -> Result<(), String> {
     }
 }
 
-/// Waits until all groups are at the highest level. Shards that left the cluster are not checked.
+/// Waits until all groups are at the highest level. Shards that left the cluster are not checked, and a node
+/// that is lost for good holds the upgrade up, since it cannot say which version it has.
 pub fn expect_finished(world: &mut World) -> Result<(), String> {
     wait_until(
         world,
         RISE_NS,
         "the feature level does not rise after the last fault was repaired",
         |world| {
-            if repair_members(world) {
+            if world.nodes.iter().any(SimNode::is_gone) {
+                return Some(());
+            } else if repair_members(world) {
                 return None;
             }
             finish(world);
