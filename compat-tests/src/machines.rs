@@ -28,6 +28,8 @@ pub struct Machines {
     listed: Vec<usize>,
     /// The name server, which never answers, if the hosts have names.
     name_server: Option<UdpSocket>,
+    /// The port of all machines, if they have the same.
+    common_port: Option<u16>,
     network: Network,
     dir: TempDir,
 }
@@ -43,6 +45,7 @@ impl Machines {
             running: (0..hosts).map(|_| None).collect(),
             listed: (0..listed).collect(),
             name_server: None,
+            common_port: None,
             network,
             dir,
         };
@@ -59,9 +62,15 @@ impl Machines {
     pub fn with_names(mut self) -> Machines {
         let server = ports::bridge_address(self.port(0));
         self.name_server = Some(UdpSocket::bind((server, 53)).expect("the bridge is new"));
-        let line = |host| format!("{} {}\n", self.ip(host), self.name(host));
-        self.write("hosts", &(0..self.running.len()).map(line).collect::<String>());
+        self.set_dns(|host| self.ip(host));
         self.write("resolv.conf", &format!("nameserver {server}\n"));
+        self
+    }
+
+    /// Lets all machines use the same port, as real ones do. [`Machines::client`] then reaches only the first.
+    #[must_use]
+    pub fn with_common_port(mut self) -> Machines {
+        self.common_port = Some(self.port(0));
         self
     }
 
@@ -70,9 +79,9 @@ impl Machines {
         self.write("hosts", "");
     }
 
-    /// From now on every name has this address.
-    pub fn mislead_dns(&self, ip: &str) {
-        let line = |host| format!("{ip} {}\n", self.name(host));
+    /// From now on the name of each host has this address.
+    pub fn set_dns(&self, ip: impl Fn(usize) -> String) {
+        let line = |host| format!("{} {}\n", ip(host), self.name(host));
         self.write("hosts", &(0..self.running.len()).map(line).collect::<String>());
     }
 
@@ -129,12 +138,13 @@ impl Machines {
 
     /// Runs `ringfort start` on a host.
     pub fn start(&mut self, host: usize) {
+        let port = |host| self.common_port.unwrap_or(self.port(host));
         let join: Vec<String> = self
             .listed
             .iter()
-            .map(|other| format!("{}:{}", self.name(*other), self.port(*other)))
+            .map(|other| format!("{}:{}", self.name(*other), port(*other)))
             .collect();
-        let (tls, port) = (format!("tls/{}", self.ip(host)), self.port(host).to_string());
+        let (tls, port) = (format!("tls/{}", self.ip(host)), port(host).to_string());
         let words = ["start", "--join", &join.join(","), "--tls-dir", &tls, "--port", &port];
         let logged = std::fs::metadata(self.dir.path().join(format!("machine-{host}.log")))
             .map_or(0, |log| log.len());

@@ -213,9 +213,20 @@ pub struct Configuration {
     pub users: ::prost::bytes::Bytes,
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<NodeSetting>,
-    /// In the folder of a backup: the shards whose files belong there. 0.3.0 does not list them.
-    #[prost(uint32, repeated, tag = "3")]
-    pub shards: ::prost::alloc::vec::Vec<u32>,
+}
+/// The file `configuration` in a backup's folder is these two messages and then a Configuration, which is all that 0.3.0
+/// writes and reads.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSeal {
+    /// CRC-32C of the rest of the file.
+    #[prost(fixed32, optional, tag = "4")]
+    pub checksum: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupFiles {
+    /// By shard: the checksum with which its RDB file ends.
+    #[prost(map = "uint32, fixed64", tag = "3")]
+    pub checksums: ::std::collections::HashMap<u32, u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetConfigurationResponse {}
@@ -3287,6 +3298,9 @@ pub struct MachineRecord {
     /// The last good IP addresses of the other machines' names, as NAME=IP,IP.
     #[prost(string, repeated, tag = "12")]
     pub resolved: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The IP addresses of this machine to which `address` last led. They tell a wrong answer of DNS from a move.
+    #[prost(string, repeated, tag = "13")]
+    pub own_ips: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod machine_service_client {

@@ -5,8 +5,10 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
 
 use cluster::Address;
+use cluster::admin::proto::MachineRecord;
+use cluster::topology::Topology;
 use settings::{Id, Settings};
-use tls::{Credentials, Wire};
+use tls::{Credentials, Resolver, Wire};
 
 use super::args::StartArgs;
 use super::error::MachineError;
@@ -28,9 +30,42 @@ pub(super) struct Identity {
     pub(super) settings: BTreeMap<String, String>,
 }
 
+/// What the data folder says of the machine's address.
+pub(super) struct Earlier {
+    address: Address,
+    /// Whether the machine still has an IP address that it had under that name.
+    is_in_place: bool,
+    /// The addresses of the other machines.
+    taken: Vec<Address>,
+}
+
+impl Earlier {
+    pub(super) fn of(record: &MachineRecord, topology: Option<&Topology>) -> Option<Earlier> {
+        let machines = topology.and_then(Topology::fleet).into_iter().flat_map(|all| &all.machines);
+        let others = machines.filter(|machine| machine.id != record.id);
+        Some(Earlier {
+            address: record.address.parse().ok()?,
+            is_in_place: record.own_ips.iter().filter_map(|ip| ip.parse().ok()).any(is_here),
+            taken: others.map(|machine| machine.address.clone()).collect(),
+        })
+    }
+}
+
 impl Identity {
-    /// `earlier` is the address in its data folder.
-    pub(super) fn of(args: &StartArgs, earlier: Option<Address>) -> Result<Identity, MachineError> {
+    /// The IP addresses of this machine to which its name last led, without a lookup. `None`: it leads elsewhere.
+    pub(super) fn own_ips(&self) -> Option<Vec<String>> {
+        let host = &self.address.host;
+        let mut ips =
+            host.parse().map_or_else(|_| Resolver::current().last_good(host), |ip| vec![ip]);
+        let was_resolved = !ips.is_empty();
+        ips.retain(|ip| is_here(*ip));
+        let leads_elsewhere = was_resolved && ips.is_empty();
+        ips.retain(|ip| !ip.is_loopback() && !ip.is_unspecified());
+        ips.sort_unstable();
+        (!leads_elsewhere).then(|| ips.iter().map(IpAddr::to_string).collect())
+    }
+
+    pub(super) fn of(args: &StartArgs, earlier: Option<Earlier>) -> Result<Identity, MachineError> {
         let (mut settings, checked) = read_settings(&args.set)?;
         if !args.zone.is_empty() {
             settings.entry(Id::AvailabilityZone.row().name.into()).or_insert(args.zone.clone());
@@ -47,10 +82,11 @@ impl Identity {
             None => return Err(usage(NO_TLS)),
         };
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let host = args.host.clone().or_else(|| {
-            earlier.filter(|earlier| still_has(earlier, args, &name)).map(|it| it.host)
-        });
-        let host = host.map_or_else(|| find_host(args, &name), Ok)?;
+        let host = match (&args.host, earlier.filter(|it| it.address.port == args.port)) {
+            (Some(host), _) => host.clone(),
+            (None, Some(earlier)) => keep_or_find_host(earlier, args, &name)?,
+            (None, None) => find_host(args, &name)?,
+        };
         let address = Address { host, port: args.port };
         // Debian resolves a machine's own name to a loopback address, so only literal ones count.
         let literal = if address.host == "localhost" {
@@ -99,26 +135,35 @@ fn read_settings(
     Ok((named, checked))
 }
 
-/// Whether the machine keeps its name whatever DNS says: that name's last good address is still here, or it does not
-/// lead to another machine now. Otherwise the machine would take its IP address for a new name.
-fn still_has(earlier: &Address, args: &StartArgs, name: &str) -> bool {
-    let is_here = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
-    let was_here = || {
-        let last_good = tls::Resolver::current().last_good(&earlier.host);
-        last_good.into_iter().any(|ip| !ip.is_loopback() && is_here(ip))
-    };
-    let is_listed = args.join.contains(earlier);
-    earlier.port == args.port
-        && (is_listed || earlier.host == name)
-        && (was_here() || ips(earlier).all(|ip| is_listed && is_here(ip)))
+/// A machine that has not moved keeps its name, whatever DNS says. Otherwise it would take its IP address for a new
+/// name, or the name of another machine.
+fn keep_or_find_host(
+    earlier: Earlier,
+    args: &StartArgs,
+    name: &str,
+) -> Result<String, MachineError> {
+    let Earlier { address, is_in_place, taken } = earlier;
+    let is_listed = args.join.contains(&address);
+    // Also true of a name that does not resolve.
+    let leads_here = || ips(&address).all(|ip| is_listed && is_here(ip));
+    if (is_listed || address.host == name) && (is_in_place || leads_here()) {
+        return Ok(address.host);
+    }
+    match find_host(args, name) {
+        Ok(host) if !taken.contains(&Address { host: host.clone(), port: args.port }) => Ok(host),
+        _ if is_in_place => Ok(address.host),
+        found => found,
+    }
+}
+
+fn is_here(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_ok()
 }
 
 /// This machine's entry in `--join`. Otherwise the address from which it reaches the others, by name if it has one.
 fn find_host(args: &StartArgs, name: &str) -> Result<String, MachineError> {
-    let is_here = |address: &&Address| {
-        address.port == args.port && ips(address).any(|ip| UdpSocket::bind((ip, 0)).is_ok())
-    };
-    match args.join.iter().filter(is_here).collect::<Vec<_>>()[..] {
+    let is_own = |address: &&Address| address.port == args.port && ips(address).any(is_here);
+    match args.join.iter().filter(is_own).collect::<Vec<_>>()[..] {
         [own] => return Ok(own.host.clone()),
         [] => {}
         _ => {

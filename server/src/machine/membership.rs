@@ -136,8 +136,20 @@ impl Machine {
             return Ok(true);
         };
         if next == *fleet {
-            self.folder.lock().update(|record| record.address = own.address.to_string())?;
+            let (address, own_ips) = (own.address.to_string(), self.identity.own_ips());
+            let (leads_elsewhere, own_ips) = (own_ips.is_none(), own_ips.unwrap_or_default());
+            self.folder.lock().update(|record| {
+                if record.address != address || !own_ips.is_empty() {
+                    (record.address, record.own_ips) = (address, own_ips);
+                }
+            })?;
+            // Behind NAT, its name has never led to one of its addresses.
+            let is_misled = leads_elsewhere && !self.folder.lock().record().own_ips.is_empty();
             self.say(match fleet.machine(&own.id) {
+                Some(_) if is_misled => format!(
+                    "this machine is {}, but that name now leads to another: correct DNS, or rename it with --host",
+                    own.address
+                ),
                 Some(_) => format!("this machine is {} in cluster {}", own.address, topology.cluster_id()),
                 None => "this machine was drained: stop it, or start it on an empty --data-dir to join again".into(),
             });

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 pub(crate) use self::args::StartArgs;
 pub(crate) use self::error::MachineError;
 use self::folder::Folder;
-use self::identity::Identity;
+use self::identity::{Earlier, Identity};
 use self::replicas::Replicas;
 use crate::listener;
 use crate::process::child::TargetState;
@@ -66,9 +66,9 @@ pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
     // One thread: a child's death signal is tied to the thread that started it.
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
-    let earlier = record::read(&args.data_dir)?.unwrap_or_default().0;
+    let (earlier, topology) = record::read(&args.data_dir)?.unwrap_or_default();
     Resolver::current().remember(&earlier.resolved);
-    let identity = Identity::of(args, earlier.address.parse().ok())?;
+    let identity = Identity::of(args, Earlier::of(&earlier, topology.as_ref()))?;
     let folder = Mutex::new(Folder::open(&args.data_dir, &identity)?);
     private::close_folder(&args.data_dir, &[]);
     let machine = Arc::new(Machine {

@@ -16,12 +16,40 @@ fn a_failover_and_a_restart_need_no_dns() {
 
 #[test]
 fn a_failover_and_a_restart_work_while_names_lead_nowhere() {
-    fail_over_and_restart(|machines| machines.mislead_dns(&machines.ip(3)));
+    fail_over_and_restart(|machines| machines.set_dns(|_| machines.ip(3)));
 }
 
 #[test]
 fn a_failover_and_a_restart_work_while_names_lead_to_loopback() {
-    fail_over_and_restart(|machines| machines.mislead_dns("127.0.0.1"));
+    fail_over_and_restart(|machines| machines.set_dns(|_| "127.0.0.1".into()));
+}
+
+#[test]
+fn a_restarted_machine_does_not_take_the_name_of_another_while_dns_confuses_them() {
+    let mut machines = Machines::create(3, 3).with_names().with_common_port();
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --single-redis --password-file password");
+    let expect_to_say = |machines: &mut Machines, host, text: &str| {
+        let line = format!("this machine is kv-{host}.test:{}{text}", machines.port(0));
+        wait::until_true(&line, LIMIT, || machines.process(host).log().contains(&line));
+    };
+    (0..3).for_each(|host| expect_to_say(&mut machines, host, " in cluster"));
+    assert_eq!(machines.client(0).call(&["INCR", "writes"]).text(), "1");
+
+    machines.set_dns(|host| machines.ip((host + 1) % 3));
+    (0..3).for_each(|host| expect_to_say(&mut machines, host, ", but that name now leads to"));
+    (0..3).for_each(|host| machines.kill(host));
+    (0..3).for_each(|host| machines.start(host));
+    machines.set_dns(|host| machines.ip(host));
+    machines.wait_until(0, "each has its replica", |all| counts(all, "shards") == [1, 1, 1]);
+    for host in 0..3 {
+        let log = machines.process(host).log();
+        let own = format!("this machine is kv-{host}.test");
+        assert_eq!(log.matches("this machine is kv-").count(), log.matches(&own).count(), "{log}");
+    }
+    wait::until_true("the data", LIMIT, || {
+        machines.client(0).call(&["GET", "writes"]).text() == "1"
+    });
 }
 
 /// The fourth host stays cut off.
