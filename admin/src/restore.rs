@@ -87,13 +87,15 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
             .await;
     }
     let options = &RestoreArgs { from: rdb_files(&options.from)?, ..options.clone() };
-    if !options.partial {
-        crate::backup::expect_whole(&options.from)?;
-    }
     let part = |path: &PathBuf| Part { path: path.clone(), slots: [true; SLOTS as usize].into() };
     let files: Vec<Part> = options.from.iter().map(part).collect();
     let stored = crate::configuration::load(options)?;
-    let configure = crate::configuration::restore(args, stored, options);
+    let configure = async {
+        if !options.partial {
+            crate::backup::expect_whole(&options.from)?;
+        }
+        crate::configuration::restore(args, stored, options).await
+    };
     restore(
         args,
         &files,

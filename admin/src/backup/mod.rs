@@ -120,7 +120,8 @@ async fn backup(args: &AdminArgs, dir: &Path, without_leader: bool, target: &str
             "slots moved during the backup, so that keys may be missing: start it again".into(),
         ));
     }
-    crate::configuration::save(&after, dir).await?;
+    let checksums = shards.iter().map(|shard| Ok((*shard, folder::checksum(&temporary(*shard))?)));
+    crate::configuration::save(&after, dir, checksums.collect::<Result<_>>()?).await?;
     for shard in shards {
         let path = path(shard);
         atomic_file::put(&temporary(shard), &path)

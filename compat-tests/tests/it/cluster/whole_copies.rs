@@ -119,18 +119,22 @@ fn a_backup_that_lacks_the_file_of_a_shard_is_not_restored_as_if_it_were_whole()
     let (folder, first, second) = (path(""), path("shard-0.rdb"), path("shard-1.rdb"));
     assert!(cluster.admin(&["backup", &folder]).0);
     client.call(&["FLUSHALL"]);
-    let expect_refusal = || {
+    let expect_refusal = |why: &str| {
         for words in [&["restore", &folder][..], &["restore", &first, &second]] {
             let (is_done, said) = cluster.admin(words);
-            assert!(!is_done && said.contains("lacks shard-2.rdb"), "{said}");
+            assert!(!is_done && said.contains(why), "{said}");
         }
     };
     std::fs::rename(path("shard-2.rdb"), path("elsewhere")).unwrap();
-    expect_refusal();
-    // An interrupted backup of 0.3.0, which does not list its shards.
+    expect_refusal("shard-2.rdb is missing");
+    std::fs::copy(&first, &second).unwrap();
+    expect_refusal("shard-1.rdb is not the file that this backup has written");
+    std::fs::write(path("configuration"), "").unwrap();
+    expect_refusal("configuration is damaged");
+    // An interrupted backup of 0.3.0, which does not list its files.
     std::fs::remove_file(path("configuration")).unwrap();
     std::fs::rename(path("elsewhere"), path("shard-2.rdb.new")).unwrap();
-    expect_refusal();
+    expect_refusal("shard-2.rdb is missing");
     assert_eq!(client.call(&["DBSIZE"]).integer(), 0);
 
     assert!(cluster.admin(&["restore", &first]).0, "one of several files is a choice");
