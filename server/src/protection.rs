@@ -2,7 +2,7 @@
 //!
 //! All of it is read from the listeners, users and settings in force.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -16,6 +16,9 @@ use tls::{ClientAuth, Credentials, Wire};
 use crate::config::RENAME_COMMAND;
 use crate::node::Node;
 
+/// The name of that setting.
+pub const PROTECTED_MODE: &str = "protected-mode";
+
 /// Why a standalone node does not grow: a sentence that begins with "the standalone node".
 #[derive(Debug, thiserror::Error)]
 pub enum Weaker {
@@ -26,12 +29,12 @@ pub enum Weaker {
     NotLocal,
     #[error(
         "has no password and listens only on some addresses, but its replicas would listen on others: first send it \
-         CONFIG SET requirepass, or give --listen to every `ringfort start`"
+         CONFIG SET requirepass, or give its address as --listen to its `ringfort start`, and private ones to the others"
     )]
     OtherAddresses,
     #[error(
         "lets user {0} in without a password, and its replicas would accept clients from more addresses: first give \
-         that user a password with ACL SETUSER, or give --listen to every `ringfort start`"
+         that user a password with ACL SETUSER"
     )]
     OpenUser(String),
     #[error(
@@ -74,6 +77,13 @@ pub fn of(node: &Node) -> Protection {
         has_only_local_peers,
         users_without_password: node.acl.users().others_without_password(),
     }
+}
+
+/// Whether other machines could use this node without a password even with `protected-mode yes`.
+pub fn stays_open_if_protected(node: &Node) -> bool {
+    !node.config.startup.may_protect
+        && node.acl.users().default.is_open()
+        && !of(node).has_only_local_clients
 }
 
 /// Says so if this node asks less of its clients than a node of shard 0 does. That may be meant, so it still serves.
@@ -149,8 +159,13 @@ pub fn settings_left_behind(node: &Node) -> Vec<String> {
     let others = [
         config.settings.aclfile().map(|_| Id::Aclfile.row().name),
         config.outside_listen.map(|_| "outside-listen"),
+        // These two protect by default.
+        (config.startup.may_protect && config.settings.is_protected()).then_some(PROTECTED_MODE),
+        node.bound.http.filter(|at| at.ip().is_loopback()).map(|_| "http-listen"),
     ];
-    own.map(|(name, _)| name).chain(others.into_iter().flatten()).map(str::to_owned).collect()
+    let names: BTreeSet<&str> =
+        own.map(|(name, _)| name).chain(others.into_iter().flatten()).collect();
+    names.into_iter().map(str::to_owned).collect()
 }
 
 fn has_grown(node: &Node) -> bool {

@@ -28,7 +28,7 @@ pub const ROWS: &[(TextRow, &str)] = &[
     ),
     (
         flag("protected-mode", "yes").of(Scope::Access),
-        "Whether clients from other machines are refused while the default user needs no password.",
+        "Whether clients from other machines are refused while the default user needs no password. Only if the node is configured as Redis is: not with a TOML file, and not on machines.",
     ),
     (text("unixsocket", "").at_start().of(Scope::Node), "Unix socket for clients; empty: none."),
     (

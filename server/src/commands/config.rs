@@ -21,6 +21,7 @@ use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
 use crate::config::NO_CERTIFICATES;
 use crate::legacy;
 use crate::node::Node;
+use crate::protection::{self, PROTECTED_MODE};
 use crate::shared_config::{self, UpdateError, settings as shared_settings};
 
 /// The container.
@@ -258,11 +259,19 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     }
 }
 
-/// Checks CONFIG SET for this node.
+/// Checks the names and values of a CONFIG SET for this node.
 fn change_at(node: &Node, args: Args<'_>) -> Result<Change, Reply<'static>> {
     let change = change(&node.config.settings, args)?;
     if change.own.turns_on(Id::TlsRequired) && node.config.tls.is_none() {
         let refusal = SetError::Invalid(Id::TlsRequired.row().name.into(), NO_CERTIFICATES.into());
+        return Err(Reply::Error(refusal.to_string().into()));
+    }
+    let protects = |[name, value]: &[&[u8]; 2]| {
+        name.eq_ignore_ascii_case(PROTECTED_MODE.as_bytes()) && value.eq_ignore_ascii_case(b"yes")
+    };
+    if args.as_chunks().0.iter().any(protects) && protection::stays_open_if_protected(node) {
+        let why = "it has no effect on a node that is configured without it: set requirepass";
+        let refusal = SetError::Invalid(PROTECTED_MODE.into(), why.into());
         return Err(Reply::Error(refusal.to_string().into()));
     }
     Ok(change)

@@ -52,6 +52,7 @@ fn a_local_user_without_a_password_is_not_open_to_the_network_after_growth() {
     expect_ok(&mut client, "ACL SETUSER app >pear");
     let said = host.admin(INIT);
     assert!(said.contains("clients need a password") && !said.contains("log in as"), "{said}");
+    assert!(said.contains("http-listen, protected-mode"), "{said}");
     expect_ok(&mut client, "ACL SETUSER old on");
     let status = host.admin("--dir m0 status");
     assert!(status.contains("clients need no password to log in as: old\n"), "{status}");

@@ -74,6 +74,18 @@ fn tls_required_is_not_ignored_without_certificates() {
 }
 
 #[test]
+fn protected_mode_is_not_confirmed_where_it_would_leave_the_node_open() {
+    let host = Host::new();
+    let _machine = host.start(0, "--listen 0.0.0.0");
+    host.admin("--dir m0 init --replicas 1");
+    let mut client = host.client(0);
+    let reply = client.call(&["CONFIG", "SET", "protected-mode", "yes"]);
+    assert!(reply.to_string().contains("has no effect"), "{reply}");
+    expect_ok(&mut client, "CONFIG SET requirepass plum");
+    expect_ok(&mut client, "CONFIG SET protected-mode yes");
+}
+
+#[test]
 fn a_monitor_does_not_keep_a_permission_that_it_has_lost() {
     let host = Host::new();
     let _node = host.serve("");
