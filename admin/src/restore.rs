@@ -91,9 +91,7 @@ pub(super) async fn run(args: &AdminArgs, options: &RestoreArgs) -> Result<()> {
     let files: Vec<Part> = options.from.iter().map(part).collect();
     let stored = crate::configuration::load(options)?;
     let configure = async {
-        if !options.partial {
-            crate::backup::expect_whole(&options.from)?;
-        }
+        crate::backup::expect_whole(&options.from, options.partial)?;
         crate::configuration::restore(args, stored, options).await
     };
     restore(

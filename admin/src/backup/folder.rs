@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use crate::configuration::Stored;
+use crate::configuration::{FILE, Stored};
 use crate::error::{Error, Result};
 
 pub(super) fn file(dir: &Path, shard: u32) -> PathBuf {
@@ -27,43 +27,65 @@ pub(super) fn checksum(path: &Path) -> Result<u64> {
 }
 
 /// Fails if one of the files is not that of its backup, or if they are all that a backup has left, and it had more.
-/// Whoever names only some has chosen them.
-pub(crate) fn expect_whole(files: &[PathBuf]) -> Result<()> {
+/// Whoever names only some has chosen them. With `partial` it only warns.
+pub(crate) fn expect_whole(files: &[PathBuf], partial: bool) -> Result<()> {
     let dirs: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).collect();
-    dirs.into_iter().try_for_each(|dir| expect_whole_in(dir, files))
+    for dir in dirs {
+        match flaw(dir, files)? {
+            Some(flaw) if partial => eprintln!("{flaw}"),
+            Some(flaw) => {
+                return Err(Error::Damaged(format!(
+                    "{flaw}, so nothing was restored: copy or make the backup again, or add --partial to restore \
+                     what is there"
+                )));
+            }
+            None => {}
+        }
+    }
+    Ok(())
 }
 
-fn expect_whole_in(dir: &Path, files: &[PathBuf]) -> Result<()> {
+/// The first thing that is wrong with the backup in a folder. Warns of what may be meant.
+fn flaw(dir: &Path, files: &[PathBuf]) -> Result<Option<String>> {
     let is_named = |shard: &u32| files.contains(&file(dir, *shard));
+    let of_file = |shard: u32, what: &str| format!("{} {what}", file(dir, shard).display());
     let mut shards = shards_in(dir);
     if !shards.iter().any(is_named) {
-        return Ok(());
+        return Ok(None);
     }
     let listed = match Stored::read(dir) {
-        Err(damage @ Error::Damaged(_)) => return Err(damage),
+        Err(Error::Damaged(_)) => {
+            return Ok(Some(format!("{} is damaged", dir.join(FILE).display())));
+        }
         // Another user may be allowed to read only the keys.
         stored => stored.ok().flatten().map(|stored| stored.checksums).unwrap_or_default(),
     };
-    let refuse = |shard: u32, what: &str| {
-        Err(Error::Damaged(format!(
-            "{} {what}, so nothing was restored: copy or make the backup again, or add --partial to restore what is there",
-            file(dir, shard).display()
-        )))
-    };
-    if !listed.is_empty() {
-        for shard in shards.into_iter().filter(is_named) {
+    if listed.is_empty() {
+        let last = shards.iter().copied().max().unwrap_or(0);
+        if let Some(gap) = (0..last).find(|shard| !shards.contains(shard)) {
+            eprintln!("{}", of_file(gap, "is not there, so this may be only a part of a backup"));
+        }
+    } else {
+        for shard in shards.iter().copied().filter(is_named) {
             if listed.get(&shard) != Some(&checksum(&file(dir, shard))?) {
-                return refuse(shard, "is not the file that this backup has written");
+                return Ok(Some(of_file(shard, "is not the file that this backup has written")));
             }
         }
         shards = listed.into_keys().collect();
+        let is_listed = |path: &PathBuf| shards.iter().any(|shard| *path == file(dir, *shard));
+        for other in files.iter().filter(|path| path.parent() == Some(dir) && !is_listed(path)) {
+            eprintln!(
+                "{} is not part of the backup in its folder, and is restored too",
+                other.display()
+            );
+        }
     }
     let (there, missing): (Vec<u32>, Vec<u32>) =
         shards.into_iter().partition(|shard| file(dir, *shard).exists());
-    match missing.first() {
-        Some(&shard) if there.iter().all(is_named) => refuse(shard, "is missing"),
-        _ => Ok(()),
-    }
+    Ok(missing
+        .first()
+        .filter(|_| there.iter().all(is_named))
+        .map(|shard| of_file(*shard, "is missing")))
 }
 
 /// The shards that have a file in the folder, finished or not.

@@ -35,17 +35,21 @@ pub(super) struct Earlier {
     address: Address,
     /// Whether the machine still has an IP address that it had under that name.
     is_in_place: bool,
+    /// What the operating system called the machine.
+    name: Option<String>,
     /// The addresses of the other machines.
     taken: Vec<Address>,
 }
 
 impl Earlier {
     pub(super) fn of(record: &MachineRecord, topology: Option<&Topology>) -> Option<Earlier> {
-        let machines = topology.and_then(Topology::fleet).into_iter().flat_map(|all| &all.machines);
+        let fleet = topology.and_then(Topology::fleet);
+        let machines = fleet.into_iter().flat_map(|all| &all.machines);
         let others = machines.filter(|machine| machine.id != record.id);
         Some(Earlier {
             address: record.address.parse().ok()?,
             is_in_place: record.own_ips.iter().filter_map(|ip| ip.parse().ok()).any(is_here),
+            name: fleet.and_then(|all| all.machine(&record.id)).map(|own| own.name.clone()),
             taken: others.map(|machine| machine.address.clone()).collect(),
         })
     }
@@ -142,7 +146,8 @@ fn keep_or_find_host(
     args: &StartArgs,
     name: &str,
 ) -> Result<String, MachineError> {
-    let Earlier { address, is_in_place, taken } = earlier;
+    let is_same_host = earlier.name.as_deref() == Some(name);
+    let Earlier { address, is_in_place, taken, .. } = earlier;
     let is_listed = args.join.contains(&address);
     // Also true of a name that does not resolve.
     let leads_here = || ips(&address).all(|ip| is_listed && is_here(ip));
@@ -151,6 +156,8 @@ fn keep_or_find_host(
     }
     match find_host(args, name) {
         Ok(host) if !taken.contains(&Address { host: host.clone(), port: args.port }) => Ok(host),
+        // Only a folder that has moved to the host of another machine takes that one's name.
+        Ok(_) if is_same_host => Ok(address.host),
         _ if is_in_place => Ok(address.host),
         found => found,
     }
@@ -199,17 +206,34 @@ mod tests {
 
     use super::*;
 
-    fn identity(flags: &str) -> Result<(String, String), String> {
+    fn args(flags: &str) -> StartArgs {
         #[derive(Parser)]
         struct Start {
             #[command(flatten)]
             args: StartArgs,
         }
-        let found =
-            Identity::of(&Start::parse_from(format!("start {flags}").split(' ')).args, None);
-        found
+        Start::parse_from(format!("start {flags}").split(' ')).args
+    }
+
+    fn identity(flags: &str) -> Result<(String, String), String> {
+        Identity::of(&args(flags), None)
             .map(|it| (it.address.to_string(), it.listen.to_string()))
             .map_err(|why| why.to_string())
+    }
+
+    #[test]
+    fn a_machine_with_a_new_ip_address_does_not_take_the_name_that_leads_there() {
+        let args = args("--join 192.0.2.1,127.0.0.1");
+        let host_at = |name: &str| {
+            let earlier = Earlier {
+                address: "192.0.2.1:6379".parse().unwrap(),
+                is_in_place: false,
+                name: Some("first".into()),
+                taken: vec!["127.0.0.1:6379".parse().unwrap()],
+            };
+            keep_or_find_host(earlier, &args, name).unwrap()
+        };
+        assert_eq!([host_at("first"), host_at("second")], ["192.0.2.1", "127.0.0.1"]);
     }
 
     #[test]

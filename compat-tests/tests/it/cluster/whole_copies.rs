@@ -118,6 +118,13 @@ fn a_backup_that_lacks_the_file_of_a_shard_is_not_restored_as_if_it_were_whole()
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (folder, first, second) = (path(""), path("shard-0.rdb"), path("shard-1.rdb"));
     assert!(cluster.admin(&["backup", &folder]).0);
+    let expect_warning = |words: &[&str], text: &str| {
+        let (is_done, said) = cluster.admin(words);
+        assert!(is_done && said.contains(text), "{said}");
+    };
+    std::fs::copy(&first, path("old.rdb")).unwrap();
+    expect_warning(&["restore", &folder], "old.rdb is not part of the backup");
+    std::fs::remove_file(path("old.rdb")).unwrap();
     client.call(&["FLUSHALL"]);
     let expect_refusal = |why: &str| {
         for words in [&["restore", &folder][..], &["restore", &first, &second]] {
@@ -138,7 +145,9 @@ fn a_backup_that_lacks_the_file_of_a_shard_is_not_restored_as_if_it_were_whole()
     assert_eq!(client.call(&["DBSIZE"]).integer(), 0);
 
     assert!(cluster.admin(&["restore", &first]).0, "one of several files is a choice");
-    assert!(cluster.admin(&["restore", &folder, "--partial"]).0);
+    expect_warning(&["restore", &folder, "--partial"], "shard-2.rdb is missing");
+    std::fs::remove_file(&first).unwrap();
+    expect_warning(&["restore", &second, "--partial"], "may be only a part of a backup");
     assert!((1..30).contains(&client.call(&["DBSIZE"]).integer()));
 }
 
