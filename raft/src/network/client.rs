@@ -217,7 +217,9 @@ impl Link {
             }
             // Locked while openraft makes the request, since openraft counts it as in flight from then on.
             let mut in_flight = in_flight.lock();
-            ready!(in_flight.poll_send(context));
+            if !ready!(in_flight.poll_send(context)) {
+                return Poll::Ready(None);
+            }
             let Some(request) = ready!(piggyback.poll_next(context, &mut input)) else {
                 return Poll::Ready(None);
             };
@@ -236,10 +238,11 @@ impl Link {
             })
         });
         let body = Body::new(AppendBody::new(appends.boxed()));
+        // Before the call, whose failure abandons the requests too.
+        let consumer = AnswerConsumer(Arc::clone(&answers));
         let replies = self.open_append(body, option.soft_ttl()).await?;
         let (target, vote_leases) = (self.target, Arc::clone(&self.network.vote_leases));
         let mut last_reported_ms = None;
-        let consumer = AnswerConsumer(Arc::clone(&answers));
         // Ends when the service ends it, which it does cleanly after the input's end.
         let results = replies.filter_map(move |reply| {
             let result = match reply {
@@ -288,12 +291,12 @@ fn supervised(
     asking.boxed()
 }
 
-/// openraft's side of the answers. When openraft drops it, the stream of requests may end.
+/// openraft's side of the answers. When openraft drops it, the stream of requests ends.
 struct AnswerConsumer(Arc<Mutex<InFlight>>);
 
 impl Drop for AnswerConsumer {
     fn drop(&mut self) {
-        self.0.lock().answer_processed();
+        self.0.lock().abandon();
     }
 }
 

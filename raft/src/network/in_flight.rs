@@ -6,6 +6,9 @@
 //! get it. The peer could vote for another leader while this one still relied on its lease. So an answer is
 //! held back while such a request is in flight; that request's own answer follows at once. And no request
 //! is sent after openraft was given an answer, until it asks for the next one.
+//!
+//! No request is sent either once openraft has dropped the answers. All its streams to a peer draw on the same entries,
+//! so this one would take some from its successor, and the peer would lack them until the next write.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -25,18 +28,21 @@ pub(super) struct InFlight {
     ends: VecDeque<(Option<LogId>, Instant)>,
     /// openraft was given an answer, and has not asked for the next one.
     is_processing: bool,
-    /// The sender that waits for that.
-    waiting: Option<Waker>,
+    /// The sender waits for that.
+    is_awaited: bool,
+    /// openraft has dropped the answers.
+    is_abandoned: bool,
+    sender: Option<Waker>,
 }
 
 impl InFlight {
-    /// Whether a request may be sent now.
-    pub(super) fn poll_send(&mut self, context: &Context<'_>) -> Poll<()> {
-        if self.is_processing {
-            self.waiting = Some(context.waker().clone());
-            return Poll::Pending;
+    /// Whether a request may be sent now. False: never again.
+    pub(super) fn poll_send(&mut self, context: &Context<'_>) -> Poll<bool> {
+        if !self.sender.as_ref().is_some_and(|sender| sender.will_wake(context.waker())) {
+            self.sender = Some(context.waker().clone());
         }
-        Poll::Ready(())
+        self.is_awaited = self.is_processing && !self.is_abandoned;
+        if self.is_awaited { Poll::Pending } else { Poll::Ready(!self.is_abandoned) }
     }
 
     /// A request is sent that ends at `last`.
@@ -60,9 +66,15 @@ impl InFlight {
     /// openraft asks for the next answer, so it has processed the last one.
     pub(super) fn answer_processed(&mut self) {
         self.is_processing = false;
-        if let Some(waiting) = self.waiting.take() {
-            waiting.wake();
+        if std::mem::take(&mut self.is_awaited) {
+            self.sender.iter().for_each(Waker::wake_by_ref);
         }
+    }
+
+    /// openraft has dropped the answers.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
+        self.sender.iter().for_each(Waker::wake_by_ref);
     }
 }
 
@@ -109,5 +121,16 @@ mod tests {
         assert!(in_flight.poll_send(&context).is_pending());
         in_flight.answer_processed();
         assert!(in_flight.poll_send(&context).is_ready());
+    }
+
+    #[test]
+    fn a_stream_whose_answers_were_dropped_takes_no_more_entries() {
+        let (mut in_flight, context) = (InFlight::default(), Context::from_waker(Waker::noop()));
+        assert_eq!(in_flight.poll_send(&context), Poll::Ready(true));
+        in_flight.sent(None, Instant::now());
+        in_flight.answered(None);
+        assert_eq!(in_flight.poll_send(&context), Poll::Pending);
+        in_flight.abandon();
+        assert_eq!(in_flight.poll_send(&context), Poll::Ready(false));
     }
 }
