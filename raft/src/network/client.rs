@@ -51,6 +51,8 @@ type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Interval between checks whether a peer still answers, and keeps up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Pause when a stream cannot even be tried. openraft backs off only while it makes a request, so it would spin.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Creates the links of one group, and holds their shared state.
 #[derive(Clone)]
@@ -183,7 +185,11 @@ impl Link {
         body: Body,
         soft_ttl: Duration,
     ) -> RpcResult<tonic::Streaming<pb::AppendReply>> {
-        let channel = WithBody { channel: self.bulk_channel()?, body };
+        let channel = self.bulk_channel();
+        if channel.is_err() {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
+        }
+        let channel = WithBody { channel: channel?, body };
         let mut client =
             RaftClient::new(channel).max_decoding_message_size(limits::SMALL_BYTES_MAX);
         let request = self.request(stream::empty());
