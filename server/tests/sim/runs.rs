@@ -14,9 +14,10 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 
 use super::planted::{ALL, Planted};
 use super::{Report, RunOptions, simulate, trace};
@@ -49,6 +50,9 @@ const PLANTED: [&str; 14] = [
 ];
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
+/// Seconds of processor time that a seed may use for each simulated second with faults, and once more for the rest.
+/// Not time on the wall, since the simulation runs beside other tests at the lowest priority.
+const PROCESSOR_SECONDS_MAX: u64 = 60;
 
 /// What a seed's run has beyond the usual.
 #[derive(Clone, Copy, Default)]
@@ -120,6 +124,16 @@ fn run_many(
     });
 }
 
+/// Panics once this process has used `limit_s` of processor time: a task that never waits stops the simulated clock.
+fn panic_if_spinning(limit_s: u64) {
+    std::thread::spawn(move || {
+        while clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs() < limit_s {
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        panic!("no end after {limit_s} s of processor time: a task spins without waiting");
+    });
+}
+
 /// The other tests start this one in new processes, with `SIM_SEED`. Without that, it runs seed 1 for a second.
 #[test]
 fn one_seed() {
@@ -150,6 +164,7 @@ fn one_seed() {
         keep_trace();
         std::process::abort();
     }));
+    panic_if_spinning((seconds + 1) * PROCESSOR_SECONDS_MAX);
     // A new thread, on which no random generator is seeded yet.
     let path = dir.path().to_owned();
     let report = std::thread::spawn(move || simulate(&options, &path)).join();
