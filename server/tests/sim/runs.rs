@@ -29,7 +29,7 @@ const SEEDS: u64 = 25;
 /// The same with transactions across shards, whose clusters are larger.
 const SEEDS_ACROSS: u64 = 6;
 /// Default of `SIM_SECONDS`.
-const SECONDS: u64 = 4;
+pub const SECONDS: u64 = 4;
 /// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents, ONCE and locks.
 /// `--planted all` tests all.
 const PLANTED: [&str; 14] = [
@@ -124,13 +124,18 @@ fn run_many(
     });
 }
 
-/// Panics once this process has used `limit_s` of processor time: a task that never waits stops the simulated clock.
-fn panic_if_spinning(limit_s: u64) {
+/// Ends this process once it has used too much processor time: a task that never waits stops the simulated clock.
+pub fn abort_if_spinning(simulated_s: u64) {
+    let limit_s = (simulated_s + 1) * PROCESSOR_SECONDS_MAX;
     std::thread::spawn(move || {
         while clock_gettime(ClockId::ProcessCPUTime).tv_sec.unsigned_abs() < limit_s {
             std::thread::sleep(Duration::from_secs(1));
         }
-        panic!("no end after {limit_s} s of processor time: a task spins without waiting");
+        // A panic, for the hook that keeps the trace.
+        let _ = std::panic::catch_unwind(|| {
+            panic!("no end after {limit_s} s of processor time: a task spins without waiting")
+        });
+        std::process::abort();
     });
 }
 
@@ -164,7 +169,7 @@ fn one_seed() {
         keep_trace();
         std::process::abort();
     }));
-    panic_if_spinning((seconds + 1) * PROCESSOR_SECONDS_MAX);
+    abort_if_spinning(seconds);
     // A new thread, on which no random generator is seeded yet.
     let path = dir.path().to_owned();
     let report = std::thread::spawn(move || simulate(&options, &path)).join();

@@ -38,6 +38,10 @@ const HELD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval of the check how far away the quorum is.
 const SPACING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Pause after an entry without a client's segment has failed. Its evictions, waiters or change of the time are still
+/// due, and a leader without a lease, or one that hands over, refuses the next entry at once too.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(10);
+
 /// A batch that has come back.
 struct Returned {
     number: u64,
@@ -289,6 +293,9 @@ impl Proposer {
                 return Returned { number, segments, result: Ok(()) };
             };
             let result = batcher.propose(number, payload, &group, opening).await;
+            if result.is_err() && segments == 0 {
+                sleep(REFUSAL_PAUSE).await;
+            }
             Returned { number, segments, result }
         })
     }

@@ -22,7 +22,7 @@ use super::net::{Host, address};
 use super::node::{Death, Plan};
 use super::random::Random;
 use super::world::World;
-use super::{CLIENT_PORT, CONVERGE_NS, MS, NOW_US, START_NS, invariants, os, trace};
+use super::{CLIENT_PORT, CONVERGE_NS, MS, NOW_US, START_NS, invariants, os, runs, trace};
 
 /// The environment variable of a process that runs the test itself, instead of starting another process.
 const IN_PROCESS: &str = "SIM_STORY";
@@ -220,6 +220,7 @@ fn run_in_process(name: &str, shards: usize, story: fn(TestCluster)) {
 fn run_in_process_with(name: &str, shards: usize, setting: Setting, story: fn(TestCluster)) {
     if env::var_os(IN_PROCESS).is_some() {
         let dir = tempfile::tempdir().expect("a temporary folder");
+        runs::abort_if_spinning(runs::SECONDS);
         return story(TestCluster::new(shards, setting, dir.path()));
     }
     let mut run = Command::new(env::current_exe().expect("it runs"));
@@ -287,6 +288,22 @@ fn a_leader_without_a_quorum_replies_before_clients_time_out_then_refuses_immedi
         assert!(after_ms < CLIENT_TIMEOUT_MS, "refused after {after_ms} ms");
         cluster.run_for(8_000);
         assert_eq!(cluster.call(leader, &set).0, "OK", "its followers have resumed");
+    });
+}
+
+#[test]
+fn a_leader_without_a_quorum_does_not_spin_on_its_evictions() {
+    let name = "a_leader_without_a_quorum_does_not_spin_on_its_evictions";
+    run_in_process_with(name, 1, ("maxmemory-policy", "allkeys-random"), |mut cluster| {
+        let leader = cluster.leader(0);
+        assert_eq!(cluster.call(leader, "SET k v").0, "OK");
+        cluster.followers(leader).into_iter().for_each(|host| cluster.freeze(host, 5_000));
+        // CONFIG SET needs a quorum.
+        for server in cluster.world.nodes.iter().filter_map(|node| node.server()) {
+            server.config.settings.configure("maxmemory", "1").expect("a valid limit");
+        }
+        cluster.run_for(8_000);
+        assert_eq!(cluster.call(leader, "EXISTS k").0, "0");
     });
 }
 
