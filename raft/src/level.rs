@@ -6,8 +6,7 @@
 //!
 //! [`base::level`] names the levels.
 //!
-//! A new group is at level 0 until its leader knows the versions of all nodes. That restricts what its replicas send
-//! each other, but not their disks: a new data folder has the formats of level 1 from the start (`legacy`).
+//! A new group is at level 0 until its leader knows the versions of all nodes.
 //!
 //! Invariant: a level never falls.
 
@@ -22,7 +21,7 @@ use bytes::Bytes;
 /// group with a random number of eight bytes.
 const RAISE: [u8; 16] = *b"\0raise the level";
 
-/// The highest level of a node's groups, which decides the format of the files that they share.
+/// The highest level of a node's groups, which decides the format of its record.
 #[derive(Debug, Default)]
 pub(crate) struct NodeLevel(AtomicU32);
 

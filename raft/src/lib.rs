@@ -33,8 +33,6 @@ mod wire;
 
 #[cfg(any(test, feature = "sim"))]
 pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
-#[cfg(any(test, feature = "sim"))]
-pub use legacy::records::MemoryStore;
 
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
 pub use checksum::crc32c;

@@ -8,8 +8,7 @@ use tokio::sync::watch;
 
 use crate::checkpoint::Stores;
 use crate::disk::{Disk, RealDisk, files};
-use crate::legacy::records::CheckpointStore;
-use crate::legacy::{self, SLED_DIR};
+use crate::legacy::{SLED_DIR, conversion};
 use crate::level::NodeLevel;
 use crate::log::{GroupLog, Log, LogEnd, LogOptions, PersistentState};
 use crate::recovery::folder::Folder;
@@ -80,9 +79,9 @@ impl Storage {
         let packs = RealDisk::open(&packs_dir)
             .map_err(|error| files::cannot("open", &packs_dir, error))?
             .without_sync_times();
-        let records = legacy::open_store(&options.dir, &packs)?;
-        let (cluster, node) = (&options.cluster, options.node);
-        let storage = Storage::from_parts(log, Arc::new(packs), records, cluster, node)?;
+        let (packs, cluster): (Arc<dyn Disk>, _) = (Arc::new(packs), &options.cluster);
+        conversion::run(&options.dir, &packs, cluster, options.node)?;
+        let storage = Storage::from_parts(log, packs, cluster, options.node)?;
         Ok(storage.with(refill, Folder::new(record)))
     }
 
@@ -90,13 +89,11 @@ impl Storage {
     pub(crate) fn from_parts(
         log: Log,
         packs: Arc<dyn Disk>,
-        records: Option<Arc<dyn CheckpointStore>>,
         cluster: &str,
         node: NodeId,
     ) -> StorageResult<Storage> {
         let began_empty = log.groups().is_empty();
-        let stores = Stores::open(packs, records, cluster, node, began_empty)?;
-        let stores = stores.with_level(log.level());
+        let stores = Stores::open(packs, cluster, node, began_empty)?;
         Ok(Storage {
             log: Arc::new(log),
             stores: Arc::new(stores),
@@ -162,7 +159,7 @@ impl Storage {
     }
 
     pub(crate) fn level(&self) -> Arc<NodeLevel> {
-        self.log.level()
+        self.stores.level()
     }
 
     /// Whether a data folder has a log.

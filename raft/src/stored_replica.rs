@@ -56,7 +56,7 @@ impl StoredReplica {
             refused("it is incomplete, or has the formats of 0.1.0: start its node, and use `ringfort admin backup`")
         })?;
         let groups = log.groups();
-        let stores = Stores::open(Arc::new(packs), None, &cluster, node, groups.is_empty())?;
+        let stores = Stores::open(Arc::new(packs), &cluster, node, groups.is_empty())?;
         // The meta group has the highest number.
         let Some(&group) = groups.iter().min().filter(|group| **group < GroupId::MAX) else {
             return Ok(None);

@@ -16,10 +16,10 @@ use openraft::{BasicNode, Membership};
 use prost::Message;
 
 use crate::checksum::crc32c;
+use crate::pb;
 use crate::types::{
     CommittedLeaderId, Entry, LeaderId, LogId, Payload, StoredMembership, TypeConfig, Vote,
 };
-use crate::{Level, pb};
 
 /// A payload of at least this size gets a frame of its own; a smaller one is copied after its entry's
 /// header, which costs less than another write to the socket.
@@ -111,14 +111,11 @@ fn entry(entry: Entry) -> pb::Entry {
     }
 }
 
-/// Decodes an entry for a group at this level.
-fn read_entry(entry: pb::Entry, level: Level) -> Result<Entry, Malformed> {
+fn read_entry(entry: pb::Entry) -> Result<Entry, Malformed> {
     let log_id = read_log_id(entry.id.ok_or(Malformed("an entry without id"))?);
     let payload = match entry.body {
         Some(pb::entry::Body::Blank(pb::Blank {})) => EntryPayload::Blank,
-        // 0.1.0 sends a blank entry like this. From a newer version it is a `oneof` member that this
-        // version does not know: treated as blank, the entry would be acknowledged, and lost.
-        None if level == base::level::LEGACY => EntryPayload::Blank,
+        // Treated as blank, the entry would be acknowledged, and lost.
         None => return Err(Malformed("an entry of a kind that this version does not know")),
         Some(pb::entry::Body::Payload(bytes)) => {
             EntryPayload::Normal(read_payload(bytes, entry.checksum)?)
@@ -216,12 +213,11 @@ fn put_length(bytes: usize, buffer: &mut BytesMut) {
     prost::encode_length_delimiter(bytes, buffer).expect("the buffer grows");
 }
 
-/// Reads an append to a group at this level.
+/// Reads an append.
 pub(crate) fn read_append_request(
     request: pb::AppendRequest,
-    level: Level,
 ) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
-    let entries = request.entries.into_iter().map(|entry| read_entry(entry, level));
+    let entries = request.entries.into_iter().map(read_entry);
     let request: AppendEntriesRequest<TypeConfig> = AppendEntriesRequest {
         vote: read_vote(request.vote)?,
         prev_log_id: request.previous.map(read_log_id),
@@ -322,29 +318,26 @@ mod tests {
     #[test]
     fn an_append_survives_the_wire() {
         let sent = request();
-        let read = read_append_request(append_request(sent.clone()), 1).unwrap();
+        let read = read_append_request(append_request(sent.clone())).unwrap();
         assert_eq!(read.vote, sent.vote);
         assert_eq!(read.prev_log_id, sent.prev_log_id);
         assert_eq!(read.leader_commit, sent.leader_commit);
         assert_eq!(read.entries, sent.entries);
     }
 
-    /// A leader's first entry, 7 of term 3, as 0.1.0 sends it and as this version does.
-    const OLD_BLANK: &[u8] = b"\x0a\x04\x08\x03\x10\x07";
+    /// A leader's first entry, 7 of term 3, without its body and with it.
+    const BODILESS: &[u8] = b"\x0a\x04\x08\x03\x10\x07";
     const BLANK: &[u8] = b"\x0a\x04\x08\x03\x10\x07\x2a\x00";
 
     #[test]
     fn an_entry_of_a_newer_kind_is_not_acknowledged_as_a_blank_one() {
         let blank = Entry { log_id: id(3, 7), payload: EntryPayload::Blank };
         assert_eq!(entry(blank.clone()).encode_to_vec(), BLANK);
-        let read = |bytes: &[u8], level| read_entry(pb::Entry::decode(bytes).unwrap(), level);
-        for level in [0, 1] {
-            assert_eq!(read(BLANK, level), Ok(blank.clone()));
-        }
-        assert_eq!(read(OLD_BLANK, 0), Ok(blank));
-        let newer = [OLD_BLANK, b"\x32\x01x"].concat();
-        for bytes in [OLD_BLANK, &newer] {
-            let refused = read(bytes, 1).unwrap_err();
+        let read = |bytes: &[u8]| read_entry(pb::Entry::decode(bytes).unwrap());
+        assert_eq!(read(BLANK), Ok(blank));
+        let newer = [BODILESS, b"\x32\x01x"].concat();
+        for bytes in [BODILESS, &newer] {
+            let refused = read(bytes).unwrap_err();
             assert_eq!(refused.0, "an entry of a kind that this version does not know");
         }
     }
@@ -382,7 +375,7 @@ mod tests {
         let refused = |change: fn(&mut pb::AppendRequest)| {
             let mut sent = append_request(request());
             change(&mut sent);
-            read_append_request(sent, 0).unwrap_err().0
+            read_append_request(sent).unwrap_err().0
         };
         assert_eq!(refused(|r| r.vote = None), "no vote");
         assert_eq!(refused(|r| r.entries[2].checksum ^= 1), "an entry's checksum does not match");

@@ -7,7 +7,7 @@ use crate::types::{LogId, StoredMembership};
 use crate::wire::{self, Malformed};
 use crate::{Level, StorageError, StorageResult, UnitId, pb};
 
-/// The size of every chunk but a unit's last. Version 0.1.0 accepts no other from a peer.
+/// The size of every chunk but a unit's last. Peers accept no other.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Describes a checkpoint: its last entry, and where each unit is.
@@ -28,7 +28,7 @@ pub(crate) struct Manifest {
 /// A unit as stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unit {
-    /// The generation its chunks are stored under, or the number of its pack.
+    /// The number of its pack.
     pub(crate) generation: u64,
     /// How many chunks.
     pub(crate) chunks: u32,
@@ -36,7 +36,7 @@ pub(crate) struct Unit {
     pub(crate) bytes: u64,
     /// crc32c of all its bytes.
     pub(crate) checksum: u32,
-    /// Where in its pack it is; zeros outside of packs.
+    /// Where in its pack it is; peers do not learn that.
     pub(crate) range: ByteRange,
 }
 
@@ -148,11 +148,5 @@ impl Manifest {
             generation: message.generation,
             level: message.level,
         })
-    }
-
-    /// Whether a chunk belongs to this checkpoint.
-    pub(crate) fn names(&self, generation: u64, unit: UnitId, chunk: u32) -> bool {
-        let found = self.units.get(&unit);
-        found.is_some_and(|unit| unit.generation == generation && chunk < unit.chunks)
     }
 }

@@ -4,13 +4,8 @@
 //! then made current in one step: a restart finds either the old checkpoint or the new one. Units that did
 //! not change since the last checkpoint are not written again.
 //!
-//! Checkpoints are stored in [`packs`]. Only a data folder of an earlier release has records in sled instead, until it
-//! is migrated (`legacy`).
-//!
-//! Invariants:
-//! - Every chunk the current manifest names exists and is whole; else the store is corrupt and
-//!   the node refuses to start on it.
-//! - A group that has a checkpoint in packs has its current one there.
+//! Invariant: every chunk that the current manifest names exists in [`packs`] and is whole; else the store is corrupt
+//! and the node refuses to start on it.
 //!
 //! All calls block on the disk, except those that only hand out the current checkpoint.
 
@@ -20,19 +15,16 @@ mod packs;
 mod stores;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use parking_lot::Mutex;
 
 pub(crate) use self::manifest::{CHUNK_BYTES, Manifest, Unit};
-pub(crate) use self::packs::FREE_BYTES_MIN;
 use self::packs::{Packed, Packs};
 pub(crate) use self::stores::{StoreRecord, Stores};
-use crate::legacy::records::{self, Records};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};
-use crate::{GroupId, Level, Pinned, StorageError, StorageResult, UnitId};
+use crate::{Level, Pinned, StorageError, StorageResult, UnitId};
 
 /// Runs blocking work off the runtime's threads.
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -72,41 +64,21 @@ pub(crate) async fn background<T: Send + 'static>(
 /// The checkpoints of one group: the current one, drafts, and old ones that are still read.
 pub(crate) struct Checkpoints {
     packs: Arc<Packs>,
-    /// The checkpoints of an earlier release, until they are migrated. Their readers and writers hold a reference.
-    pub(crate) records: Mutex<Option<Arc<Records>>>,
     level: Arc<GroupLevel>,
     /// Held while the current one changes.
     switch_lock: Mutex<()>,
-    /// The last attempt to move to packs found the disk too full.
-    pub(crate) lacked_room: AtomicBool,
 }
 
 /// A handle on a stored checkpoint; keeps its chunks from being removed.
 #[derive(Clone)]
 pub(crate) struct Checkpoint {
     checkpoints: Arc<Checkpoints>,
-    stored: Stored,
-}
-
-#[derive(Clone)]
-enum Stored {
-    Records(Arc<Records>, Arc<Manifest>),
-    Packs(Arc<Packed>),
+    packed: Arc<Packed>,
 }
 
 impl Checkpoints {
-    fn new(
-        packs: Arc<Packs>,
-        records: Option<Arc<Records>>,
-        level: Arc<GroupLevel>,
-    ) -> Arc<Checkpoints> {
-        let checkpoints = Arc::new(Checkpoints {
-            packs,
-            records: Mutex::new(records),
-            level,
-            switch_lock: Mutex::default(),
-            lacked_room: AtomicBool::new(false),
-        });
+    fn new(packs: Arc<Packs>, level: Arc<GroupLevel>) -> Arc<Checkpoints> {
+        let checkpoints = Arc::new(Checkpoints { packs, level, switch_lock: Mutex::default() });
         if let Some(current) = checkpoints.current() {
             checkpoints.level.raise_to(current.manifest().level);
         }
@@ -120,41 +92,13 @@ impl Checkpoints {
 
     /// The checkpoint that a restart would find.
     pub(crate) fn current(self: &Arc<Self>) -> Option<Checkpoint> {
-        let stored = self.stored()?;
-        Some(Checkpoint { checkpoints: Arc::clone(self), stored })
+        Some(Checkpoint { checkpoints: Arc::clone(self), packed: self.packs.current()? })
     }
 
-    fn stored(&self) -> Option<Stored> {
-        if let Some(packed) = self.packs.current() {
-            return Some(Stored::Packs(packed));
-        }
-        let records = self.records.lock().clone()?;
-        let manifest = records.current()?;
-        Some(Stored::Records(records, manifest))
-    }
-
-    /// Starts a new checkpoint of a group at this level: of all units, or of those that changed since `base`.
-    pub(crate) fn draft(self: &Arc<Self>, base: Option<Checkpoint>, level: Level) -> Draft {
-        // A draft that is based on records stays there, even if a checkpoint in packs has arrived since:
-        // that one is of a later entry.
-        let kind = match base.map(|base| base.stored) {
-            Some(Stored::Records(records, base)) => Kind::Records(records.draft(Some(base))),
-            Some(Stored::Packs(base)) => Kind::Packs(self.packs.draft(Some(base), false)),
-            None => match self.records_for(level) {
-                Some(records) => Kind::Records(records.draft(None)),
-                None => Kind::Packs(self.packs.draft(None, self.is_moving())),
-            },
-        };
-        Draft { checkpoints: Arc::clone(self), kind }
-    }
-
-    /// Whether the current checkpoint is in packs.
-    pub(crate) fn has_packs(&self) -> bool {
-        self.packs.current().is_some()
-    }
-
-    pub(crate) fn group(&self) -> GroupId {
-        self.packs.group()
+    /// Starts a new checkpoint: of all units, or of those that changed since `base`.
+    pub(crate) fn draft(self: &Arc<Self>, base: Option<Checkpoint>) -> Draft {
+        let pack = self.packs.draft(base.map(|base| base.packed));
+        Draft { checkpoints: Arc::clone(self), pack }
     }
 
     /// The checkpoint in this store: itself, or a copy if it belongs to another store, as one does that
@@ -164,7 +108,7 @@ impl Checkpoints {
             return Ok(checkpoint);
         }
         let Manifest { last, membership, level, .. } = checkpoint.manifest();
-        let mut draft = self.draft(None, *level);
+        let mut draft = self.draft(None);
         for unit in checkpoint.units() {
             let (id, bytes) = unit?;
             draft.put_unit(id, &bytes)?;
@@ -180,20 +124,14 @@ impl Checkpoints {
         if current.is_some_and(|current| current.manifest().last > to.manifest().last) {
             return Ok(false);
         }
-        match &to.stored {
-            Stored::Records(records, manifest) => records.make_current(manifest),
-            Stored::Packs(packed) => self.packs.make_current(packed).map(|()| true),
-        }
+        self.packs.make_current(&to.packed).map(|()| true)
     }
 }
 
 impl Checkpoint {
     /// What it consists of.
     pub(crate) fn manifest(&self) -> &Manifest {
-        match &self.stored {
-            Stored::Records(_, manifest) => manifest,
-            Stored::Packs(packed) => &packed.manifest,
-        }
+        &self.packed.manifest
     }
 
     /// How long all units are together.
@@ -203,11 +141,7 @@ impl Checkpoint {
 
     /// Every unit with its bytes, ascending.
     pub(crate) fn units(&self) -> impl Iterator<Item = StorageResult<(UnitId, Vec<u8>)>> + '_ {
-        let read = |id, unit| match &self.stored {
-            Stored::Records(records, _) => records.unit(id, unit),
-            Stored::Packs(packed) => packed.unit(id, unit),
-        };
-        self.manifest().units.iter().map(move |(id, unit)| Ok((*id, read(*id, unit)?)))
+        self.manifest().units.iter().map(|(id, unit)| Ok((*id, self.packed.unit(*id, unit)?)))
     }
 
     /// The chunks of one of its units, checked one by one and as a whole.
@@ -219,58 +153,29 @@ impl Checkpoint {
     pub(crate) fn chunk(&self, id: UnitId, number: u32) -> StorageResult<Vec<u8>> {
         let unit = self.manifest().units.get(&id).filter(|unit| number < unit.chunks);
         let unit = unit.expect("chunks are asked for by the manifest");
-        match &self.stored {
-            Stored::Records(records, _) => records.chunk(id, unit, number),
-            Stored::Packs(packed) => packed.chunk(id, unit, number),
-        }
+        self.packed.chunk(id, unit, number)
     }
 
     /// Whether this is the checkpoint that a restart would find.
     pub(crate) fn is_current(&self) -> bool {
-        match (&self.stored, self.checkpoints.stored()) {
-            (Stored::Records(_, own), Some(Stored::Records(_, current))) => {
-                Arc::ptr_eq(own, &current)
-            }
-            (Stored::Packs(own), Some(Stored::Packs(current))) => Arc::ptr_eq(own, &current),
-            _ => false,
-        }
-    }
-
-    /// Whether the next checkpoint, of a group at this level, can reuse units of this one.
-    pub(crate) fn is_base(&self, level: Level) -> bool {
-        let is_same_kind = match &self.stored {
-            Stored::Records(..) => self.checkpoints.records_for(level).is_some(),
-            Stored::Packs(_) => true,
-        };
-        is_same_kind && self.is_current()
+        self.checkpoints.packs.current().is_some_and(|current| Arc::ptr_eq(&self.packed, &current))
     }
 }
 
 /// A checkpoint that is not finished.
 pub(crate) struct Draft {
     checkpoints: Arc<Checkpoints>,
-    kind: Kind,
-}
-
-enum Kind {
-    Records(records::Draft),
-    Packs(packs::Draft),
+    pack: packs::Draft,
 }
 
 impl Draft {
     /// Writes a unit; without bytes: it became empty.
     pub(crate) fn put_unit(&mut self, id: UnitId, bytes: &[u8]) -> StorageResult<()> {
-        match &mut self.kind {
-            Kind::Records(draft) => draft.put_unit(id, bytes),
-            Kind::Packs(draft) => draft.put_unit(id, bytes),
-        }
+        self.pack.put_unit(id, bytes)
     }
 
-    /// Writes the next unit of a pin, and returns its size; `None`: there is no other.
-    pub(crate) fn put_next_unit(
-        &mut self,
-        pinned: &mut dyn Pinned,
-    ) -> StorageResult<Option<usize>> {
+    /// Writes the next unit of a pin; `false`: there is no other.
+    pub(crate) fn put_next_unit(&mut self, pinned: &mut dyn Pinned) -> StorageResult<bool> {
         let (mut chunk, mut chunks, mut written) = (Vec::new(), 0, Ok(()));
         let unit = pinned.write_unit(&mut |id, mut piece| {
             while written.is_ok() && chunk.len() + piece.len() >= CHUNK_BYTES {
@@ -286,21 +191,18 @@ impl Draft {
             }
         });
         written?;
-        let Some(id) = unit else { return Ok(None) };
+        let Some(id) = unit else { return Ok(false) };
         if chunks == 0 {
             self.put_unit(id, &chunk)?;
         } else if !chunk.is_empty() {
             self.put_chunk(id, chunks, &chunk)?;
         }
-        Ok(Some(chunks as usize * CHUNK_BYTES + chunk.len()))
+        Ok(true)
     }
 
     /// Writes one chunk of a unit, whose chunks must come in order.
     pub(crate) fn put_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
-        match &mut self.kind {
-            Kind::Records(draft) => draft.put_chunk(id, number, data),
-            Kind::Packs(draft) => draft.put_chunk(id, number, data),
-        }
+        self.pack.put_chunk(id, number, data)
     }
 
     /// Makes everything durable and reads it back. The result is not current yet.
@@ -310,24 +212,12 @@ impl Draft {
         membership: StoredMembership,
         level: Level,
     ) -> StorageResult<Checkpoint> {
-        let stored = match self.kind {
-            Kind::Records(draft) => {
-                let records = Arc::clone(draft.records());
-                Stored::Records(records, draft.finish(last, membership, level)?)
-            }
-            Kind::Packs(draft) => Stored::Packs(draft.finish(last, membership, level)?),
-        };
-        Ok(Checkpoint { checkpoints: self.checkpoints, stored })
+        let packed = self.pack.finish(last, membership, level)?;
+        Ok(Checkpoint { checkpoints: self.checkpoints, packed })
     }
 
     /// What was written so far.
     pub(crate) fn units(&self) -> &std::collections::BTreeMap<UnitId, Unit> {
-        match &self.kind {
-            Kind::Records(draft) => draft.units(),
-            Kind::Packs(draft) => draft.units(),
-        }
+        self.pack.units()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -45,10 +45,6 @@ pub(crate) trait Disk: Debug + Send + Sync + 'static {
     fn has(&self, name: &str) -> bool {
         !matches!(self.open(name), Err(error) if error.kind() == io::ErrorKind::NotFound)
     }
-    /// How many more bytes can be written, as far as can be told.
-    fn free_bytes(&self) -> u64 {
-        u64::MAX
-    }
     /// Whether the directory is still the one that was opened, and would be found by its name.
     fn is_in_place(&self) -> bool {
         true

@@ -114,12 +114,6 @@ impl Disk for RealDisk {
     }
 
     #[cfg(unix)]
-    fn free_bytes(&self) -> u64 {
-        let found = rustix::fs::statvfs(&self.directory);
-        found.map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize))
-    }
-
-    #[cfg(unix)]
     fn is_in_place(&self) -> bool {
         use std::os::unix::fs::MetadataExt;
         let identity = |found: fs::Metadata| (found.dev(), found.ino());

@@ -46,6 +46,8 @@ pub enum SkippedSyncs {
     Data,
     /// Syncs of the directory's names.
     Names,
+    /// Syncs of the contents of checkpoints.
+    Packs,
 }
 
 /// A disk in memory. Clones share it.
@@ -69,8 +71,6 @@ struct State {
     /// Reads that still succeed before one fails.
     reads_left: Option<u64>,
     crashed: bool,
-    /// `None`: unlimited.
-    free_bytes: Option<u64>,
     lie: SkippedSyncs,
     sync_time_max: Duration,
     /// `None`: syncs take no time.
@@ -123,12 +123,6 @@ impl SimDisk {
     /// unsynced at a failing sync is no longer known to be on its way (it stays unsynced).
     pub fn fail_at(&self, operation: u64, kind: io::ErrorKind) {
         self.state.lock().fail_at = Some((operation, kind));
-    }
-
-    /// Makes the disk report this much free space. It accepts more all the same.
-    #[cfg(test)]
-    pub(crate) fn report_free(&self, bytes: Option<u64>) {
-        self.state.lock().free_bytes = bytes;
     }
 
     /// Makes a read fail after this many successful ones; `None`: no read fails.
@@ -393,10 +387,6 @@ impl Disk for SimDisk {
         outcome(gate)
     }
 
-    fn free_bytes(&self) -> u64 {
-        self.state.lock().free_bytes.unwrap_or(u64::MAX)
-    }
-
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("sim").join(name)
     }
@@ -444,7 +434,11 @@ impl File for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         let gate = state.gate();
-        if matches!(gate, Gate::Pass) && state.lie != SkippedSyncs::Data {
+        let is_pack =
+            |(name, file): (&String, &usize)| *file == self.file && name.ends_with(".pack");
+        let is_skipped = state.lie == SkippedSyncs::Data
+            || (state.lie == SkippedSyncs::Packs && state.names.iter().any(is_pack));
+        if matches!(gate, Gate::Pass) && !is_skipped {
             let Contents { durable, unsynced, .. } = &mut state.files[self.file];
             unsynced.drain(..).for_each(|(offset, data)| overwrite(durable, offset, &data));
         }

@@ -51,7 +51,6 @@ pub(crate) use self::start::GroupRaft;
 pub(crate) use self::vote_lease::VoteLeases;
 use crate::checkpoint::{Checkpoints, Stores};
 use crate::clocks::Clocks;
-use crate::legacy::PackMigration;
 use crate::level::{self, GroupLevel};
 use crate::network::Distances;
 use crate::network::SnapshotTransfers;
@@ -512,12 +511,9 @@ impl Group {
     }
 
     async fn checkpoint(&self) -> StorageResult<()> {
-        let checkpoints = &self.inner.checkpoints;
         let Some(applied) = self.inner.metrics().borrow_watched().last_applied else {
             return Ok(());
         };
-        // An operator may have freed disk space.
-        checkpoints.allow_retry();
         while self.inner.metrics().borrow_watched().snapshot < Some(applied) {
             let mut metrics = self.inner.metrics().clone();
             if metrics.borrow_and_update().snapshot >= Some(applied) {
@@ -530,17 +526,12 @@ impl Group {
             if let Ok(changed) = timeout(CHECKPOINT_CHECK_INTERVAL, metrics.changed()).await {
                 changed.map_err(|_| stopped())?;
             }
-            if checkpoints.pack_migration() == PackMigration::LacksRoom {
-                let what =
-                    "the disk has no room for a checkpoint in the new format; the old one stays";
-                return Err(StorageError::Refused(what.into()));
-            }
         }
         Ok(())
     }
 
     /// Begins a checkpoint of what is applied, unless one is being made.
-    pub(crate) async fn begin_checkpoint(&self) -> StorageResult<()> {
+    async fn begin_checkpoint(&self) -> StorageResult<()> {
         self.inner.sequencer.begin_checkpoint().await.map_err(|_| stopped())
     }
 

@@ -28,7 +28,6 @@ use super::{Condition, Group, GroupLease, GroupOptions, Inner, Leadership, NO_LE
 use crate::archive::kept_at_start;
 use crate::checkpoint::{self, Checkpoints};
 use crate::clocks::Clocks;
-use crate::legacy::move_to_packs;
 use crate::log::GroupLog;
 use crate::network::{Network, SnapshotTransfers, introduce};
 use crate::recovery::await_refill;
@@ -256,10 +255,6 @@ fn spawn_tasks(
     tokio::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
     tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
     tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
-    if group.stores().has_records() {
-        let weak = Arc::downgrade(&group.inner);
-        tokio::spawn(move_to_packs(move || weak.upgrade().map(|inner| Group { inner })));
-    }
 }
 
 pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<OnceLock<String>>) {

@@ -8,11 +8,10 @@ use openraft::vote::{RaftLeaderId, RaftVote};
 
 use super::*;
 use crate::disk::sim::{SimDisk, Survival};
-use crate::legacy::records::{MemoryStore, SledStore};
 use crate::log::{Log, LogOptions};
 use crate::machine::tests::NoMachine;
 use crate::types::{CommittedLeaderId, LeaderId, Vote};
-use crate::{Committed, Fsync, Identity, Pinned, StorageOptions, UnitId, Unreadable, level};
+use crate::{Committed, Fsync, Identity, Pinned, UnitId, Unreadable};
 
 /// A set of numbers; a payload adds one.
 #[derive(Default)]
@@ -60,19 +59,14 @@ impl Pinned for PinnedNumbers {
     }
 }
 
-/// Starts the only replica of a group on these disks.
-async fn start(
-    disk: &SimDisk,
-    store: &Arc<MemoryStore>,
-    standalone: bool,
-) -> (Group, Arc<Numbers>) {
-    start_on(&storage(disk, store), standalone).await
+/// Starts the only replica of a group on this disk.
+async fn start(disk: &SimDisk, standalone: bool) -> (Group, Arc<Numbers>) {
+    start_on(&storage(disk, disk), standalone).await
 }
 
-fn storage(disk: &SimDisk, store: &Arc<MemoryStore>) -> Storage {
-    let log = Log::open(Arc::new(disk.clone()), LogOptions::default()).unwrap();
-    let (packs, records) = (Arc::new(disk.clone()), Some(Arc::clone(store) as _));
-    Storage::from_parts(log, packs, records, "c", 1).unwrap()
+fn storage(log: &SimDisk, packs: &SimDisk) -> Storage {
+    let log = Log::open(Arc::new(log.clone()), LogOptions::default()).unwrap();
+    Storage::from_parts(log, Arc::new(packs.clone()), "c", 1).unwrap()
 }
 
 async fn start_on(storage: &Storage, standalone: bool) -> (Group, Arc<Numbers>) {
@@ -116,7 +110,7 @@ async fn a_disk_that_fails_stops_the_replica_with_its_reason() {
     let kinds = [ErrorKind::StorageFull, ErrorKind::Other];
     for (kind, standalone) in kinds.into_iter().flat_map(|kind| [(kind, false), (kind, true)]) {
         let disk = SimDisk::default();
-        let (group, _) = start(&disk, &Arc::default(), standalone).await;
+        let (group, _) = start(&disk, standalone).await;
         propose(&group, 1).await.unwrap();
         disk.fail_at(disk.operations() + 1, kind);
         let mut failed = group.failed();
@@ -181,7 +175,7 @@ async fn an_entry_of_a_newer_version_stops_the_replica_without_advice_to_replace
 
 #[tokio::test]
 async fn a_leader_that_votes_for_another_does_not_read_beside_it() {
-    let (group, _) = start(&SimDisk::default(), &Arc::default(), false).await;
+    let (group, _) = start(&SimDisk::default(), false).await;
     while group.read_barrier().await.is_err() {}
     assert!(group.lease_valid());
     // It does not know yet that another node may lead.
@@ -191,7 +185,7 @@ async fn a_leader_that_votes_for_another_does_not_read_beside_it() {
 
 #[tokio::test]
 async fn a_leader_without_a_successor_has_a_lease_in_its_next_term() {
-    let (group, _) = start(&SimDisk::default(), &Arc::default(), false).await;
+    let (group, _) = start(&SimDisk::default(), false).await;
     let term = group.term();
     let inner = Arc::clone(&group.inner);
     tokio::spawn(async move { transfer::hand_over(&inner, 2).await });
@@ -209,11 +203,11 @@ async fn a_leader_without_a_successor_has_a_lease_in_its_next_term() {
 
 #[tokio::test]
 async fn what_was_acknowledged_survives_power_cuts() {
-    let (mut disk, mut store) = (SimDisk::default(), Arc::new(MemoryStore::default()));
+    let mut disk = SimDisk::default();
     let mut acknowledged = BTreeSet::new();
     for round in 0..12_u64 {
         // What one has written, the other continues.
-        let (group, machine) = start(&disk, &store, round % 2 == 1).await;
+        let (group, machine) = start(&disk, round % 2 == 1).await;
         // A busy machine may need more than one round until its own first entry is applied.
         while group.read_barrier().await.is_err() {}
         let found = machine.set.lock().clone();
@@ -237,7 +231,6 @@ async fn what_was_acknowledged_survives_power_cuts() {
             _ => Survival::Torn { seed: round },
         };
         disk = disk.after_crash(survival);
-        store = Arc::new(store.crash(usize::try_from(round).unwrap() % 4));
         group.shutdown().await;
     }
     assert!(acknowledged.len() >= 40, "the disks were hardly used");
@@ -246,12 +239,11 @@ async fn what_was_acknowledged_survives_power_cuts() {
 #[tokio::test]
 async fn what_a_checkpoint_has_survives_although_the_log_was_not_synced() {
     for standalone in [false, true] {
-        let (mut disk, mut store) = (SimDisk::default(), Arc::new(MemoryStore::default()));
+        let mut disk = SimDisk::default();
         let options = LogOptions { fsync: Fsync::No, ..LogOptions::default() };
         for round in 0..4 {
             let log = Log::open(Arc::new(disk.clone()), options).unwrap();
-            let records = Some(Arc::clone(&store) as _);
-            let storage = Storage::from_parts(log, Arc::new(disk.clone()), records, "c", 1);
+            let storage = Storage::from_parts(log, Arc::new(disk.clone()), "c", 1);
             let (group, numbers) = start_on(&storage.unwrap(), standalone).await;
             while group.read_barrier().await.is_err() {}
             assert_eq!(*numbers.set.lock(), (0..round * 15).collect(), "{standalone}");
@@ -260,7 +252,6 @@ async fn what_a_checkpoint_has_survives_although_the_log_was_not_synced() {
             }
             group.checkpoint_now().await.unwrap();
             disk = disk.after_crash(Survival::Lost);
-            store = Arc::new(store.crash(0));
             group.shutdown().await;
         }
     }
@@ -269,9 +260,9 @@ async fn what_a_checkpoint_has_survives_although_the_log_was_not_synced() {
 #[tokio::test]
 async fn a_replica_with_an_old_checkpoint_does_not_start_with_a_part_of_the_data() {
     for standalone in [false, true] {
-        let (disk, store) = (SimDisk::default(), Arc::default());
-        let (group, _) = start(&disk, &store, standalone).await;
-        let old = Arc::new(store.crash(0));
+        let (disk, packs) = (SimDisk::default(), SimDisk::default());
+        let (group, _) = start_on(&storage(&disk, &packs), standalone).await;
+        let old = packs.after_crash(Survival::Kept);
         for n in 0..50 {
             propose(&group, n).await.unwrap();
         }
@@ -291,41 +282,14 @@ async fn a_replica_with_an_old_checkpoint_does_not_start_with_a_part_of_the_data
 }
 
 #[tokio::test]
-async fn raising_the_level_moves_the_checkpoints_and_removes_the_old_store() {
-    let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (dir.path().join("checkpoints"), dir.path().join("packs"));
-    let (cluster, node) = ("c".to_owned(), 1);
-    let options = StorageOptions { dir: dir.path().into(), fsync: Fsync::No, cluster, node };
-    // As an earlier release does at its first start.
-    drop(SledStore::open(&old).unwrap());
-    let (group, _) = start_on(&Storage::open(&options).unwrap(), false).await;
-    for n in 0..15 {
-        propose(&group, n).await.unwrap();
-    }
-    while group.checkpoints().current().is_none() {
-        tokio::task::yield_now().await;
-    }
-    assert_eq!(std::fs::read_dir(&new).unwrap().count(), 1, "nothing but the lock");
-    group.propose(level::raise_payload(1)).await.unwrap();
-    while old.exists() {
-        tokio::task::yield_now().await;
-    }
-    propose(&group, 15).await.unwrap();
+async fn a_raised_level_outlasts_a_restart() {
+    let disk = SimDisk::default();
+    let (group, _) = start(&disk, false).await;
+    propose(&group, 0).await.unwrap();
+    group.raise_level(1).await.unwrap();
+    group.checkpoint_now().await.unwrap();
     group.shutdown().await;
-    drop(group);
-
-    let storage = loop {
-        match Storage::open(&options) {
-            Ok(storage) => break storage,
-            Err(StorageError::Refused(what) | StorageError::Corrupt(what)) => panic!("{what}"),
-            // The last tasks of the group still hold it.
-            Err(_) => tokio::task::yield_now().await,
-        }
-    };
-    assert!(!old.exists());
-    let (group, numbers) = start_on(&storage, true).await;
-    while group.read_barrier().await.is_err() {}
-    assert_eq!(*numbers.set.lock(), (0..16).collect());
-    assert_eq!(group.checkpoints().level().get(), 1);
+    let (group, _) = start(&disk.after_crash(Survival::Lost), true).await;
+    assert_eq!(group.level(), 1);
     group.shutdown().await;
 }

@@ -71,8 +71,7 @@ impl Inner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::legacy::records::CheckpointStore;
-    use crate::{MemoryStore, SimDisk, Survival};
+    use crate::{SimDisk, Survival};
 
     const SHORT: Duration = Duration::from_millis(200);
     const LONG: Duration = Duration::from_millis(900);
@@ -93,31 +92,20 @@ mod tests {
         assert_eq!(shortest(), SHORT);
     }
 
-    /// What a replica finds after a power cut, at feature level 0 (with records) and later.
-    fn restarted(
-        disk: &mut SimDisk,
-        records: &mut Option<Arc<MemoryStore>>,
-        is_new: bool,
-    ) -> Stores {
-        *disk = disk.after_crash(Survival::Lost);
-        *records = records.take().map(|records| Arc::new(records.crash(0)));
-        let records = records.clone().map(|records| records as Arc<dyn CheckpointStore>);
-        Stores::open(Arc::new(disk.clone()), records, "c", 1, is_new).unwrap()
-    }
-
     #[test]
     fn a_restarted_replica_honours_its_previous_vote_lease() {
-        for mut records in [Some(Arc::default()), None] {
-            let mut disk = SimDisk::default();
-            let mut restart = |is_new| restarted(&mut disk, &mut records, is_new);
-            assert_eq!(record(&restart(true), 1, LONG).unwrap(), LONG);
-            assert_eq!(record(&restart(false), 1, SHORT).unwrap(), LONG);
-            // Restarted again before the longer vote lease has expired.
-            let stores = restart(false);
-            assert_eq!(record(&stores, 1, SHORT).unwrap(), LONG);
-            assert_eq!(record(&stores, 2, SHORT).unwrap(), SHORT, "another group");
-            stores.set_vote_lease(1, SHORT).unwrap();
-            assert_eq!(record(&restart(false), 1, SHORT).unwrap(), SHORT);
-        }
+        let mut disk = SimDisk::default();
+        let mut restart = || {
+            disk = disk.after_crash(Survival::Lost);
+            Stores::on(Arc::new(disk.clone())).unwrap()
+        };
+        assert_eq!(record(&restart(), 1, LONG).unwrap(), LONG);
+        assert_eq!(record(&restart(), 1, SHORT).unwrap(), LONG);
+        // Restarted again before the longer vote lease has expired.
+        let stores = restart();
+        assert_eq!(record(&stores, 1, SHORT).unwrap(), LONG);
+        assert_eq!(record(&stores, 2, SHORT).unwrap(), SHORT, "another group");
+        stores.set_vote_lease(1, SHORT).unwrap();
+        assert_eq!(record(&restart(), 1, SHORT).unwrap(), SHORT);
     }
 }

@@ -109,7 +109,7 @@ impl Writer {
         let found = record::decode(&data, location.sequence, open.salt)
             .filter(|found| found.header.group == group.id && found.header.index == index);
         let found = found.ok_or_else(|| damaged("the entry that was written here is gone"))?;
-        let body = record::copied_body(found.header.kind, found.body, self.format());
+        let body = record::copied_body(found.header.kind, found.body);
         let (kind, body) =
             body.ok_or_else(|| damaged("the entry that was written here cannot be decoded"))?;
         let moved = self.encode(&found.header.moved(kind), &body)?;

@@ -267,7 +267,7 @@ impl GroupReader {
         let found = self.state.inner.lock().find(from, u64::MAX, usize::MAX);
         let entries = self.gather(found)?;
         let checksum = |entry: &Entry| {
-            let (kind, body) = record::entry_body(entry, log_file::FORMAT_2);
+            let (kind, body) = record::entry_body(entry);
             let id = entry.log_id;
             (id.index, id.leader_id.term, crate::checksum::crc32c_append(kind as u32, &body))
         };

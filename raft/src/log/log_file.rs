@@ -17,7 +17,6 @@ use std::io;
 
 use super::LogError;
 use super::record::{self, ALIGNMENT, Kind, Record, u32_at, u64_at};
-use crate::Level;
 use crate::checksum::crc32c;
 use crate::disk::Disk;
 use crate::error::{VERSION, newer_than_this};
@@ -26,7 +25,7 @@ use crate::legacy::log_format::FORMAT_1;
 /// Bytes before the first record.
 pub(super) const FILE_HEADER_BYTES: usize = 64;
 const MAGIC: &[u8; 8] = b"RINGFLOG";
-/// The newest format that this version reads and writes: all records are our own.
+/// The format that this version writes: all records are our own.
 pub(super) const FORMAT_2: u32 = 2;
 /// The position of the version that wrote the file.
 const VERSION_RANGE: std::ops::Range<usize> = 48..FILE_HEADER_BYTES;
@@ -55,10 +54,8 @@ impl FileHeader {
         bytes[24..32].copy_from_slice(&self.oldest.to_le_bytes());
         bytes[32..36].copy_from_slice(&self.salt.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.previous_end.to_le_bytes());
-        if self.format > FORMAT_1 {
-            for (target, byte) in bytes[VERSION_RANGE].iter_mut().zip(VERSION.bytes()) {
-                *target = byte;
-            }
+        for (target, byte) in bytes[VERSION_RANGE].iter_mut().zip(VERSION.bytes()) {
+            *target = byte;
         }
         let checksum = crc32c(&bytes[12..]);
         bytes[8..12].copy_from_slice(&checksum.to_le_bytes());
@@ -98,11 +95,6 @@ impl FileHeader {
             previous_end: u64_at(data, 40),
         })
     }
-}
-
-/// The oldest format in which a node at this level may write.
-pub(super) fn format_at(level: Level) -> u32 {
-    if level == base::level::LEGACY { FORMAT_1 } else { FORMAT_2 }
 }
 
 /// The version that a file's header names.

@@ -28,9 +28,9 @@
 //! The commit index is a hint and waits for the next write or tick. Losing it delays a restarted node and
 //! harms nothing, because nothing is served before an entry of the new term is applied.
 //!
-//! A new log has format 2: memberships and the groups' states are messages of our own (`raft.proto`), and each file
-//! names the version that wrote it. A log of 0.1.0 continues in format 1 (`legacy::log_format`) until a group of the
-//! node reaches feature level 1. What a newer version wrote is distinguished from damage, and never dropped.
+//! Files have format 2: memberships and the groups' states are messages of our own (`raft.proto`), and each file names
+//! the version that wrote it. Files of 0.1.0 (`legacy::log_format`) are read, and never continued. What a newer version
+//! wrote is distinguished from damage, and never dropped.
 //!
 //! Left out: removing a group (its few entries are copied forward for ever), compression,
 //! encryption.
@@ -62,7 +62,6 @@ use self::state::{GroupState, Inner};
 use self::writer::{Sizes, Writer};
 use crate::GroupId;
 use crate::disk::{Disk, File, RealDisk};
-use crate::level::NodeLevel;
 use crate::types::{LogId, Vote};
 
 /// The length of a file. Large enough that beginning one (three syncs) does not matter, small enough
@@ -117,8 +116,6 @@ pub(crate) struct LogOptions {
     /// Whether a thread writes. Without one everything happens in the caller, and ticks only when the
     /// caller requests them: for simulations that must not depend on the scheduler.
     pub(crate) thread: bool,
-    /// The format in which an empty log begins. Only tests choose that of an earlier release.
-    pub(crate) new_log_format: u32,
     /// The log is known to have been durable up to here.
     pub(crate) end_min: LogEnd,
 }
@@ -130,7 +127,6 @@ impl Default for LogOptions {
             file_bytes_max: FILE_BYTES_MAX,
             tail_bytes_max: TAIL_BYTES_MAX,
             thread: true,
-            new_log_format: log_file::FORMAT_2,
             end_min: LogEnd::default(),
         }
     }
@@ -241,7 +237,7 @@ impl Log {
 
     fn recover(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Arc<Shared>, LogError> {
         let files = Files::default();
-        let recovered = recovery::recover(&*disk, &files, options.new_log_format)?;
+        let recovered = recovery::recover(&*disk, &files)?;
         let (sequence, offset) = recovered.start.previous;
         if (LogEnd { sequence, offset }) < options.end_min {
             return Err(LogError::Corrupt {
@@ -297,11 +293,6 @@ impl Log {
     /// Whether what is being written or synced is long overdue.
     pub(crate) fn disk_hangs(&self) -> bool {
         self.shared.disk_wait.is_overdue()
-    }
-
-    /// The feature level that decides the log's format; groups raise it.
-    pub(crate) fn level(&self) -> Arc<NodeLevel> {
-        Arc::clone(&self.shared.level)
     }
 
     /// The groups the log knows.

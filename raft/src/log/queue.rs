@@ -22,7 +22,6 @@ use super::disk_wait::DiskWait;
 use super::writer::{Item, Op, Writer};
 use super::{Files, Fsync, Groups, LogOptions, TICK, record, state};
 use crate::disk::Disk;
-use crate::level::NodeLevel;
 use crate::types::TypeConfig;
 
 /// Back-pressure: senders of appends wait while more than this is queued, since a disk slower than the
@@ -39,7 +38,6 @@ pub(super) struct Shared {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Files,
     pub(super) groups: Groups,
-    pub(super) level: Arc<NodeLevel>,
     pub(super) disk_wait: DiskWait,
     pub(super) durable_end: Arc<Mutex<super::LogEnd>>,
     queue: Mutex<Queue>,
@@ -95,7 +93,6 @@ impl Shared {
             disk,
             files,
             groups,
-            level: Arc::clone(&writer.level),
             disk_wait: DiskWait::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),

@@ -28,7 +28,7 @@ use openraft::vote::RaftLeaderId;
 use prost::Message;
 
 use crate::checksum::crc32c_append;
-use crate::legacy::log_format::{self, FORMAT_1};
+use crate::legacy::log_format;
 use crate::types::{CommittedLeaderId, Entry, LogId, Membership, Payload, TypeConfig, Vote};
 use crate::{GroupId, pb, wire};
 
@@ -239,25 +239,21 @@ pub(super) fn u64_at(data: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(data[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// How an entry is stored in a file of this format: its kind and its body; a payload's bytes are not
-/// copied.
-pub(super) fn entry_body(entry: &Entry, format: u32) -> (Kind, Cow<'_, [u8]>) {
+/// How an entry is stored: its kind and its body; a payload's bytes are not copied.
+pub(super) fn entry_body(entry: &Entry) -> (Kind, Cow<'_, [u8]>) {
     use openraft::EntryPayload::{Blank, Membership, Normal};
     match &entry.payload {
         Blank => (Kind::Blank, Cow::Borrowed(&[])),
         Normal(payload) => (Kind::Normal, Cow::Borrowed(&payload.0)),
-        Membership(membership) if format == FORMAT_1 => {
-            (Kind::MembershipJson, Cow::Owned(log_format::encode(membership)))
-        }
         Membership(membership) => {
             (Kind::Membership, Cow::Owned(wire::membership(membership).encode_to_vec()))
         }
     }
 }
 
-/// How an entry that was read is stored when it is copied into a file of this format.
-pub(super) fn copied_body(kind: Kind, body: &[u8], format: u32) -> Option<(Kind, Cow<'_, [u8]>)> {
-    if kind != Kind::MembershipJson || format == FORMAT_1 {
+/// How an entry that was read is stored when it is copied forward.
+pub(super) fn copied_body(kind: Kind, body: &[u8]) -> Option<(Kind, Cow<'_, [u8]>)> {
+    if kind != Kind::MembershipJson {
         return Some((kind, Cow::Borrowed(body)));
     }
     let membership: Membership = log_format::decode(body)?;

@@ -28,24 +28,14 @@ pub(super) struct Recovered {
 const NOT_READ_YET: RecordLocation = RecordLocation { sequence: 0, offset: 0, bytes: 0 };
 
 /// Reads everything, and opens the files that are needed.
-pub(super) fn recover(
-    disk: &dyn Disk,
-    files: &Files,
-    new_log_format: u32,
-) -> Result<Recovered, LogError> {
+pub(super) fn recover(disk: &dyn Disk, files: &Files) -> Result<Recovered, LogError> {
     let names = disk.list().map_err(|source| LogError::Io { path: disk.path(""), source })?;
     let spares = names.iter().filter(|name| log_file::is_spare(name)).cloned().collect();
     let mut sequences: Vec<u64> =
         names.iter().filter_map(|name| log_file::sequence_of(name)).collect();
     sequences.sort_unstable();
     let Some(&last) = sequences.last() else {
-        let start = Start {
-            live: BTreeMap::new(),
-            spares,
-            format: new_log_format,
-            resume: None,
-            previous: (0, 0),
-        };
+        let start = Start { live: BTreeMap::new(), spares, resume: None, previous: (0, 0) };
         return Ok(Recovered { groups: BTreeMap::new(), start, leftovers: Vec::new() });
     };
     // The names that were found must be durable too before anything is built on them.
@@ -75,11 +65,11 @@ pub(super) fn recover(
              dropped",
         );
     }
+    let can_resume = !tail.torn && tail.header.format == log_file::FORMAT_2;
     let start = Start {
         live: live_bytes(oldest..=last, &groups),
         spares,
-        format: tail.header.format,
-        resume: (!tail.torn).then_some((tail.header, tail.end as u64)),
+        resume: can_resume.then_some((tail.header, tail.end as u64)),
         previous: (last, tail.end as u64),
     };
     sequences.retain(|sequence| *sequence < oldest);

@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use prost::Message;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::record::Kind;
-use crate::legacy::log_format::{self, FORMAT_1};
+use crate::legacy::log_format;
 use crate::types::{Entry, LogId, Vote};
 use crate::{GroupId, pb, wire};
 
@@ -63,7 +63,7 @@ pub(super) struct WrittenState {
 }
 
 /// A group's state, as recorded where each file begins.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Summary {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
@@ -74,11 +74,8 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    /// How it is stored in a file of this format.
-    pub(super) fn encode(&self, format: u32) -> (Kind, Vec<u8>) {
-        if format == FORMAT_1 {
-            return (Kind::StateJson, log_format::encode(self));
-        }
+    /// The body of its record.
+    pub(super) fn encode(&self) -> Vec<u8> {
         let id = |id: &Option<LogId>| id.as_ref().map(wire::log_id);
         let message = pb::LogState {
             vote: self.vote.as_ref().map(wire::vote),
@@ -88,7 +85,7 @@ impl Summary {
             first: self.first,
             next: self.next,
         };
-        (Kind::State, message.encode_to_vec())
+        message.encode_to_vec()
     }
 
     /// The inverse of [`Summary::encode`].

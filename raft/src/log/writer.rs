@@ -13,12 +13,11 @@ use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
 
-use super::log_file::{self, FILE_HEADER_BYTES, FileHeader};
+use super::log_file::{self, FILE_HEADER_BYTES, FORMAT_2, FileHeader};
 use super::record::{self, Header, Kind, Stamp};
 use super::state::{GroupState, RecordLocation};
 use super::{Files, Groups, LogFile};
 use crate::disk::{Disk, File};
-use crate::level::NodeLevel;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The buffer is handed to the kernel when it has this many bytes: large enough that the call costs
@@ -76,8 +75,6 @@ pub(super) struct Writer {
     pub(super) sizes: Sizes,
     pub(super) files: Files,
     pub(super) groups: Groups,
-    /// Says in which format the next file is written.
-    pub(super) level: Arc<NodeLevel>,
     /// Bytes of live entries in each file; every file of the log is here.
     pub(super) live: BTreeMap<u64, u64>,
     pub(super) spares: Vec<String>,
@@ -117,8 +114,6 @@ struct Current {
 pub(super) struct Start {
     pub(super) live: BTreeMap<u64, u64>,
     pub(super) spares: Vec<String>,
-    /// The last file's format; a later file never has an older one.
-    pub(super) format: u32,
     /// The file to continue and its end, or `None` to begin one after `previous`.
     pub(super) resume: Option<(FileHeader, u64)>,
     /// The last file's number and end; 0 and 0 in a new log.
@@ -140,7 +135,7 @@ impl Writer {
         groups: Groups,
         start: Start,
     ) -> io::Result<Self> {
-        let Start { mut live, mut spares, format, resume, previous } = start;
+        let Start { mut live, mut spares, resume, previous } = start;
         let current = match resume {
             Some((header, end)) => resume_file(&*disk, &files, header, end)?,
             None => {
@@ -148,7 +143,7 @@ impl Writer {
                 live.insert(sequence, 0);
                 let oldest = *live.keys().next().expect("the new one is there");
                 let header = FileHeader {
-                    format,
+                    format: FORMAT_2,
                     sequence,
                     oldest,
                     salt: log_file::fresh_salt(),
@@ -162,7 +157,6 @@ impl Writer {
             sizes,
             files,
             groups,
-            level: Arc::default(),
             durable_end: Arc::default(),
             live,
             spares,
@@ -178,9 +172,6 @@ impl Writer {
     /// Writes these requests, and syncs if asked to. After an error the requests that were not
     /// reached are still in `items`.
     pub(super) fn process(&mut self, items: &mut VecDeque<Item>, sync: bool) -> io::Result<()> {
-        if self.is_outdated() {
-            self.rotate(log_file::format_at(self.level.get()))?;
-        }
         while let Some(item) = items.pop_front() {
             // Known before anything can fail, so that a failure reaches the callback.
             let done = item.done.map(Effect::Done);
@@ -215,17 +206,7 @@ impl Writer {
     pub(super) fn fits(&self, bytes: u64) -> bool {
         let end = self.current.position + self.buffer.len() as u64 + bytes;
         let is_ready = end <= self.current.file_bytes || self.sizes.extent_bytes.is_none();
-        is_ready && end <= self.sizes.file_bytes_max && !self.is_outdated()
-    }
-
-    /// The format of the file being written.
-    pub(super) fn format(&self) -> u32 {
-        self.current.header.format
-    }
-
-    /// Whether the node's level has risen, and calls for a file of a newer format.
-    fn is_outdated(&self) -> bool {
-        log_file::format_at(self.level.get()) > self.format()
+        is_ready && end <= self.sizes.file_bytes_max
     }
 
     /// The number of the file being written.
@@ -295,7 +276,7 @@ impl Writer {
         match op {
             Op::Append(entries) => {
                 for entry in &entries {
-                    let (kind, body) = record::entry_body(entry, self.format());
+                    let (kind, body) = record::entry_body(entry);
                     let header = Header::of_log_id(group.id, kind, Some(&entry.log_id));
                     let location = self.encode(&header, &body)?;
                     self.effects.push(Effect::Written(Arc::clone(group), entry.log_id, location));
@@ -328,8 +309,7 @@ impl Writer {
         // A record longer than a file gets one to itself, however long that becomes.
         let fits = offset + bytes <= self.sizes.file_bytes_max;
         if !fits && offset > self.current.opening_end {
-            // What is being written is already encoded for this format.
-            self.rotate(self.format())?;
+            self.rotate()?;
             offset = self.current.position;
         }
         let stamp = self.current.stamp();
@@ -393,15 +373,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends this file and begins the next, in this format. Everything so far becomes durable on the way: a
+    /// Ends this file and begins the next. Everything so far becomes durable on the way: a
     /// file with a successor never has a torn tail.
-    fn rotate(&mut self, format: u32) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         self.write()?;
         self.sync()?;
         self.complete();
         let sequence = self.current.header.sequence + 1;
         let header = FileHeader {
-            format,
+            format: FORMAT_2,
             sequence,
             oldest: *self.live.keys().next().expect("the current log file is there"),
             salt: log_file::fresh_salt(),
@@ -505,12 +485,12 @@ fn begin_file(
     header: FileHeader,
     spare: Option<String>,
 ) -> io::Result<Current> {
-    let FileHeader { format, sequence, salt, .. } = header;
+    let FileHeader { sequence, salt, .. } = header;
     let stamp = Stamp { sequence, salt, synced: 0 };
     let mut bytes = header.encode().to_vec();
     for group in groups.lock().values() {
-        let (kind, state) = group.inner.lock().written.summary().encode(format);
-        record::encode(&mut bytes, &stamp, &Header::plain(group.id, kind, 0), &state);
+        let state = group.inner.lock().written.summary().encode();
+        record::encode(&mut bytes, &stamp, &Header::plain(group.id, Kind::State, 0), &state);
     }
     let name = log_file::file_name(sequence);
     let add_context = |error: io::Error| {

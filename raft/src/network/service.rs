@@ -201,7 +201,7 @@ impl Raft for Receiver {
         let (caller, mut request) = split(request);
         let (caller, group) = self.admitted_leader(caller).await?;
         let clocks = std::mem::take(&mut request.clocks);
-        let request = wire::read_append_request(request, group.level()).map_err(malformed)?;
+        let request = wire::read_append_request(request).map_err(malformed)?;
         check_sender(&request.vote, caller.node).map_err(malformed)?;
         group.check_not_withdrawn(&request.vote)?;
         check_history(&group, &request.vote, ids(&request)).await?;
@@ -303,8 +303,7 @@ fn append_stream(
                 }
             };
             let bytes = request.encoded_len();
-            let level = group.level();
-            let read = off_thread(bytes, move || wire::read_append_request(request, level)).await;
+            let read = off_thread(bytes, move || wire::read_append_request(request)).await;
             let read = read.and_then(|read| check_sender(&read.vote, from).map(|()| read));
             match read {
                 Ok(request) => {
@@ -354,7 +353,7 @@ async fn receive_snapshot(
     tracing::info!(group = group.id(), from, units = manifest.units.len(), "receiving a snapshot");
 
     let (sender, receiver) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
-    let (checkpoints, level) = (Arc::clone(group.checkpoints()), manifest.level);
+    let checkpoints = Arc::clone(group.checkpoints());
     let writer = tokio::spawn(store_snapshot(checkpoints, manifest, receiver));
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
@@ -370,11 +369,7 @@ async fn receive_snapshot(
     let checkpoint = stored.map_err(|error| {
         match error {
             // This node's own store has failed.
-            StorageError::Io { .. } | StorageError::Corrupt(_)
-                if !group.checkpoints().can_postpone(&error, level) =>
-            {
-                group.fail(&error);
-            }
+            StorageError::Io { .. } | StorageError::Corrupt(_) => group.fail(&error),
             _ => tracing::warn!(group = group.id(), from, "refused a snapshot: {error}"),
         }
         Status::aborted(error.to_string())
@@ -416,8 +411,7 @@ async fn store_snapshot(
     expected: Manifest,
     mut chunks: mpsc::Receiver<pb::Chunk>,
 ) -> StorageResult<Checkpoint> {
-    let level = expected.level;
-    let mut draft = checkpoint::blocking(move || Ok(checkpoints.draft(None, level))).await?;
+    let mut draft = checkpoint::blocking(move || Ok(checkpoints.draft(None))).await?;
     let mut batch = Vec::new();
     while chunks.recv_many(&mut batch, limits::SNAPSHOT_PARTS_IN_FLIGHT).await > 0 {
         let batch = std::mem::take(&mut batch);

@@ -25,9 +25,7 @@ use crate::pb::raft_client::RaftClient;
 use crate::pb::raft_server::{Raft, RaftServer};
 use crate::state_machine::{LogGrowth, Snapshot, SnapshotMeta};
 use crate::types::{StoredMembership, Vote};
-use crate::{
-    Fsync, Group, GroupOptions, MemoryStore, SimDisk, Storage, StorageOptions, Timing, pb,
-};
+use crate::{Fsync, Group, GroupOptions, SimDisk, Storage, StorageOptions, Timing, pb};
 
 /// A follower without a leader, and a client that acts as its leader, node 1.
 struct Follower {
@@ -236,7 +234,7 @@ async fn heartbeats_are_answered_while_the_disk_is_busy_with_an_entry() {
     let disk = BusyDisk { disk: SimDisk::default(), busy: busy.clone() };
     let log = Log::open(Arc::new(disk), LogOptions::default()).unwrap();
     let packs = Arc::new(SimDisk::default());
-    let storage = Storage::from_parts(log, packs, None, "c", 2).unwrap();
+    let storage = Storage::from_parts(log, packs, "c", 2).unwrap();
     let mut follower = Follower::on(storage, dir).await;
     assert_eq!(follower.append(vec![append(None, &[id(1, 0)])]).await.len(), 1);
 
@@ -306,12 +304,11 @@ async fn a_snapshot_that_breaks_off_or_is_damaged_changes_nothing() {
 
 #[tokio::test]
 async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
-    let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(MemoryStore::default()));
+    let (dir, disk) = (tempfile::tempdir().unwrap(), SimDisk::default());
     let log = Log::open_dir(dir.path(), LogOptions::default()).unwrap();
-    let packs = Arc::new(SimDisk::default());
-    let storage = Storage::from_parts(log, packs, Some(store.clone()), "c", 2).unwrap();
+    let storage = Storage::from_parts(log, Arc::new(disk.clone()), "c", 2).unwrap();
     let mut follower = Follower::on(storage, dir).await;
-    store.break_disk();
+    disk.fail_at(disk.operations() + 1, std::io::ErrorKind::StorageFull);
     let vote = Some(pb::Vote { term: 1, node: 1, committed: true });
     let manifest = Some(pb::Manifest {
         membership: Some(pb::Membership::default()),
@@ -321,7 +318,7 @@ async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
     let request = follower.request(stream::iter([pb::SnapshotPart { part: Some(head) }]));
     assert!(follower.client.snapshot(request).await.is_err());
     let failure = follower.group.failed().borrow().clone();
-    assert_eq!(failure.unwrap(), "cannot flush memory: the disk is broken");
+    assert!(failure.as_ref().unwrap().ends_with("no storage space"), "{failure:?}");
     follower.group.shutdown().await;
 }
 
@@ -403,8 +400,8 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
     tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
 
     let packs = Arc::new(SimDisk::default());
-    let checkpoints = Stores::open(packs, None, "c", 1, true).unwrap().checkpoints(0).unwrap();
-    let mut draft = checkpoints.draft(None, 0);
+    let checkpoints = Stores::open(packs, "c", 1, true).unwrap().checkpoints(0).unwrap();
+    let mut draft = checkpoints.draft(None);
     draft.put_unit(4, &vec![7; CHUNKS as usize * 64 * 1024]).unwrap();
     let snapshot = draft.finish(None, StoredMembership::default(), 0).unwrap();
     let meta = SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() };

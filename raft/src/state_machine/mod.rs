@@ -23,9 +23,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
-use crate::checkpoint::{Checkpoint, Checkpoints, FREE_BYTES_MIN, background};
+use crate::checkpoint::{Checkpoint, Checkpoints, background};
 use crate::large::{is_large, off_thread};
-use crate::legacy::{MoveProgress, PackMigration, RETRY_INTERVAL};
 use crate::level::{self, GroupLevel};
 use crate::log::GroupLog;
 use crate::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
@@ -379,23 +378,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        if !force && self.checkpoints.pack_migration() == PackMigration::LacksRoom {
-            // Each attempt would write until the disk is full.
-            self.growth.begin();
-            self.growth.end(self.checkpoints.current().map_or(0, |current| current.bytes()));
-            return None;
-        }
-        Some(self.get_snapshot_builder().await)
-    }
-
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.growth.begin();
         // Taken out, so that what only this checkpoint uses can be removed when the next one becomes
         // current.
         let last_made = self.last_made.lock().take();
         // A checkpoint that is no longer current was superseded by an installed one.
-        let last_made = last_made.filter(|(_, checkpoint)| checkpoint.is_base(self.level.get()));
+        let last_made = last_made.filter(|(_, checkpoint)| checkpoint.is_current());
         let pinned = self.machine.pin(last_made.as_ref().map(|(epoch, _)| *epoch));
         Builder {
             checkpoints: Arc::clone(&self.checkpoints),
@@ -466,28 +455,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let last_made = Arc::clone(&self.last_made);
         let built =
             background(move || build(&checkpoints, pinned, base, applied, group, &last_made));
-        let built = match built.await {
-            Err(error) if self.checkpoints.can_postpone(&error, self.level) => {
-                self.postpone(&error)
-            }
-            built => built.map_err(|error| fail(&self.failure, &error))?,
-        };
-        Ok(snapshot(built))
-    }
-}
-
-impl Builder {
-    /// Keeps the old checkpoint, and tells the operator what to do.
-    fn postpone(&self, error: &StorageError) -> Checkpoint {
-        let old = self.checkpoints.current().expect("there is one to be moved");
-        tracing::warn!(
-            "the disk has no room to move the checkpoints to their new format: free up to {} MiB, \
-             or use a larger disk (the node keeps the old ones, and tries again in {} minutes): \
-             {error}",
-            (old.bytes() + FREE_BYTES_MIN) >> 20,
-            RETRY_INTERVAL.as_secs() / 60,
-        );
-        old
+        Ok(snapshot(built.await.map_err(|error| fail(&self.failure, &error))?))
     }
 }
 
@@ -506,11 +474,8 @@ fn build(
     (membership, level): (StoredMembership, Level),
     last_made: &Mutex<Option<(u64, Checkpoint)>>,
 ) -> StorageResult<Checkpoint> {
-    let mut draft = checkpoints.draft(base, level);
-    let mut progress = MoveProgress::new(checkpoints, level);
-    while let Some(bytes) = draft.put_next_unit(&mut *pinned)? {
-        progress.add(bytes);
-    }
+    let mut draft = checkpoints.draft(base);
+    while draft.put_next_unit(&mut *pinned)? {}
     let built = draft.finish(applied, membership, level)?;
     if checkpoints.make_current(&built)? {
         *last_made.lock() = Some((pinned.epoch(), built.clone()));

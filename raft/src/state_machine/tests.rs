@@ -7,12 +7,11 @@ use openraft::vote::RaftLeaderId;
 use tempfile::TempDir;
 
 use super::*;
-use crate::SimDisk;
 use crate::checkpoint::Stores;
-use crate::legacy::records::{CheckpointStore, MemoryStore};
 use crate::log::{GroupLog, Log, LogOptions};
 use crate::machine::tests::NoMachine;
 use crate::types::LeaderId;
+use crate::{SimDisk, Survival};
 
 struct Builders;
 
@@ -23,16 +22,15 @@ impl StoreBuilder<TypeConfig, GroupLog, StateMachine, (TempDir, Log)> for Builde
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open_dir(dir.path(), LogOptions::default()).unwrap();
         let group_log = log.group(1);
-        let (state_machine, _) = open(Arc::new(MemoryStore::default()));
+        let (state_machine, _) = open(&SimDisk::default());
         Ok(((dir, log), group_log, state_machine))
     }
 }
 
-fn open(store: Arc<MemoryStore>) -> (StateMachine, Arc<OnceLock<String>>) {
+fn open(disk: &SimDisk) -> (StateMachine, Arc<OnceLock<String>>) {
     let error = Arc::new(OnceLock::new());
     let growth = Arc::new(LogGrowth::new(1000, 1 << 30));
-    let is_new = store.keys(b"").unwrap().is_empty();
-    let stores = Stores::open(Arc::new(SimDisk::default()), Some(store), "c", 1, is_new).unwrap();
+    let stores = Stores::on(Arc::new(disk.clone())).unwrap();
     let checkpoints = stores.checkpoints(1).unwrap();
     let machine = Arc::new(NoMachine);
     let open = StateMachine::open(1, machine, checkpoints, growth, Arc::clone(&error));
@@ -57,14 +55,14 @@ async fn apply(state: &mut StateMachine, indices: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn a_checkpoint_under_way_does_not_undo_an_installed_one() {
-    let store = Arc::new(MemoryStore::default());
-    let (mut state, _) = open(Arc::clone(&store));
+    let disk = SimDisk::default();
+    let (mut state, _) = open(&disk);
     apply(&mut state, 0..5).await;
     let mut builder = state.get_snapshot_builder().await;
 
     // Meanwhile a peer's checkpoint of a later entry arrives.
     let last = Some(blank(9).log_id);
-    let arrived = state.checkpoints().draft(None, 0);
+    let arrived = state.checkpoints().draft(None);
     let arrived = arrived.finish(last, StoredMembership::default(), 0).unwrap();
     let meta = snapshot(arrived.clone()).meta;
     state.install_snapshot(&meta, arrived).await.unwrap();
@@ -74,25 +72,26 @@ async fn a_checkpoint_under_way_does_not_undo_an_installed_one() {
     assert_eq!(state.get_current_snapshot().await.unwrap().unwrap().meta.last_log_id, last);
     assert_eq!(state.applied_state().await.unwrap().0, last);
 
-    let (mut restarted, _) = open(Arc::new(store.crash(0)));
+    let (mut restarted, _) = open(&disk.after_crash(Survival::Lost));
     assert_eq!(restarted.applied_state().await.unwrap().0, last);
 }
 
 #[tokio::test]
 async fn waiting_tasks_run_between_long_entries() {
-    let (mut state, _) = open(Arc::default());
+    let (mut state, _) = open(&SimDisk::default());
     let heartbeat = tokio::spawn(async {});
     apply(&mut state, 0..1).await;
     assert!(heartbeat.is_finished());
 }
 
 #[tokio::test]
-async fn a_disk_that_cannot_flush_stops_the_replica_with_its_reason() {
-    let store = Arc::new(MemoryStore::default());
-    let (mut state, error) = open(Arc::clone(&store));
+async fn a_disk_that_is_full_stops_the_replica_with_its_reason() {
+    let disk = SimDisk::default();
+    let (mut state, error) = open(&disk);
     apply(&mut state, 0..5).await;
-    store.break_disk();
+    disk.fail_at(disk.operations() + 1, io::ErrorKind::StorageFull);
     let mut builder = state.get_snapshot_builder().await;
     assert!(builder.build_snapshot().await.is_err());
-    assert_eq!(error.get().unwrap(), "cannot flush memory: the disk is broken");
+    let reason = error.get().unwrap();
+    assert!(reason.starts_with("cannot ") && reason.ends_with("no storage space"), "{reason}");
 }

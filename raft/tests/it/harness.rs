@@ -84,7 +84,7 @@ impl TestCluster {
         let _ = log.finish().with(filter).try_init();
         let mut cluster = TestCluster {
             dirs: (0..size).map(|_| tempfile::tempdir().unwrap()).collect(),
-            addresses: (0..size).map(|_| test_ports::reserve_address()).collect(),
+            addresses: (0..size).map(|_| test_support::ports::reserve_address()).collect(),
             nodes: (0..size).map(|_| None).collect(),
             settings,
         };

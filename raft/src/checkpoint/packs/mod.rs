@@ -1,7 +1,7 @@
-//! Checkpoints in files of our own: those of groups from feature level 1 on (decision 0022).
+//! The files of checkpoints (decision 0022).
 //!
 //! ```text
-//! identity                  the node that the data belongs to; `stores` says when it appears
+//! identity                  the node that the data belongs to
 //! GROUP.patience            the replica's vote lease
 //! GROUP.archived            empty; there while an archive follows the group's log
 //! GROUP.manifest            the current checkpoint: which packs have its units, and where
@@ -27,7 +27,6 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
-pub(crate) use self::pack::FREE_BYTES_MIN;
 use self::pack::{Pack, Writer};
 use super::file::{self, Label, SmallFile, cannot};
 use super::manifest::{ByteRange, CHUNK_BYTES, Manifest, Unit, out_of_order};
@@ -70,7 +69,7 @@ pub(super) struct Packed {
     packs: BTreeMap<u64, Arc<Pack>>,
 }
 
-pub(super) fn manifest_name(group: GroupId) -> String {
+fn manifest_name(group: GroupId) -> String {
     format!("{group:08x}{MANIFEST_SUFFIX}")
 }
 
@@ -121,17 +120,13 @@ impl Packs {
         Ok(Arc::new(Packs { disk, group, current, gc }))
     }
 
-    pub(super) fn group(&self) -> GroupId {
-        self.group
-    }
-
     /// The checkpoint that a restart would find.
     pub(super) fn current(&self) -> Option<Arc<Packed>> {
         self.current.read().clone()
     }
 
     /// Starts a new checkpoint: of all units, or of those that changed since `base`.
-    pub(super) fn draft(self: &Arc<Self>, base: Option<Arc<Packed>>, leaves_room: bool) -> Draft {
+    pub(super) fn draft(self: &Arc<Self>, base: Option<Arc<Packed>>) -> Draft {
         let mut gc = self.gc.lock();
         // Interrupted snapshots must not fill the disk until one succeeds.
         self.sweep(&mut gc);
@@ -139,7 +134,7 @@ impl Packs {
         let number = gc.number_last;
         drop(gc);
         let (packs, units) = (Arc::clone(self), BTreeMap::new());
-        Draft { packs, base, number, leaves_room, writer: None, units }
+        Draft { packs, base, number, writer: None, units }
     }
 
     /// Makes a finished checkpoint the current one, durably.
@@ -239,7 +234,6 @@ pub(super) struct Draft {
     /// Its unchanged units are reused.
     base: Option<Arc<Packed>>,
     number: u64,
-    leaves_room: bool,
     /// `None`: nothing was written yet.
     writer: Option<Writer>,
     /// What was written, or became empty.
@@ -277,7 +271,7 @@ impl Draft {
     fn writer(&mut self) -> StorageResult<&mut Writer> {
         if self.writer.is_none() {
             let Packs { disk, group, gc, .. } = &*self.packs;
-            let writer = Writer::create(disk, *group, self.number, self.leaves_room)?;
+            let writer = Writer::create(disk, *group, self.number)?;
             gc.lock().packs.push(Arc::clone(writer.pack()));
             self.writer = Some(writer);
         }

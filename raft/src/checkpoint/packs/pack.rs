@@ -27,8 +27,6 @@ const ENTRY_BYTES: usize = 16;
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
 /// How much is written between syncs: a larger one would delay the log's.
 const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Free space that must remain while checkpoints are only moved into packs: the log still needs room.
-pub(crate) const FREE_BYTES_MIN: u64 = 4 * UNSYNCED_BYTES_MAX;
 
 /// A pack that can be read. Its file is removed when no checkpoint uses it, and no manifest names it.
 #[derive(Debug)]
@@ -195,8 +193,6 @@ pub(super) struct Writer {
     /// The unit whose chunks are being written, and where it begins.
     unit: Option<(UnitId, u64)>,
     entries: Vec<Entry>,
-    /// Whether to stop before the disk is full.
-    leaves_room: bool,
 }
 
 impl Writer {
@@ -204,14 +200,10 @@ impl Writer {
         disk: &Arc<dyn Disk>,
         group: GroupId,
         number: u64,
-        leaves_room: bool,
     ) -> StorageResult<Writer> {
         let name = name(group, number);
         let cannot = |error| cannot("make", &**disk, &name, error);
         let compressor = Compressor::new().map_err(cannot)?;
-        if leaves_room {
-            check_free_space(&**disk).map_err(cannot)?;
-        }
         // Last, since nobody would remove the file if something else failed.
         let file = disk.create(&name).map_err(cannot)?;
         let pack = Pack { group, number, disk: Arc::clone(disk), file };
@@ -223,7 +215,6 @@ impl Writer {
             synced: 0,
             unit: None,
             entries: Vec::new(),
-            leaves_room,
         })
     }
 
@@ -264,11 +255,7 @@ impl Writer {
         if self.offset - self.synced < UNSYNCED_BYTES_MAX {
             return Ok(());
         }
-        self.sync()?;
-        if self.leaves_room {
-            check_free_space(&*self.pack.disk).map_err(|error| self.cannot(error))?;
-        }
-        Ok(())
+        self.sync()
     }
 
     fn sync(&mut self) -> StorageResult<()> {
@@ -289,11 +276,6 @@ impl Writer {
     fn cannot(&self, error: io::Error) -> StorageError {
         cannot("write", &*self.pack.disk, &self.pack.name(), error)
     }
-}
-
-fn check_free_space(disk: &dyn Disk) -> io::Result<()> {
-    let is_full = disk.free_bytes() < FREE_BYTES_MIN;
-    if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
 }
 
 #[cfg(test)]

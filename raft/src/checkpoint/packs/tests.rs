@@ -47,7 +47,7 @@ fn write(
     index: u64,
 ) -> Result<Arc<Packed>, StorageError> {
     let units = if base.is_some() { changes(index) } else { state(index) };
-    let mut draft = packs.draft(base, false);
+    let mut draft = packs.draft(base);
     for (id, bytes) in units {
         draft.put_unit(id, &bytes)?;
     }
@@ -168,7 +168,7 @@ fn a_disk_that_is_full_at_any_operation_keeps_the_checkpoint() {
 fn any_flipped_bit_is_found_and_its_file_is_named() {
     let disk = SimDisk::default();
     let packs = open(&disk).unwrap();
-    let mut draft = packs.draft(None, false);
+    let mut draft = packs.draft(None);
     draft.put_unit(1, &[5; 300]).unwrap();
     draft.put_unit(2, &bytes(4, 50)).unwrap();
     let packed = draft.finish(None, StoredMembership::default(), 1).unwrap();
@@ -233,7 +233,7 @@ fn an_interrupted_draft_is_removed_at_once() {
     let packs = open(&disk).unwrap();
     write(&packs, None, 1).unwrap();
     let before = disk.file_names();
-    let mut draft = packs.draft(None, false);
+    let mut draft = packs.draft(None);
     draft.put_unit(1, &bytes(2, 3 << 20)).unwrap();
     assert!(files(&disk) > before.len());
     assert!(draft.put_chunk(2, 1, b"not the first").is_err());
@@ -256,7 +256,7 @@ fn what_a_newer_version_wrote_is_not_called_corrupt() {
 
     // The same of a group whose level this version does not know.
     let packs = open(&SimDisk::default()).unwrap();
-    let newer = packs.draft(None, false).finish(None, StoredMembership::default(), LEVEL_MAX + 1);
+    let newer = packs.draft(None).finish(None, StoredMembership::default(), LEVEL_MAX + 1);
     packs.make_current(&newer.unwrap()).unwrap();
     let disk = Arc::clone(&packs.disk);
     assert!(matches!(Packs::open(disk, GROUP), Err(StorageError::Newer { .. })));

@@ -1,13 +1,9 @@
 //! What the replicas of a node share besides the log: where their checkpoints are, which node the data
 //! belongs to, and the vote lease of each replica.
 //!
-//! All three are files in `packs/`. A data folder of an earlier release has them in sled, until it is migrated
-//! (`legacy`).
-//!
-//! Invariant: everything is in packs if the file `identity` is there.
+//! All three are files in `packs/`.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -16,8 +12,6 @@ use super::Checkpoints;
 use super::file::{self, Label, TEMPORARY_SUFFIX, cannot};
 use super::packs::{self, Packs};
 use crate::disk::Disk;
-use crate::legacy::node_records;
-use crate::legacy::records::{CheckpointStore, Records};
 use crate::level::{GroupLevel, NodeLevel};
 use crate::{GroupId, NodeId, StorageError, StorageResult};
 
@@ -35,7 +29,7 @@ pub(crate) enum StoreRecord {
 }
 
 impl StoreRecord {
-    pub(crate) fn damaged(self) -> StorageError {
+    fn damaged(self) -> StorageError {
         StorageError::Corrupt(String::from(match self {
             StoreRecord::Identity => "the checkpoint store's owner record is corrupt",
             StoreRecord::VoteLease(_) => "the record of the replica's vote lease is damaged",
@@ -58,17 +52,14 @@ impl StoreRecord {
 /// A node's checkpoints, identity and vote leases.
 pub(crate) struct Stores {
     disk: Arc<dyn Disk>,
-    /// The sled store of an earlier release, until it is migrated.
-    pub(crate) records: Mutex<Option<Arc<dyn CheckpointStore>>>,
-    groups: Mutex<BTreeMap<GroupId, Weak<Checkpoints>>>,
     level: Arc<NodeLevel>,
     /// One change of what is recorded of archives at a time.
     recording_archive: Mutex<()>,
 }
 
 impl Stores {
-    /// Whether everything is in packs, so that a store of records can be removed.
-    pub(crate) fn is_all_in_packs(disk: &dyn Disk) -> StorageResult<bool> {
+    /// Whether the stores durably belong to a node. Those of an earlier release are then converted.
+    pub(crate) fn is_claimed(disk: &dyn Disk) -> StorageResult<bool> {
         let is_there = file::read(disk, IDENTITY, &IDENTITY_LABEL)?.is_some();
         if is_there {
             // A process may have died before the file's name was durable. The old store must not be removed
@@ -78,7 +69,7 @@ impl Stores {
         Ok(is_there)
     }
 
-    /// The node and the cluster that packs belong to, if everything is in packs.
+    /// The node and the cluster that packs belong to, if they are claimed.
     pub(crate) fn owner(disk: &dyn Disk) -> StorageResult<Option<(NodeId, String)>> {
         Ok(file::read(disk, IDENTITY, &IDENTITY_LABEL)?.and_then(|found| {
             let (node, cluster) = str::from_utf8(&found.content).ok()?.split_once(' ')?;
@@ -94,19 +85,11 @@ impl Stores {
     /// its first checkpoint.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
-        records: Option<Arc<dyn CheckpointStore>>,
         cluster: &str,
         node: NodeId,
         log_is_empty: bool,
     ) -> StorageResult<Stores> {
-        let names = disk.list().map_err(|error| cannot("list", &*disk, "", error))?;
-        for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
-            // A crash left it.
-            disk.remove(name).map_err(|error| cannot("remove", &*disk, name, error))?;
-        }
-        let (records, groups) = (Mutex::new(records), Mutex::default());
-        let (level, recording_archive) = (Arc::default(), Mutex::default());
-        let stores = Stores { disk, records, groups, level, recording_archive };
+        let stores = Stores::on(disk)?;
         let Some(found) = stores.read(StoreRecord::Identity)? else {
             if !log_is_empty {
                 let what = "the log is in use, but the checkpoint store beside it is new: a disk is not \
@@ -116,15 +99,8 @@ impl Stores {
             stores.write(StoreRecord::Identity, format!("{node} {cluster}").as_bytes())?;
             return Ok(stores);
         };
-        let found = str::from_utf8(&found).ok().and_then(|found| found.split_once(' '));
-        let (found_node, found_cluster) = found.ok_or_else(|| StoreRecord::Identity.damaged())?;
-        if (found_node, found_cluster) != (node.to_string().as_str(), cluster) {
-            return Err(StorageError::Refused(format!(
-                "the data directory belongs to node {found_node} of cluster {found_cluster:?}, \
-                 this is node {node} of cluster {cluster:?}"
-            )));
-        }
-        if log_is_empty && stores.has_checkpoints()? {
+        Stores::expect_owner(&found, cluster, node)?;
+        if log_is_empty && packs::is_any(&*stores.disk)? {
             let what = "there are checkpoints, but the log beside them is new: its disk is not \
                         mounted, or the log is lost";
             return Err(StorageError::Corrupt(what.to_string()));
@@ -132,67 +108,49 @@ impl Stores {
         Ok(stores)
     }
 
-    /// Sets the node's feature level, which rises with that of any of its groups.
-    pub(crate) fn with_level(self, level: Arc<NodeLevel>) -> Stores {
-        Stores { level, ..self }
+    /// The stores on a disk, whoever they belong to.
+    pub(crate) fn on(disk: Arc<dyn Disk>) -> StorageResult<Stores> {
+        let names = disk.list().map_err(|error| cannot("list", &*disk, "", error))?;
+        for name in names.iter().filter(|name| name.ends_with(TEMPORARY_SUFFIX)) {
+            // A crash left it.
+            disk.remove(name).map_err(|error| cannot("remove", &*disk, name, error))?;
+        }
+        Ok(Stores { disk, level: Arc::default(), recording_archive: Mutex::default() })
     }
 
-    fn has_checkpoints(&self) -> StorageResult<bool> {
-        if let Some(store) = &*self.records.lock()
-            && node_records::has_checkpoints(&**store)?
-        {
-            return Ok(true);
+    /// Fails unless `found`, a [`StoreRecord::Identity`], names this node.
+    pub(crate) fn expect_owner(found: &[u8], cluster: &str, node: NodeId) -> StorageResult<()> {
+        let found = str::from_utf8(found).ok().and_then(|found| found.split_once(' '));
+        let (found_node, found_cluster) = found.ok_or_else(|| StoreRecord::Identity.damaged())?;
+        if (found_node, found_cluster) != (node.to_string().as_str(), cluster) {
+            return Err(StorageError::Refused(format!(
+                "the data directory belongs to node {found_node} of cluster {found_cluster:?}, \
+                 this is node {node} of cluster {cluster:?}"
+            )));
         }
-        packs::is_any(&*self.disk)
+        Ok(())
+    }
+
+    /// The node's feature level, which rises with that of any of its groups.
+    pub(crate) fn level(&self) -> Arc<NodeLevel> {
+        Arc::clone(&self.level)
     }
 
     fn read(&self, record: StoreRecord) -> StorageResult<Option<Vec<u8>>> {
         let (name, label) = record.file();
-        match self.records.lock().as_deref() {
-            None => Ok(file::read(&*self.disk, &name, &label)?.map(|small| small.content)),
-            Some(store) => node_records::read(store, record),
-        }
+        Ok(file::read(&*self.disk, &name, &label)?.map(|small| small.content))
     }
 
-    fn write(&self, record: StoreRecord, content: &[u8]) -> StorageResult<()> {
-        match self.records.lock().as_deref() {
-            None => self.write_file(record, content),
-            Some(store) => node_records::write(store, record, content),
-        }
-    }
-
-    /// Writes a record beside the packs, also while there is a sled store.
-    pub(crate) fn write_file(&self, record: StoreRecord, content: &[u8]) -> StorageResult<()> {
+    /// Replaces a record, durably.
+    pub(crate) fn write(&self, record: StoreRecord, content: &[u8]) -> StorageResult<()> {
         let (name, label) = record.file();
         file::replace(&*self.disk, &name, &label, content)
     }
 
-    /// Whether the node still has the sled store of an earlier release.
-    pub(crate) fn has_records(&self) -> bool {
-        self.records.lock().is_some()
-    }
-
-    /// Whether a group has a checkpoint in packs; it need not be running.
-    pub(crate) fn has_packs(&self, group: GroupId) -> StorageResult<bool> {
-        let names = self.disk.list().map_err(|error| cannot("list", &*self.disk, "", error))?;
-        Ok(names.contains(&packs::manifest_name(group)))
-    }
-
-    /// The checkpoints of the running groups.
-    pub(crate) fn open_groups(&self) -> Vec<Arc<Checkpoints>> {
-        self.groups.lock().values().filter_map(Weak::upgrade).collect()
-    }
-
     /// Opens the checkpoints of a group.
     pub(crate) fn checkpoints(&self, group: GroupId) -> StorageResult<Arc<Checkpoints>> {
-        // Held to the end, so that the migration does not remove the store meanwhile.
-        let store = self.records.lock();
-        let records = store.as_ref().map(|store| Records::open(Arc::clone(store), group));
         let packs = Packs::open(Arc::clone(&self.disk), group)?;
-        let level = Arc::new(GroupLevel::new(Arc::clone(&self.level)));
-        let checkpoints = Checkpoints::new(packs, records.transpose()?, level);
-        self.groups.lock().insert(group, Arc::downgrade(&checkpoints));
-        Ok(checkpoints)
+        Ok(Checkpoints::new(packs, Arc::new(GroupLevel::new(self.level()))))
     }
 
     /// The vote lease that a replica last recorded; zero if it recorded none.

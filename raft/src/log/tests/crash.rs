@@ -25,28 +25,28 @@ struct Counts {
 struct Case {
     fsync: Fsync,
     seed: u64,
-    /// In the middle the node's level rises, and the format changes.
-    rises: bool,
+    /// It begins with the files of 0.1.0.
+    is_old: bool,
 }
 
 #[test]
 fn a_crash_at_any_operation_loses_nothing_acknowledged_with_fsync_always() {
-    enumerate(Case { fsync: Fsync::Always, seed: 1, rises: false });
+    enumerate(Case { fsync: Fsync::Always, seed: 1, is_old: false });
 }
 
 #[test]
 fn a_crash_at_any_operation_loses_no_vote_and_no_order_with_fsync_everysec() {
-    enumerate(Case { fsync: Fsync::EverySec, seed: 2, rises: false });
+    enumerate(Case { fsync: Fsync::EverySec, seed: 2, is_old: false });
 }
 
 #[test]
 fn a_crash_at_any_operation_loses_no_vote_and_no_order_with_fsync_no() {
-    enumerate(Case { fsync: Fsync::No, seed: 3, rises: false });
+    enumerate(Case { fsync: Fsync::No, seed: 3, is_old: false });
 }
 
 #[test]
 fn a_crash_at_any_operation_while_the_format_changes_loses_nothing_acknowledged() {
-    enumerate(Case { fsync: Fsync::Always, seed: 4, rises: true });
+    enumerate(Case { fsync: Fsync::Always, seed: 4, is_old: true });
 }
 
 /// Runs the workload once for each operation it makes, and stops the machine there.
@@ -74,19 +74,14 @@ fn enumerate(case: Case) {
 }
 
 fn run_until(case: Case, crash_at: Option<u64>) -> (SimDisk, History, bool) {
-    let disk = SimDisk::default();
+    let begin = || if case.is_old { super::formats::old_disk() } else { SimDisk::default() };
+    let found = recover(&begin(), case.fsync, "the beginning");
+    let (disk, mut history) = (begin(), History::new(found, case.is_old.into()));
     if let Some(operation) = crash_at {
         disk.crash_at(operation);
     }
-    let mut history = History::new(Model::new(), 0);
     let Ok(log) = script::open(&disk, case.fsync) else { return (disk, history, false) };
-    let finished = if case.rises {
-        let half = history.run(&log, case.seed, REQUESTS / 2);
-        log.level().raise_to(1);
-        half && history.run(&log, case.seed + 1, REQUESTS / 2)
-    } else {
-        history.run(&log, case.seed, REQUESTS)
-    };
+    let finished = history.run(&log, case.seed, REQUESTS);
     drop(log);
     (disk, history, finished)
 }
@@ -123,7 +118,6 @@ fn check(
     // the first time.
     let found = disk.after_crash(survival);
     let log = script::open(&found, fsync).unwrap();
-    log.level().raise_to(case.rises.into());
     let mut second = History::new(recovered, history.term());
     let seed = counts.recoveries;
     found.crash_at(found.operations() + 1 + seed % 12);

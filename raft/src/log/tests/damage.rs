@@ -8,12 +8,10 @@ use crate::disk::sim::{SimDisk, Survival};
 
 /// A log of a few files in both formats, closed as a stopping node closes it.
 fn closed_log() -> (SimDisk, Model) {
-    let disk = SimDisk::default();
+    let disk = super::formats::old_disk();
     let log = script::open(&disk, Fsync::Always).unwrap();
-    let mut history = History::new(Model::new(), 0);
-    assert!(history.run(&log, 11, 60));
-    log.level().raise_to(1);
-    assert!(history.run(&log, 12, 5));
+    let mut history = History::new(script::read(&log).unwrap(), 1);
+    assert!(history.run(&log, 12, 20));
     drop(log);
     // A purge or a commit index that only the close has synced is not followed by a mark yet; damage to it looks like a
     // torn tail. The next close writes that mark.

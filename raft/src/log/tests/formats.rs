@@ -1,11 +1,10 @@
-//! The formats of files: what 0.1.0 reads and wrote, and what a newer version will write.
+//! The formats of files: what 0.1.0 wrote, and what a newer version will write.
 
 use std::sync::Arc;
 
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
-use openraft::vote::RaftLeaderId;
 
 use super::super::log_file::{FORMAT_2, FileHeader, Scanned, file_name, scan, sequence_of};
 use super::super::record::{self, Header, Kind, Stamp};
@@ -16,7 +15,7 @@ use crate::disk::Disk;
 use crate::disk::sim::{SimDisk, Survival};
 use crate::error::{StorageError, VERSION};
 use crate::legacy::log_format::FORMAT_1;
-use crate::types::{CommittedLeaderId, Entry, LogId, Payload, TypeConfig, Vote};
+use crate::types::{Entry, TypeConfig};
 
 fn open(disk: &SimDisk) -> Result<Log, LogError> {
     let options = LogOptions { file_bytes_max: 1 << 10, ..script::options(Fsync::Always) };
@@ -27,37 +26,6 @@ async fn append(log: &Log, entry: Entry) {
     let (sender, receiver) = TypeConfig::oneshot();
     log.group(1).append([entry], IOFlushed::signal(sender)).await.unwrap();
     receiver.await.unwrap().unwrap();
-}
-
-/// The requests with which 0.1.0 made [`FILES`].
-async fn write(log: &Log) {
-    let id = |term, index| LogId { leader_id: CommittedLeaderId::new(term), index };
-    let mut group = log.group(1);
-    let vote = Vote { leader_id: RaftLeaderId::new(1, 3), committed: true };
-    group.save_vote(&vote).await.unwrap();
-    for index in 0..12 {
-        append(log, old_entry(index, if index == 0 { 0 } else { 250 })).await;
-        if index == 5 {
-            group.save_committed(Some(id(1, 2))).await.unwrap();
-            group.truncate_after(Some(id(1, 4))).await.unwrap();
-            append(log, old_entry(5, 20)).await;
-        }
-        if index == 7 {
-            group.purge(id(1, 1)).await.unwrap();
-        }
-    }
-}
-
-/// An entry with the payload of this length that it has in [`FILES`].
-fn old_entry(index: u64, bytes: usize) -> Entry {
-    let mut entry = entry(1, 1, index, bytes);
-    if let EntryPayload::Normal(Payload(payload)) = &mut entry.payload {
-        let files = log_files(&old_disk());
-        let mut records = files.iter().flat_map(Scanned::records).map(|(_, record)| record);
-        let old = records.find(|old| (old.header.index, old.body.len()) == (index, bytes));
-        *payload = old.unwrap().body.to_vec().into();
-    }
-    entry
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -71,7 +39,7 @@ fn log_files(disk: &SimDisk) -> Vec<Scanned> {
 }
 
 /// A disk as 0.1.0 left it.
-fn old_disk() -> SimDisk {
+pub(super) fn old_disk() -> SimDisk {
     let disk = SimDisk::default();
     for (sequence, hex) in FILES {
         let digits = hex.as_bytes().as_chunks::<2>().0;
@@ -84,43 +52,8 @@ fn old_disk() -> SimDisk {
         file.sync_data().unwrap();
     }
     disk.sync_dir().unwrap();
-    disk
-}
-
-/// A file's bytes without its salt, which is drawn, and the checksums, which depend on it.
-fn unsalted(file: &Scanned) -> Vec<u8> {
-    let mut bytes = file.data[..file.end].to_vec();
-    bytes[8..12].fill(0);
-    bytes[32..36].fill(0);
-    for (at, _) in file.records() {
-        bytes[at..at + 4].fill(0);
-    }
-    bytes
-}
-
-#[test]
-fn a_new_log_begins_in_the_newest_format() {
-    let disk = SimDisk::default();
-    let log = Log::open(Arc::new(disk.clone()), LogOptions::default()).unwrap();
-    block_on(write(&log));
-    log.level().raise_to(crate::LEVEL_MAX);
-    block_on(append(&log, entry(1, 1, 12, 20)));
-    drop(log);
-    let formats: Vec<u32> = log_files(&disk).iter().map(|file| file.header.format).collect();
-    assert_eq!(formats, [FORMAT_2], "and a higher level begins no file");
-}
-
-#[test]
-fn at_level_0_the_log_has_the_bytes_of_0_1_0() {
-    let disk = SimDisk::default();
-    let log = open(&disk).unwrap();
-    block_on(write(&log));
-    drop(log);
-    let (old, new) = (log_files(&old_disk()), log_files(&disk));
-    assert_eq!(old.len(), new.len());
-    for (old, new) in old.iter().zip(&new) {
-        assert_eq!(unsalted(old), unsalted(new), "log file {}", old.header.sequence);
-    }
+    // Its operations count from here.
+    disk.after_crash(Survival::Lost)
 }
 
 #[test]
@@ -129,7 +62,6 @@ fn the_log_of_0_1_0_goes_on_in_the_new_format_and_stays_whole() {
     let log = open(&disk).unwrap();
     let mut expected = script::read(&log).unwrap();
     assert_eq!(expected[&1].entries.len(), 10, "2 to 11 were not purged");
-    log.level().raise_to(1);
     for index in 12..40 {
         let entry = entry(1, 1, index, 250);
         block_on(append(&log, entry.clone()));
@@ -157,20 +89,19 @@ fn the_log_of_0_1_0_goes_on_in_the_new_format_and_stays_whole() {
 #[test]
 fn a_membership_in_json_is_copied_forward_in_the_new_form() {
     let membership = entry(1, 1, 3, 0);
-    let (kind, json) = record::entry_body(&membership, FORMAT_1);
-    assert_eq!(kind, Kind::MembershipJson);
-    let copied = record::copied_body(kind, &json, FORMAT_2).unwrap();
-    assert_eq!(copied, record::entry_body(&membership, FORMAT_2));
+    let EntryPayload::Membership(members) = &membership.payload else { panic!("{membership}") };
+    let json = serde_json::to_vec(members).unwrap();
+    let copied = record::copied_body(Kind::MembershipJson, &json).unwrap();
+    assert_eq!(copied, record::entry_body(&membership));
     let read = record::entry_from(membership.log_id, copied.0, copied.1.into_owned().into());
     assert_eq!(read, Some(membership));
 }
 
 #[test]
-fn a_clean_end_in_the_old_format_is_not_continued_at_level_1() {
+fn a_clean_end_in_the_old_format_is_not_continued() {
     let disk = old_disk();
     let last = log_files(&disk).last().unwrap().header.sequence;
     let log = open(&disk).unwrap();
-    log.level().raise_to(1);
     block_on(append(&log, entry(1, 1, 12, 20)));
     drop(log);
     let next = |disk: &SimDisk| {
@@ -179,7 +110,6 @@ fn a_clean_end_in_the_old_format_is_not_continued_at_level_1() {
         (last.header.sequence, last.header.format)
     };
     assert_eq!(next(&disk), (last + 1, FORMAT_2));
-    // The groups have not raised the level again yet.
     let log = open(&disk).unwrap();
     block_on(append(&log, entry(1, 1, 13, 20)));
     drop(log);
@@ -195,8 +125,7 @@ fn refused(disk: &SimDisk) -> String {
 fn a_record_of_an_unknown_kind_is_not_dropped() {
     let disk = SimDisk::default();
     let log = open(&disk).unwrap();
-    log.level().raise_to(1);
-    block_on(write(&log));
+    block_on(append(&log, entry(1, 1, 0, 20)));
     drop(log);
     let log_files = log_files(&disk);
     let last = log_files.last().unwrap();

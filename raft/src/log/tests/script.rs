@@ -18,7 +18,6 @@ use super::super::group_log::GroupLog;
 use super::super::{DURABLE_BIT, Fsync, Log, LogError, LogOptions};
 use crate::GroupId;
 use crate::disk::sim::SimDisk;
-use crate::legacy::log_format::FORMAT_1;
 use crate::types::{CommittedLeaderId, Entry, LogId, Payload, TypeConfig, Vote};
 
 /// So small that a short script begins, frees and recycles many files.
@@ -60,7 +59,6 @@ pub(super) struct History {
     term: u64,
 }
 
-/// A log that begins in the format of 0.1.0, so that tests can raise it.
 pub(super) fn options(fsync: Fsync) -> LogOptions {
     LogOptions {
         end_min: Default::default(),
@@ -68,7 +66,6 @@ pub(super) fn options(fsync: Fsync) -> LogOptions {
         file_bytes_max: FILE_BYTES_MAX,
         tail_bytes_max: 512,
         thread: false,
-        new_log_format: FORMAT_1,
     }
 }
 
