@@ -16,7 +16,6 @@ mod error;
 mod evictions;
 mod import;
 mod large_key;
-mod legacy;
 mod machines;
 mod moment;
 mod names;

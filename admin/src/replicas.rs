@@ -231,9 +231,8 @@ fn configuration(survey: &Survey, shard: u32, replica: &proto::Replica) -> Strin
     }
     // Those of the shard's leader. The cluster's own settings and its password need no file.
     let leader = survey.leader(shard).and_then(|leader| leader.answer.as_ref().ok());
-    let has_shared = leader.is_some_and(crate::legacy::has_shared_settings);
     for setting in leader.iter().flat_map(|status| &status.settings) {
-        let is_known = setting.name == "tls-cluster" || (has_shared && is_shared(&setting.name));
+        let is_known = setting.name == "tls-cluster" || is_shared(&setting.name);
         if !setting.is_default && !is_known {
             settings.push_str(&format!("{} = {:?}\n", setting.name, setting.value));
         }

@@ -32,11 +32,10 @@ const BATCHES_MAX: usize = 4;
 /// Fails if the target does not have the databases of some keys.
 fn expect_databases(path: &Path, content: &Content, target: &proto::Topology) -> Result<()> {
     let (path, database) = (path.display(), content.database_max);
-    // If the number is unknown, the node checks each key.
-    let Some(has) = crate::legacy::databases(target).filter(|has| database >= u64::from(*has))
-    else {
+    let has = target.databases;
+    if database < u64::from(has) {
         return Ok(());
-    };
+    }
     let is_cluster = target.cluster_id != STANDALONE_CLUSTER_ID;
     let setting = if is_cluster { "cluster-databases" } else { "databases" };
     let needed = database + 1;

@@ -12,7 +12,6 @@ use super::survey;
 use super::table::aligned;
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
-use crate::legacy::has_levels;
 
 /// Time for every shard's leader to raise the level, elections included.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,7 +57,7 @@ pub(super) async fn run(args: &AdminArgs, finish: bool) -> Result<()> {
                 break;
             }
             if Instant::now() >= deadline
-                || !survey_result.nodes.iter().all(|node| has_levels(&node.answer))
+                || survey_result.nodes.iter().any(|node| node.answer.is_err())
             {
                 return Err(refused
                     .err()
@@ -94,16 +93,8 @@ fn older_nodes(report: &Report) -> String {
 /// Asks every node to raise the groups that it leads. The error is that of the first node that cannot.
 async fn finish_once(survey: &Survey) -> Result<()> {
     for node in &survey.nodes {
-        let id = node.node_id;
-        let status = node
-            .answer
-            .as_ref()
-            .map_err(|error| Error::context(format!("node {id}"), error.clone()))?;
-        if !has_levels(&node.answer) {
-            return Err(Error::Refused(format!(
-                "node {id} runs Ringfort {}: upgrade it first",
-                status.version
-            )));
+        if let Err(error) = &node.answer {
+            return Err(Error::context(format!("node {}", node.node_id), error.clone()));
         }
     }
     for node in &survey.nodes {

@@ -1,37 +1,37 @@
 //! Code that exists only for archives of version 0.2.0.
 //!
-//! That version has `progress.json` instead of ledgers. The file is still written, so that 0.2.0 can restore.
+//! That version has `progress.json` instead of ledgers. The first ledger of a run replaces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
 use object_store::path::Path;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::ledger::{Observation, Presence, Watermark};
 use crate::names::TimelineId;
 use crate::timeline::Coverage;
 use crate::{Archive, ArchiveError, CLOCKS_DIFFER_MS, Catalog, Listing, Span, VERSION};
 
-const PROGRESS: &str = "progress.json";
+pub(crate) const PROGRESS: &str = "progress.json";
 
 /// The shards of a cluster get their first timelines within this time.
 const FIRST_ROUND_MS: u64 = 5_000;
 
 /// How far each shard is.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Progress {
     version: u32,
     /// The archive has all writes of the cluster until this time.
     until_ms: u64,
     /// By shard; those that were removed keep their last state.
     shards: BTreeMap<u32, ShardProgress>,
-    /// Whether a ledger says the same, and more. 0.2.0 drops this.
+    /// Whether a ledger says the same, and more: 0.3.0 wrote both.
     #[serde(default)]
     has_ledger: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 struct ShardProgress {
     timeline: String,
     index: u64,
@@ -51,11 +51,6 @@ impl Archive {
         let first = self.store.list(Some(&escaped)).try_next().await;
         let is_there = first.map_err(|error| self.failed(&error))?.is_some();
         Ok(if is_there { Archive { folder: escaped, ..self } } else { self })
-    }
-
-    /// Stores what version 0.2.0 needs to restore. Fails in a bucket that forbids replacing objects.
-    pub async fn write_progress(&self, catalog: &Catalog) -> Result<(), ArchiveError> {
-        self.write_json(PROGRESS, &catalog.to_progress()).await
     }
 
     /// Fails only if the archive cannot be used at all. A damaged file may not matter.
@@ -114,18 +109,6 @@ impl Catalog {
             }
         }
         holes
-    }
-
-    pub(crate) fn to_progress(&self) -> Progress {
-        let era = self.ledger.era();
-        let of_shard = |shard: u32| {
-            let timeline = &self.furthest(era, shard)?.id;
-            let &Watermark { index, until_ms, .. } = self.ledger.mark(timeline)?;
-            Some((shard, ShardProgress { timeline: timeline.name.clone(), index, until_ms }))
-        };
-        let shards = self.shards().into_iter().filter_map(of_shard).collect();
-        let until_ms = self.last_ms(era).unwrap_or(0);
-        Progress { version: VERSION, until_ms, shards, has_ledger: true }
     }
 
     /// Adds what 0.2.0 has stored since the last ledger. It did not record when shards came and went, so each counts as

@@ -8,7 +8,7 @@
 //! configuration/ERA-MS                          users and settings
 //! restored/FOUNDING                             a store that was restored from it, and may continue it
 //! eras/NUMBER                                   tells running backups that another history has begun
-//! progress.json                                 for version 0.2.0
+//! progress.json                                 of version 0.2.0, instead of ledgers
 //! ```
 //! A *timeline* is a shard's log from some entry on. A new one begins when the log does not continue where the archive
 //! ended, and when two backups begin at once.

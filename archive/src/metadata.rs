@@ -65,6 +65,11 @@ impl LedgerWriter {
         self.stored += 1;
         let name = |number: u64| format!("{LEDGERS}/{}-{number:012}", self.run);
         archive.write_json(&name(self.stored), ledger).await?;
+        if self.stored == 1 {
+            // The ledger has all that it said. If it stayed, it would pass for the present once all ledgers are lost.
+            let old = [crate::legacy::PROGRESS.to_owned()];
+            let _ = tokio::time::timeout(BEST_EFFORT_TIMEOUT, archive.delete(&old)).await;
+        }
         if self.stored > 2 && (self.can_delete || self.stored.is_multiple_of(DELETE_AGAIN_EVERY)) {
             let old = [name(self.stored - 2)];
             let deleted = tokio::time::timeout(BEST_EFFORT_TIMEOUT, archive.delete(&old)).await;

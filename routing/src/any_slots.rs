@@ -6,13 +6,12 @@
 
 use std::sync::Arc;
 
-use base::level;
 use keyspace::command::{Coverage, DatabaseCommand, Flags};
 use keyspace::{Args, Call, Command, Keyspace, Spec};
 use resp::Reply;
 
 use crate::meta::TopologyCache;
-use settings::{Redirect, Settings};
+use settings::Settings;
 use shard::ClusterRules;
 
 /// Reply to a command that was admitted just before the shard began to give slots away.
@@ -39,7 +38,7 @@ impl AnySlots {
 
     /// The shard that executes commands on keys of any slots; `None`: Redis Cluster's rules apply.
     pub fn shard(&self) -> Option<u32> {
-        self.is_enabled().then(|| self.topology.now().sole_owner()).flatten()
+        self.settings.mode().forwards().then(|| self.topology.now().sole_owner()).flatten()
     }
 
     /// Applies a cluster's rules to the arguments of a command. Returns whether it reaches keys that it does not name,
@@ -47,8 +46,10 @@ impl AnySlots {
     pub fn check(&self, spec: &'static Spec, args: Args<'_>) -> Result<bool, &'static str> {
         let reach = spec.reaches_any_slot.and_then(|reaches| reaches(args));
         // SWAPDB belongs to a single Redis, not to every cluster that forwards.
-        let is_offered = || !spec.flags.has(Flags::KEYLESS_DATA) || self.settings.is_single_redis();
-        if let Some(refusal) = reach.filter(|_| !(self.is_enabled() && is_offered())) {
+        let is_offered =
+            || !spec.flags.has(Flags::KEYLESS_DATA) || self.settings.mode().is_single_redis();
+        if let Some(refusal) = reach.filter(|_| !(self.settings.mode().forwards() && is_offered()))
+        {
             return Err(refusal);
         }
         let databases = self.topology.now().databases();
@@ -57,31 +58,20 @@ impl AnySlots {
         let refusal = refuses.and_then(|refuses| refuses(args, databases));
         refusal.map_or(Ok(reach.is_some()), Err)
     }
-
-    /// Whether only an unfinished upgrade keeps a single Redis from admitting keys of any slots.
-    pub fn awaits_upgrade(&self) -> bool {
-        self.settings.is_single_redis() && self.keyspace.level() < level::TRANSACTIONS
-    }
-
-    /// Whether commands may have keys of any slots.
-    pub fn is_enabled(&self) -> bool {
-        self.settings.redirect() == Redirect::Forward
-            && self.keyspace.level() >= level::TRANSACTIONS
-    }
 }
 
 impl ClusterRules for AnySlots {
     fn are_in_force(&self) -> bool {
-        self.topology.is_clustered()
+        self.settings.mode().is_clustered()
     }
 
     fn needs_all_slots(&self, call: &Call<'_>) -> Result<bool, &'static str> {
         Ok(self.check(&call.command.spec, call.args)?
-            || (covers_all_shards(call.command) && self.is_enabled()))
+            || (covers_all_shards(call.command) && self.settings.mode().forwards()))
     }
 
     fn admits_any_slot(&self) -> bool {
-        self.is_enabled()
+        self.settings.mode().forwards()
     }
 
     fn databases(&self) -> u8 {

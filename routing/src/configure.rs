@@ -19,7 +19,7 @@ pub async fn configure_others(
     router: &Router,
     request: ConfigureRequest,
 ) -> Result<(), Reply<'static>> {
-    if !router.is_clustered() || !router.settings.is_single_redis() {
+    if router.mode() != (settings::Mode::SingleRedis { has_peers: true }) {
         return Ok(());
     }
     let topology = router.topology();

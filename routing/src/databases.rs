@@ -71,7 +71,7 @@ pub(crate) async fn wait_at_start(router: &Router) {
             tokio::time::sleep(START_POLL).await;
         }
     };
-    if router.is_clustered() {
+    if router.mode().is_clustered() {
         // In a cluster with older nodes, clients have to do with one.
         let _ = tokio::time::timeout(START_TIMEOUT, enough).await;
     }
@@ -82,7 +82,7 @@ pub(crate) async fn wait_at_start(router: &Router) {
 async fn check(router: &Router) -> Option<String> {
     let topology = router.topology();
     let is_known = router.meta.topology.is_confirmed() && router.is_in_cluster();
-    if !is_known || router.shard.group().level() < level::REDIS_8 {
+    if !is_known {
         return None;
     }
     let (own, has) = (DatabaseNeed::of(router), topology.databases());

@@ -24,7 +24,7 @@ const CONFIGURE: &str = "ringfort.configure";
 /// Proposes the limits to this shard's leader, on whichever node it is, and returns the reply. A single Redis sets them
 /// in every shard.
 pub async fn set_limits(router: &Router, limits: &[(Limit, i64)]) -> Reply<'static> {
-    let shards = if router.settings.is_single_redis() {
+    let shards = if router.mode().is_single_redis() {
         router.topology().shards().iter().map(|shard| shard.id).collect()
     } else {
         Vec::new()
@@ -72,7 +72,7 @@ pub(crate) async fn propose_configured(router: Arc<Router>) {
             return;
         }
         if router.shard.group().leader().is_some() {
-            let command = if router.is_clustered() { CONFIGURE } else { SET };
+            let command = if router.mode().is_clustered() { CONFIGURE } else { SET };
             let reply = write(&router, router.shard.id(), command, &wanted).await;
             if reply == Reply::OK {
                 return;

@@ -8,7 +8,7 @@ use cluster::topology::Topology;
 use metrics::Metrics;
 use raft::{Group, Identity, NodeId, Peers};
 use resp::Reply;
-use settings::Settings;
+use settings::{Mode, Settings};
 use shard::{Ending, Shard, Ticket, uptime_ms};
 
 use crate::any_slots::AnySlots;
@@ -77,10 +77,10 @@ impl Router {
         self.node_id
     }
 
-    /// Whether the node belongs to a cluster.
+    /// What the node is to its clients.
     #[inline]
-    pub fn is_clustered(&self) -> bool {
-        self.meta.topology.is_clustered()
+    pub fn mode(&self) -> Mode {
+        self.settings.mode()
     }
 
     /// Connections to the other nodes.
@@ -135,7 +135,7 @@ impl Router {
     /// How many databases clients can use. Every replica of a cluster has room for more.
     pub fn databases(&self) -> u8 {
         let room = self.shard.keyspace().databases();
-        if self.is_clustered() { self.topology().databases().min(room) } else { room }
+        if self.mode().is_clustered() { self.topology().databases().min(room) } else { room }
     }
 
     /// The shard that serves a slot.

@@ -89,7 +89,7 @@ impl Router {
     pub fn start_upkeep(self: &Arc<Router>, tasks: &Supervisor) {
         self.shard.start_upkeep(tasks);
         tasks.spawn(limits::propose_configured(self.clone()));
-        if !self.is_clustered() {
+        if !self.mode().is_clustered() {
             tasks.spawn(upgrade::run(self.clone()));
         }
     }

@@ -97,7 +97,7 @@ async fn receive(meta: &Meta, id: NodeId) -> Result<(), PeerError> {
 
 /// Forms the cluster: if there is no topology yet, the meta group's leader proposes the configured one.
 pub(crate) async fn form(router: Arc<Router>, mut configured: Topology) {
-    if router.settings.is_single_redis() {
+    if router.mode().is_single_redis() {
         configured.note_founder();
     }
     let change = Change::Found(Box::new(configured));

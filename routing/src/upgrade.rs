@@ -162,7 +162,7 @@ pub enum StatusError {
 pub async fn wait_for_first_rise(router: &Router) {
     let group = router.shard.group();
     if group.began_empty()
-        && !router.is_clustered()
+        && !router.mode().is_clustered()
         && let Err(why) = finish(router).await
     {
         tracing::debug!("the feature level is not raised yet: {why}");
@@ -257,7 +257,9 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
         return Ok(());
     }
     let topology = router.topology();
-    if router.is_clustered() && !(router.is_in_cluster() && router.meta.topology.is_confirmed()) {
+    if router.mode().is_clustered()
+        && !(router.is_in_cluster() && router.meta.topology.is_confirmed())
+    {
         return Err(UpgradeError::NoTopology);
     }
     let nodes = topology.shards().iter().flat_map(|shard| &shard.replicas);

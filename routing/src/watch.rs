@@ -15,8 +15,7 @@ impl Router {
     pub async fn watch(&self, mut watch: Watch, keys: Vec<WatchedKey>) -> Option<Watch> {
         let (is_first, link_breaks) = (watch.keys.is_empty(), self.links.breaks());
         if is_first
-            && self.is_clustered()
-            && self.settings.is_single_redis()
+            && self.mode() == (settings::Mode::SingleRedis { has_peers: true })
             && watch.shard == self.shard.id()
         {
             // A watch that was lost before stays broken.

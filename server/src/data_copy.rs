@@ -17,7 +17,7 @@ impl Copying {
     /// Which slots belong to the copy. Call it after the data were pinned. Fails if they may be incomplete.
     pub(crate) fn slots(&self, node: &Node) -> Result<Box<[bool]>, &'static str> {
         let shard = &node.shard;
-        let owned = (0..SLOTS).map(|slot| !node.router.is_clustered() || shard.gate().serves(slot));
+        let owned = (0..SLOTS).map(|slot| !node.mode().is_clustered() || shard.gate().serves(slot));
         let owned = owned.collect();
         // A restore or move that has ended since the pin has outdated the admission.
         if shard.is_restoring() {

@@ -11,7 +11,7 @@
 //! | `callbacks`, `serve` | starts, runs and stops a node |
 //! | `connection`, `listener`, `admin_service`, `http` | serve the ports |
 //! | `commands`, `dispatch` | decide what a request does |
-//! | `legacy`, `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel` | need the whole node |
+//! | `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel` | need the whole node |
 //! | `data_copy`, `protection` | the same |
 //! | `node` | holds the state |
 //! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
@@ -35,7 +35,6 @@ mod connection;
 mod data_copy;
 mod dispatch;
 mod http;
-mod legacy;
 pub mod listener;
 mod machine;
 pub mod node;

@@ -169,7 +169,7 @@ pub fn settings_left_behind(node: &Node) -> Vec<String> {
 }
 
 fn has_grown(node: &Node) -> bool {
-    node.config.cluster.is_none() && node.router.is_clustered()
+    node.config.cluster.is_none() && node.mode().is_clustered()
 }
 
 /// The addresses of the TCP listeners for clients, and whether each always requires TLS.

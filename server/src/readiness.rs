@@ -64,7 +64,7 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
     if node.drain.has_begun() {
         return Err(NotReady::Stopping);
     }
-    if node.router.is_clustered() && !node.router.is_in_cluster() {
+    if node.mode().is_clustered() && !node.router.is_in_cluster() {
         return Err(NotReady::Removed);
     }
     if !node.shard.group().is_filled() {

@@ -17,7 +17,6 @@ use cluster::topology::Side;
 use keyspace::Args;
 use resp::Reply;
 use routing::RequestGrouping;
-use settings::Redirect;
 
 use crate::clients::Client;
 use crate::node::Node;
@@ -45,7 +44,7 @@ pub fn redirection(
     let is_served_here = || {
         !node.drain.has_begun() && !client.is_some_and(|c| knows_former_leader(node, c, grouping))
     };
-    if is_ours && is_served_here() || node.config.settings.redirect() == Redirect::Forward {
+    if is_ours && is_served_here() || node.mode().forwards() {
         return None;
     }
     let has_no_other_leader =

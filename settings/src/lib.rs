@@ -13,6 +13,7 @@ mod error;
 pub mod files;
 pub mod inert;
 pub mod limits;
+mod mode;
 #[cfg(test)]
 mod page;
 mod row;
@@ -28,7 +29,7 @@ mod value;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use keyspace::events::Classes;
@@ -39,6 +40,7 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 pub use error::{ConfigureError, InvalidValue, SetError};
+pub use mode::Mode;
 pub use row::{Change, Kind, Row, Scope};
 pub use suggestion::did_you_mean;
 pub use table::{Id, ROWS, find};
@@ -77,12 +79,10 @@ pub enum ReadConsistency {
     ReadIndex,
 }
 
-/// How a node handles a command for another shard's key.
+/// The values of `redirect`, in the order of its words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Redirect {
-    /// MOVED, with the address of the node that serves the key.
+enum Redirect {
     Moved,
-    /// The reply: this node forwards the command.
     Forward,
 }
 
@@ -101,6 +101,8 @@ pub enum DebugAccess {
 pub struct Settings {
     /// By `Id`; unused for texts and output limits.
     numbers: [AtomicU64; table::COUNT],
+    /// See [`Settings::mode`].
+    has_peers: AtomicBool,
     /// The rows that the configuration names.
     configured: RwLock<Vec<Id>>,
     /// By `OutputClass`.
@@ -168,6 +170,7 @@ impl Default for Settings {
     fn default() -> Settings {
         let settings = Settings {
             numbers: std::array::from_fn(|_| AtomicU64::new(0)),
+            has_peers: AtomicBool::new(false),
             configured: RwLock::default(),
             output_limits: RwLock::default(),
             password: RwLock::default(),
@@ -664,8 +667,7 @@ impl Settings {
         ORDER[self.number(Id::ReadConsistency) as usize]
     }
 
-    /// How a node handles a command for another shard's key.
-    pub fn redirect(&self) -> Redirect {
+    fn redirect(&self) -> Redirect {
         [Redirect::Moved, Redirect::Forward][self.number(Id::Redirect) as usize]
     }
 

@@ -15,15 +15,10 @@ const CHANGED: [Id; 4] =
     [Id::Redirect, Id::ForwardTimeoutMs, Id::ClusterDatabases, Id::NotifyKeyspaceEventsFrom];
 
 impl Settings {
-    /// Whether this node's cluster answers as a single Redis does.
-    pub fn is_single_redis(&self) -> bool {
-        self.number(Id::SingleRedis) == 1
-    }
-
     /// Derives the settings that depend on others, once the configuration is read. `is_clustered`: the node has
     /// peers.
     pub fn complete(&self, is_clustered: bool) -> Result<(), ConfigureError> {
-        let shows_cluster = is_clustered && !self.is_single_redis();
+        let shows_cluster = is_clustered && !self.mode().is_single_redis();
         self.store(Id::ClusterEnabled.row(), Value::Number(u64::from(shows_cluster)));
         for id in CHANGED.into_iter().filter(|id| !self.configured.read().contains(id)) {
             let row = id.row();
@@ -46,7 +41,7 @@ impl Settings {
     /// The value that a setting has unless the configuration names it.
     pub(super) fn default_of(&self, row: &Row) -> String {
         match row.id {
-            _ if !self.is_single_redis() => row.default.into(),
+            _ if !self.mode().is_single_redis() => row.default.into(),
             Id::Redirect => "forward".into(),
             Id::ForwardTimeoutMs => FORWARD_TIMEOUT_MS.into(),
             Id::NotifyKeyspaceEventsFrom => "cluster".into(),
@@ -58,7 +53,11 @@ impl Settings {
     /// Refuses a value that contradicts `single-redis`.
     pub(super) fn check_single_redis(&self, id: Id, value: Value) -> Result<Value, InvalidValue> {
         let redirects = id == Id::Redirect && value != Value::Number(Redirect::Forward as u64);
-        if redirects && self.is_single_redis() { Err(NEEDS_FORWARD.into()) } else { Ok(value) }
+        if redirects && self.mode().is_single_redis() {
+            Err(NEEDS_FORWARD.into())
+        } else {
+            Ok(value)
+        }
     }
 }
 

@@ -25,7 +25,7 @@ impl Shard {
         watch: Option<Arc<WatchFlag>>,
     ) -> Result<Box<Segment>, &'static str> {
         let use_of_writes = if ticket.is_some() { RecordUse::Block } else { RecordUse::Write };
-        let mut segment = decode_request(message, (ticket, watch), self.group.level())?;
+        let mut segment = decode_request(message, (ticket, watch))?;
         let (request, gate) = (&mut segment.request, self.gate());
         let admission = gate.admission();
         let mut state =

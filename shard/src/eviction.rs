@@ -113,17 +113,11 @@ pub(crate) fn growth_max(settings: &Settings, keyspace: &Keyspace) -> Option<i64
 #[cfg(test)]
 mod tests {
     use keyspace::entry::Record;
-    use keyspace::{Call, Clock, Observer};
+    use keyspace::{Call, Clock, NoObserver};
 
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
-
-    struct NoObserver;
-
-    impl Observer for NoObserver {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
 
     /// A keyspace with this many keys that have an expiry.
     fn volatile_keys(count: usize) -> Keyspace {

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::{Ready, ready};
 use std::sync::Arc;
 
-use base::level;
 use bytes::BytesMut;
 use keyspace::across::Reach;
 use keyspace::entry::RequestId;
@@ -309,9 +308,7 @@ impl Shard {
     /// Not if it can simply be sent again. Large requests do without, since the leader would have to copy them to put
     /// a receipt before them.
     fn needs_receipt(&self, request: &Request) -> bool {
-        !request.is_repeatable()
-            && request.writes.bytes() < MOVED_BYTES_MIN
-            && self.group.level() >= level::TRANSACTIONS
+        !request.is_repeatable() && request.writes.bytes() < MOVED_BYTES_MIN
     }
 
     /// On a follower: what became of a request from another shard.

@@ -104,7 +104,7 @@ fn average_ttl<'v>(view: &'v View<'_>, _: Args<'_>) -> Reply<'v> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replay::NoObserver;
+    use keyspace::NoObserver;
 
     const NOW_MS: u64 = 1_000_000;
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster::migration::{SlotSet, Step};
 use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::slot::SLOTS;
-use keyspace::{Allowance, Clock, Keyspace, Observer, RdbTarget, RdbWriter};
+use keyspace::{Allowance, Clock, Keyspace, NoObserver, RdbTarget, RdbWriter};
 use raft::{ArchivedEntry, Level, Position, StorageError, UnitId, Unreadable};
 
 use crate::across::{Across, BatchId};
@@ -103,10 +103,4 @@ impl Replay {
         RdbWriter::new(pin, self.keyspace.databases(), owned, RdbTarget::default())
             .only_for_ringfort()
     }
-}
-
-pub(crate) struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }

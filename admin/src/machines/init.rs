@@ -113,7 +113,7 @@ fn settings(init: &InitArgs) -> Result<BTreeMap<String, String>> {
         )));
     }
     named.remove(Id::SingleRedis.row().name);
-    if init.single_redis || checked.is_single_redis() {
+    if init.single_redis || checked.mode().is_single_redis() {
         named.insert(Id::SingleRedis.row().name.into(), "yes".into());
     }
     Ok(named)

@@ -52,7 +52,7 @@ impl Router {
             let mut attempt = Segment::of(segment.request.empty_piece());
             attempt.request.write(db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>(), false);
             let mut member = Member::new(attempt, &[]);
-            member.awaits_outcome = blocking.writes() && self.settings.is_single_redis();
+            member.awaits_outcome = blocking.writes() && self.mode().is_single_redis();
             let response = self.transact(sink, member).await;
             let response = response.unwrap_or_else(|refused| refused.answer(self)).response;
             let is_null = response.out.len() <= b"*-1\r\n".len()

@@ -6,7 +6,6 @@
 //!
 //! Invariant: a transaction is sent again only if its batch is certain never to commit.
 
-mod apart;
 mod attempt;
 mod batch;
 mod blocking;
@@ -41,7 +40,7 @@ const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
 
 /// A request that was not executed, for a reason that may not hold for each of its commands.
-struct Refused {
+pub(crate) struct Refused {
     segment: Box<Segment>,
     outcome: Outcome,
     error: Reply<'static>,

@@ -20,7 +20,7 @@ pub(super) async fn forward(
     deadline: Instant,
 ) -> Box<Segment> {
     count(&router.metrics.stats.forwarded, 1);
-    let is_single_redis = router.settings.is_single_redis();
+    let is_single_redis = router.mode().is_single_redis();
     let server = router.shard.script_server();
     segment.response.report =
         server.filter(|_| is_single_redis).map(|server| Report::new(server.is_monitored()));

@@ -31,7 +31,7 @@ pub(super) async fn settle(
     deadline: Instant,
 ) {
     let ticket = segment.request.blocking().map(|blocking| blocking.ticket.clone());
-    let has_deadline = ticket.is_none() || !router.settings.is_single_redis();
+    let has_deadline = ticket.is_none() || !router.mode().is_single_redis();
     // A blocked command has waited at a working leader until now.
     let mut deadline =
         if ticket.is_some() { Instant::now() + router.forward_timeout() } else { deadline };
@@ -80,7 +80,7 @@ impl<'a> Trace<'a> {
             return router.shard.expect(request).map(Trace::Own);
         }
         let id =
-            router.settings.is_single_redis().then(|| router.shard.id_for_witnesses(request))??;
+            router.mode().is_single_redis().then(|| router.shard.id_for_witnesses(request))??;
         let (term, _) = router.leaders.with_term(shard).filter(|(_, known)| *known == leader)?;
         let lane = router.lanes.take(Reign { shard, leader, term });
         Some(Trace::Witnessed(Receipt { id, term, lane: Some(lane.number) }, lane))

@@ -6,19 +6,18 @@
 
 mod forwarding;
 mod in_doubt;
+mod pieces;
 mod put_back;
 mod split;
 mod spread;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use keyspace::slot::slot_of;
 use resp::Reply;
-use shard::{Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
+use shard::{Ending, Outcome, ReplySink, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
 
-use self::split::Piece;
 use crate::local_clients::RequestGrouping;
 use crate::router::{LEADER_POLL, Router};
 
@@ -77,7 +76,7 @@ impl Router {
             // Boxed, or every connection's future would have room for it.
             segment = Box::pin(self.execute_spread(sink, segment, watches)).await;
         } else if segment.response.outcome == Outcome::Moved {
-            segment = self.route_pieces(sink, segment, &mut deadline).await;
+            segment = Box::pin(self.execute_at_owners(sink, segment, deadline)).await;
         }
         sink.set_in_flight(false);
         segment
@@ -108,40 +107,6 @@ impl Router {
         }
         segment.abort();
         segment
-    }
-
-    /// Executes a request whose slots belong to several shards.
-    async fn route_pieces(
-        &self,
-        sink: &impl ReplySink,
-        segment: Box<Segment>,
-        deadline: &mut Instant,
-    ) -> Box<Segment> {
-        let mut whole = Segment::of(segment.request.empty_piece());
-        whole.response.outcome = Outcome::Done;
-        let mut pieces = VecDeque::from(split::pieces(self, segment));
-        while let Some(piece) = pieces.pop_front() {
-            match piece {
-                Piece::Answered(reply) => whole.response.out.extend_from_slice(&reply),
-                Piece::Execute(shard, piece) => {
-                    let piece = self.route(sink, shard, piece, deadline).await;
-                    let piece = match piece.response.outcome {
-                        Outcome::SpansShards => {
-                            Box::pin(self.execute_across(sink, piece, &[])).await
-                        }
-                        _ => piece,
-                    };
-                    if piece.response.outcome != Outcome::Moved {
-                        append_piece(&mut whole.response, piece.response, shard == self.shard.id());
-                        continue;
-                    }
-                    for smaller in split::pieces(self, piece).into_iter().rev() {
-                        pieces.push_front(smaller);
-                    }
-                }
-            }
-        }
-        whole
     }
 
     /// Sends a request to `shard` until it is executed or refused there, or belongs to another shard:
@@ -258,7 +223,7 @@ impl Router {
             ticket.end(Ending::Stopping);
         }
         // Elsewhere it gets an error long before.
-        let times_out = self.settings.is_single_redis() && blocking.is_overdue();
+        let times_out = self.mode().is_single_redis() && blocking.is_overdue();
         ticket.ending().or(times_out.then_some(Ending::TimedOut))
     }
 
@@ -280,30 +245,5 @@ impl Router {
         if let Some(moved) = find_redirection() {
             moved.encode(request.protocol, &mut response.out);
         }
-    }
-}
-
-/// Appends a piece's response to those of the earlier pieces; `is_ours`: this node's shard executed it.
-pub(crate) fn append_piece(whole: &mut Response, mut piece: Response, is_ours: bool) {
-    if !is_ours {
-        // WAIT uses the index in this shard's log. Another shard's index means nothing there.
-        piece.index = 0;
-    }
-    whole.append(piece);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wait_does_not_use_an_index_of_another_shards_log() {
-        let mut whole = Response::default();
-        for (index, is_ours) in [(7, true), (1_000, false)] {
-            let mut piece = Response::done("+OK\r\n".into());
-            piece.index = index;
-            append_piece(&mut whole, piece, is_ours);
-        }
-        assert_eq!((whole.index, &whole.out[..]), (7, &b"+OK\r\n+OK\r\n"[..]));
     }
 }

@@ -1,7 +1,4 @@
-//! Splits a request whose slots may belong to several shards.
-//!
-//! This is rare: it happens only to requests that were in flight while slots moved. So the pieces
-//! are sent one after the other, which keeps the replies in order.
+//! Splits a request into pieces, which `pieces` executes.
 
 use bytes::BytesMut;
 use keyspace::entry::Record;
@@ -19,6 +16,8 @@ pub(super) enum Piece {
     Answered(BytesMut),
     /// This shard has to execute it.
     Execute(u32, Box<Segment>),
+    /// It is one command, with keys of any shards.
+    Spread(Box<Segment>),
 }
 
 /// Whether `shard` owns all of the request's slots, as far as this node knows.
@@ -30,8 +29,23 @@ pub(super) fn belongs_to(router: &Router, shard: u32, request: &Request) -> bool
     belongs
 }
 
-/// The request's pieces, in order. A request with a single command stays whole, since it may block or be watched.
-pub(super) fn pieces(router: &Router, mut segment: Box<Segment>) -> Vec<Piece> {
+/// A piece for each of the request's commands.
+pub(super) fn by_command(request: &Request) -> Vec<Piece> {
+    let piece = |part| match part {
+        Part::Reply(reply) => Piece::Answered(reply.into()),
+        Part::Record { record, is_write, silent } => {
+            let mut piece = Segment::of(request.empty_piece());
+            piece.request.add_record(&record, is_write, silent);
+            piece.request.needs_all_slots = true;
+            Piece::Spread(piece)
+        }
+    };
+    request.parts().map(piece).collect()
+}
+
+/// A piece for each run of commands for one shard. A request with a single command stays whole, since it may block
+/// or be watched.
+pub(super) fn by_owner(router: &Router, mut segment: Box<Segment>) -> Vec<Piece> {
     let request = &segment.request;
     let mut splitter = Splitter { pieces: Vec::new(), original: request };
     if let Some(slot) = single_command_slot(request).filter(|_| !request.needs_all_slots) {

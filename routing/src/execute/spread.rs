@@ -1,6 +1,5 @@
 //! Chooses between one shard and a transaction across shards, for a request with keys of several slots.
 
-use base::level;
 use keyspace::command::Flags;
 use shard::{Outcome, ReplySink, Request, Segment, TaskReplySink, Watch, WatchVerdict};
 use tokio::time::Instant;
@@ -12,7 +11,7 @@ impl Router {
     /// Whether a request has keys of any slots, and no shard owns all.
     #[inline]
     pub(super) fn is_spread(&self, request: &Request) -> bool {
-        request.needs_all_slots && self.any_slots.is_enabled() && self.any_slots.shard().is_none()
+        request.needs_all_slots && self.mode().forwards() && self.any_slots.shard().is_none()
     }
 
     /// Whether a request that one shard has not executed needs a transaction across shards.
@@ -21,18 +20,16 @@ impl Router {
         match response.outcome {
             Outcome::SpansShards => true,
             Outcome::Moved => {
-                self.any_slots.is_enabled()
+                self.mode().forwards()
                     && (request.needs_all_slots || request.reach().has_several_slots())
             }
             _ => false,
         }
     }
 
-    /// Executes a request as one transaction, also in a cluster that gives its clients Redis Cluster's rules. `None`:
-    /// nodes of an earlier release may still be started.
-    pub async fn execute_on_any_slots(&self, segment: Box<Segment>) -> Option<Box<Segment>> {
-        (self.shard.keyspace().level() >= level::TRANSACTIONS).then_some(())?;
-        Some(self.execute_spread(&TaskReplySink, segment, &mut []).await)
+    /// Executes a request as one transaction, also in a cluster that gives its clients Redis Cluster's rules.
+    pub async fn execute_on_any_slots(&self, segment: Box<Segment>) -> Box<Segment> {
+        self.execute_spread(&TaskReplySink, segment, &mut []).await
     }
 
     /// Executes such a request: at one shard if that has all its keys, which needs no locks.

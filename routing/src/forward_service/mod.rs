@@ -211,7 +211,7 @@ async fn serve(
                 shared.hangups.remove(response.id);
                 Some(response)
             }
-            () = silence.begun(&router), if !waiting.is_empty() && router.settings.is_single_redis() => {
+            () = silence.begun(&router), if !waiting.is_empty() && router.mode().is_single_redis() => {
                 // Their node sends them again if it is alive.
                 router.shard.return_blocked(&sessions.tickets.values().map(|ticket| ticket.id).collect());
                 None
@@ -362,7 +362,7 @@ async fn answer(
             return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
         }
         // That is refused as a whole, and then sent command by command.
-        BeyondMemory::Some if router.any_slots.is_enabled() => {
+        BeyondMemory::Some if router.mode().forwards() => {
             return ExecuteResponse { outcome: proto::Outcome::SpansShards.into(), ..done };
         }
         BeyondMemory::Some | BeyondMemory::Nothing => {}

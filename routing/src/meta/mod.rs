@@ -89,12 +89,12 @@ impl MetaHost {
     }
 
     pub(crate) async fn change(&self, change: &Change) -> ChangeAnswer {
-        if matches!(change, Change::SetDatabases { .. }) && self.group.level() < level::REDIS_8 {
-            return ChangeAnswer::Refused(
-                "a node does not understand several databases yet".into(),
-            );
-        }
-        let is_new = matches!(change, Change::SetSettings(_));
+        // Releases before 0.3.0 would stop at these, or ignore their weights.
+        let is_new = match change {
+            Change::SetDatabases { .. } | Change::SetSettings(_) => true,
+            Change::Scale { weights, .. } => !weights.is_empty(),
+            _ => false,
+        };
         if is_new && self.group.level() < level::TRANSACTIONS {
             return ChangeAnswer::Refused(UPGRADE_UNFINISHED.into());
         }

@@ -74,12 +74,6 @@ impl TopologyCache {
         }
     }
 
-    /// Whether the node belongs to a cluster.
-    #[inline]
-    pub fn is_clustered(&self) -> bool {
-        self.record.get().is_some()
-    }
-
     /// A standalone node takes the first topology of its cluster. It is clustered only after
     /// [`TopologyCache::keep_in`].
     pub fn begin_cluster(&self, topology: Topology) {

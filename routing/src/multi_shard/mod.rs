@@ -1,18 +1,13 @@
 //! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect =
 //! forward`).
 //!
-//! SCAN and RANDOMKEY ask every shard (`scan`, `fan_out`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
-//!
-//! Until an upgrade from 0.2.0 is finished there are no transactions across shards. Then MGET, MSET and their like are
-//! split by key here (`keys`), and DBSIZE, KEYS, FLUSHALL and FUNCTION go to every shard. Each shard's part is atomic,
-//! but the command as a whole is not. If only some shards executed their part, the reply says so.
+//! SCAN and RANDOMKEY ask every shard (`scan`, `random_key`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
 //! 0015.
 
-mod fan_out;
-mod keys;
+mod random_key;
 mod scan;
 mod scripts;
 
@@ -33,16 +28,7 @@ use crate::router::Router;
 use parking_lot::Mutex;
 use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause};
 
-/// Whether a command is split if its keys are in several slots.
-pub fn is_split(command: &Command, args: Args<'_>) -> bool {
-    match command.spec.coverage {
-        Coverage::Split(_) => true,
-        Coverage::SplitIf(is_allowed, _) => is_allowed(args),
-        _ => false,
-    }
-}
-
-/// Whether a command runs here even if transactions across shards are available.
+/// Whether a command runs here, instead of in a transaction across shards.
 pub fn needs_no_transaction(command: &Command) -> bool {
     match command.spec.coverage {
         Coverage::Database(which) => {
@@ -55,7 +41,7 @@ pub fn needs_no_transaction(command: &Command) -> bool {
     }
 }
 
-/// Runs a command for which [`is_split`] or [`covers_all_shards`] holds.
+/// Runs a command for which [`needs_no_transaction`] holds.
 pub fn run(
     router: &Arc<Router>,
     db: u8,
@@ -67,26 +53,13 @@ pub fn run(
     let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     async move {
         match command.spec.coverage {
-            Coverage::Split(merge) | Coverage::SplitIf(_, merge) => {
-                keys::run(&client, command, merge, &args).await
-            }
-            Coverage::Database(DatabaseCommand::Size) => fan_out::dbsize(&client).await,
-            Coverage::Database(DatabaseCommand::Flush) => {
-                fan_out::flush(&client, &args, false).await
-            }
-            Coverage::Database(DatabaseCommand::FlushAll) => {
-                fan_out::flush(&client, &args, client.router.databases() > 1).await
-            }
-            Coverage::Database(DatabaseCommand::Keys) => fan_out::keys(&client, &args).await,
-            Coverage::Database(DatabaseCommand::RandomKey) => fan_out::randomkey(&client).await,
+            Coverage::Database(DatabaseCommand::RandomKey) => random_key::run(&client).await,
             Coverage::Database(DatabaseCommand::Scan) => {
                 scan::run(&client, 0..SLOTS, &args[1..]).await
             }
             _ if command.spec.flags.has(Flags::KILLS_SCRIPT) => scripts::kill(&client, &args).await,
             Coverage::Scripts => scripts::run(&client, &args).await,
-            Coverage::Keys | Coverage::Database(DatabaseCommand::Swap) => {
-                unreachable!("{} runs on one shard", command.spec.name)
-            }
+            _ => unreachable!("{} needs a transaction", command.spec.name),
         }
     }
     .boxed()
@@ -238,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn only_commands_that_can_be_split_by_key_are_split() {
+    fn only_commands_about_databases_or_all_scripts_cover_all_shards() {
         let about_all = |line: &str| {
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             covers_all_shards(keyspace::lookup(&args).expect("a command"))
@@ -247,16 +220,5 @@ mod tests {
             about_all("dbsize") && about_all("Function Load x") && about_all("script exists x")
         );
         assert!(!about_all("function list") && !about_all("exists k") && !about_all("swapdb 0 1"));
-        let split = |line: &str| {
-            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-            is_split(keyspace::lookup(&args).expect("a command"), &args)
-        };
-        assert!(
-            split("MGET a b")
-                && split("json.mget a b $")
-                && split("del a b")
-                && split("msetex 2 a 1 b 2 ex 5")
-        );
-        assert!(!split("msetnx a 1 b 2") && !split("sinter a b") && !split("msetex 2 a 1 b 2 nx"));
     }
 }

@@ -13,7 +13,6 @@ use std::ops::Range;
 use keyspace::slot::{SLOTS, slot_of};
 use resp::{Reply, Value};
 
-use super::fan_out::strings;
 use super::{ShardClient, encode_slots_argument};
 
 /// Keys that a call looks at by default, as in Redis.
@@ -136,6 +135,15 @@ fn merge_answers(answers: Vec<(u32, Value)>) -> Reply<'static> {
     }
     let cursor = end.map_or(0, ScanPosition::encode).to_string().into_bytes();
     Reply::Array(vec![Reply::Bulk(cursor.into()), Reply::Array(found)])
+}
+
+/// The strings in an array.
+fn strings(answer: Value) -> impl Iterator<Item = Reply<'static>> {
+    let values = if let Value::Array(values) = answer { values } else { Vec::new() };
+    values.into_iter().filter_map(|value| match value {
+        Value::Bulk(bytes) => Some(Reply::Bulk(Vec::from(bytes).into())),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,6 @@
-//! Scripts and functions, of which every shard has its own copy: FUNCTION LOAD, DELETE, FLUSH,
-//! RESTORE, SCRIPT LOAD, FLUSH, EXISTS.
+//! SCRIPT LOAD, EXISTS and KILL. Every shard has its own copy of the scripts.
 //!
-//! Runs on one shard after the other, so that an error from the first shard stops the command
-//! before the others.
+//! Runs on one shard after the other, so that an error from the first shard stops the command before the others.
 
 use resp::{Reply, Value};
 
@@ -12,9 +10,7 @@ pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
     let mut answers = Vec::new();
     // A shard asks the others for a script that it lacks, and gets them with its first slots.
-    let are_shared = client.router.any_slots.is_enabled();
-    let all = client.router.topology().shards().iter().map(|shard| shard.id).collect();
-    for shard in if are_shared { client.router.shards_with_slots() } else { all } {
+    for shard in client.router.shards_with_slots() {
         // The command names no key, so no shard can refuse it as moved.
         let answer = client.execute_on(shard, &args).await.unwrap_or(Value::Null);
         let failed = matches!(answer, Value::Error(_));
@@ -24,7 +20,7 @@ pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static
         }
     }
     let writes = !args[1].eq_ignore_ascii_case(b"exists");
-    client.failure(&answers, writes).unwrap_or_else(|| merged(answers, are_shared))
+    client.failure(&answers, writes).unwrap_or_else(|| merged(answers))
 }
 
 /// SCRIPT KILL and FUNCTION KILL: the script may run at any shard.
@@ -42,14 +38,12 @@ pub(super) async fn kill(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'stati
     }
 }
 
-/// All shards reply alike, except to SCRIPT EXISTS: a script exists if all shards have it or, if they `are_shared`,
-/// any.
-fn merged(answers: Vec<Value>, are_shared: bool) -> Reply<'static> {
+/// All shards reply alike, except to SCRIPT EXISTS: a script exists if any shard has it.
+fn merged(answers: Vec<Value>) -> Reply<'static> {
     let merged = answers.into_iter().reduce(|all, one| match (all, one) {
         (Value::Array(all), Value::Array(one)) => {
-            let both =
-                |(all, one)| if all == Value::Integer((!are_shared).into()) { one } else { all };
-            Value::Array(all.into_iter().zip(one).map(both).collect())
+            let either = |(all, one)| if all == Value::Integer(0) { one } else { all };
+            Value::Array(all.into_iter().zip(one).map(either).collect())
         }
         (all, _) => all,
     });

@@ -9,7 +9,6 @@ use prost::Message;
 use settings::shared::{is_shared, shared};
 use tonic::Status;
 
-use crate::legacy;
 use crate::node::Node;
 use crate::shared_config::{self, settings as shared_settings};
 
@@ -49,11 +48,8 @@ pub(super) async fn set(node: &Arc<Node>, wanted: Configuration) -> Result<(), S
         }
     }
     node.settings_changed();
-    if names.is_empty() || !node.router.is_clustered() {
+    if names.is_empty() || !node.mode().is_clustered() {
         return Ok(());
-    }
-    if !legacy::can_share_settings(node) {
-        return Err(refused("only one node has the settings, since the upgrade is not finished"));
     }
     shared_settings::set(
         node.clone(),

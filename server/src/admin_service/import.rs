@@ -81,7 +81,7 @@ async fn transaction(node: &Node, command: &ImportCommand) -> Result<Option<Byte
     let mut segment = Box::<Segment>::default();
     segment.request.protocol = Protocol::Resp3;
     segment.request.script(db, &args, false, RunAs(None));
-    let segment = node.router.execute_on_any_slots(segment).await.ok_or_else(unfinished_upgrade)?;
+    let segment = node.router.execute_on_any_slots(segment).await;
     Ok(Some(segment.response.out.freeze()))
 }
 

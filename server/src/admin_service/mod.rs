@@ -33,7 +33,7 @@ pub(crate) use self::measurements::{CELL_SLOTS, history, measurements};
 use self::status::keys;
 pub(crate) use self::status::{status, topology};
 use crate::node::Node;
-use crate::{legacy, recovery};
+use crate::recovery;
 
 /// The environment variable in which `ringfort up` tells a node the path of its control socket.
 pub(crate) const SUPERVISOR: &str = "RINGFORT_UP";
@@ -121,7 +121,7 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::ScaleResponse>, Status> {
         let node = &self.node;
         let proto::ScaleRequest { shards, epoch, weights } = request.into_inner();
-        let weights = weights_to_set(node, shards, weights)?;
+        let weights = weights_to_set(node, shards, weights);
         let deadline = Instant::now() + ELECTION_TIMEOUT;
         while let Some(shard) = shard_without_leader(node, shards, &weights).await {
             if Instant::now() >= deadline {
@@ -398,7 +398,7 @@ impl Admin for AdminService {
 impl AdminService {
     fn clustered(&self) -> Result<&Node, Status> {
         let node = &self.node;
-        node.router
+        node.mode()
             .is_clustered()
             .then_some(&**node)
             .ok_or_else(|| Status::failed_precondition(STANDALONE))
@@ -437,18 +437,15 @@ fn refused(error: &ReplicaError) -> Status {
 
 /// The weights that a request to scale sets: those that it names, or those of new shards in a cluster that is balanced
 /// by load.
-fn weights_to_set(node: &Node, shards: u32, named: Vec<u32>) -> Result<Vec<u32>, Status> {
-    let understood = legacy::understands_weights(node);
+fn weights_to_set(node: &Node, shards: u32, named: Vec<u32>) -> Vec<u32> {
     if !named.is_empty() {
-        let why = "other weights need a finished upgrade: see `ringfort admin upgrade`";
-        return if understood { Ok(named) } else { Err(Status::failed_precondition(why)) };
+        return named;
     }
     let topology = node.router.topology();
     let kept = topology.shards().iter().take(shards as usize);
     let kept: Vec<Weighted> =
         kept.map(|shard| Weighted { shard: shard.id, weight: shard.weight }).collect();
-    let of_new = load::weights_of_new_shards(&kept, topology.slots()).filter(|_| understood);
-    Ok(of_new.unwrap_or_default())
+    load::weights_of_new_shards(&kept, topology.slots()).unwrap_or_default()
 }
 
 /// A shard that would give or get slots, but has no leader that is ready. Moves would wait for it forever.
@@ -467,7 +464,7 @@ async fn shard_without_leader(node: &Node, shards: u32, weights: &[u32]) -> Opti
 
 /// Changes the topology, through the meta group's leader.
 async fn change_topology(node: &Node, change: &Change) -> Result<u64, Status> {
-    if !node.router.is_clustered() {
+    if !node.mode().is_clustered() {
         return Err(Status::failed_precondition(STANDALONE));
     }
     node.router.meta().change(change).await.map_err(|error| match error {

@@ -49,7 +49,7 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         databases: need.setting.into(),
         databases_in_use: need.in_use.into(),
         archives: node.archives().into_iter().map(archive).collect(),
-        single_redis: node.config.settings.is_single_redis(),
+        single_redis: node.mode().is_single_redis(),
         problem: node.problem().unwrap_or_default(),
         settings: settings(node),
         needs_login: !node.acl.users().default.is_open(),

@@ -278,7 +278,7 @@ fn load(scope: &mut Scope<'_>, _: Args<'_>) -> BoxFuture<'static, Reply<'static>
         Err(refusal) => return refusal,
     };
     let keeps_default =
-        scope.node.router.is_clustered() || !scope.node.config.settings.password().is_empty();
+        scope.node.mode().is_clustered() || !scope.node.config.settings.password().is_empty();
     change_users(
         scope.node,
         |()| Reply::OK,

@@ -19,7 +19,6 @@ use tokio::sync::oneshot;
 use super::server::BASE;
 use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
 use crate::config::NO_CERTIFICATES;
-use crate::legacy;
 use crate::node::Node;
 use crate::protection::{self, PROTECTED_MODE};
 use crate::shared_config::{self, UpdateError, settings as shared_settings};
@@ -210,7 +209,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
 /// Starts to replicate this node's values of the named settings, if any of them belongs to the cluster.
 fn share(node: &Arc<Node>, names: &[String]) -> Option<oneshot::Receiver<Result<(), UpdateError>>> {
     let values = shared_settings::current_values(&node.config.settings, names);
-    let is_needed = !values.is_empty() && legacy::can_share_settings(node);
+    let is_needed = !values.is_empty() && node.mode().is_clustered();
     is_needed.then(|| node.tasks.spawn_with_result(shared_settings::set(node.clone(), values)))
 }
 
@@ -245,7 +244,7 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             shared_settings::apply_here(scope.node, own);
             share(scope.node, &names_in(&args[2..]));
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
-            if node.config.settings.is_single_redis() {
+            if node.mode().is_single_redis() {
                 scope.node.tasks.spawn(async move {
                     if let Err(Reply::Error(why)) = configure_others(&node.router, shared).await {
                         tracing::warn!("CONFIG SET in a transaction: {why}");

@@ -10,7 +10,7 @@ use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
 
-use super::{Scope, ServerCommand, ServerRun, TOO_NEW, auth, client, client_tracking, errors};
+use super::{Scope, ServerCommand, ServerRun, auth, client, client_tracking, errors};
 
 /// The family.
 pub(super) const COMMANDS: &[ServerCommand] = &[
@@ -204,14 +204,6 @@ fn select(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         Ok(db) => {
             scope.session.select(db);
             Reply::OK
-        }
-        // The cluster will have the database once the upgrade from a version with a single one is finished.
-        Err(_)
-            if node.router.is_clustered()
-                && node.shard.keyspace().level() < level::REDIS_8
-                && database(args[1], settings.cluster_databases(), true).is_ok() =>
-        {
-            Reply::error(TOO_NEW)
         }
         Err(error) => error,
     }

@@ -263,7 +263,7 @@ fn cpu(_: &Node, _: u64, lines: &mut String) {
 /// moves to other shards: all zero unless it leads a shard that does so.
 fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
     field(lines, "cluster_enabled", u8::from(node.config.settings.cluster_enabled()));
-    if !node.router.is_clustered() {
+    if !node.mode().is_clustered() {
         return;
     }
     let topology = node.router.topology();

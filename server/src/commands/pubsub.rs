@@ -6,7 +6,6 @@ use std::sync::Arc;
 use keyspace::command::{AccessRule, Arg, ArgKind, ChannelArgs, Flags, Group, KeyAccess, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use settings::Redirect;
 
 use super::{Scope, ServerCommand, ServerRun, errors, registry};
 use crate::node::Node;
@@ -307,10 +306,9 @@ pub fn subscribe_mode_error(spec: &Spec) -> Option<Reply<'static>> {
 pub fn publish(node: &Node, to_shard: bool, channel: &[u8], message: &[u8]) -> usize {
     let kind = if to_shard { Kind::Shard } else { Kind::Channel };
     let receivers = node.pubsub.publish(kind, channel, message);
-    if node.router.is_clustered() {
+    if node.mode().is_clustered() {
         // With `redirect` set to forward, any node may have subscribers of any shard's channels.
-        let everywhere =
-            kind != Kind::Shard || node.config.settings.redirect() == Redirect::Forward;
+        let everywhere = kind != Kind::Shard || node.mode().forwards();
         let topology = node.router.topology();
         let owner = topology.owner(keyspace::slot::slot_of(channel));
         let others = topology.replicas().filter(|(shard, replica)| {

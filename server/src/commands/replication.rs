@@ -25,7 +25,7 @@ const WAIT_POLL: Duration = Duration::from_millis(1);
 /// Whether this node calls itself a master. Every node of a single Redis does, since it takes writes: some clients
 /// refuse to send any to a replica.
 pub(super) fn is_master(node: &Node) -> bool {
-    node.shard.group().leads() || node.config.settings.is_single_redis()
+    node.shard.group().leads() || node.mode().is_single_redis()
 }
 
 /// ROLE

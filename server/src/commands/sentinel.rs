@@ -6,7 +6,7 @@
 use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;
-use settings::Redirect;
+use settings::Mode;
 
 use super::{Scope, ServerCommand, ServerRun, errors};
 use crate::sentinel::{Instance, Master, View};
@@ -142,7 +142,7 @@ const NO_MASTER: Reply<'static> = Reply::error("ERR No such master with that nam
 
 fn view(scope: &Scope<'_>) -> Result<View, Reply<'static>> {
     let node = scope.node;
-    match node.router.is_clustered() && node.config.settings.redirect() != Redirect::Forward {
+    match node.mode() == Mode::Redirecting {
         true => Err(REDIRECTS),
         false => Ok(View::of_client(node, &scope.session.client)),
     }

@@ -468,7 +468,7 @@ impl Connection {
     /// them. They do know a connection that closes, as when Redis restarts.
     #[cold]
     async fn close_if_single_redis(&mut self) -> Result<(), End> {
-        if !self.dispatch.node.config.settings.is_single_redis() {
+        if !self.dispatch.node.mode().is_single_redis() {
             return Ok(());
         }
         // The replies to earlier commands are certain.

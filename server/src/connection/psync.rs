@@ -86,7 +86,7 @@ pub async fn serve(
 
 /// Whether this node is in a cluster, and calls itself a standalone Redis.
 fn is_clustered_single_redis(node: &Node) -> bool {
-    node.config.settings.is_single_redis() && node.router.is_clustered()
+    node.mode() == settings::Mode::SingleRedis { has_peers: true }
 }
 
 fn lacks_slots(node: &Node) -> bool {

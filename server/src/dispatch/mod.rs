@@ -249,7 +249,7 @@ impl Dispatch {
     fn run_with_text(&mut self, row: Row, target: Target, args: Args<'_>) -> Action {
         if let Target::Shard(shard) = target
             && shard != self.node.shard.id()
-            && !self.node.router.any_slots().is_enabled()
+            && !self.node.mode().forwards()
             && let Some((name, text)) = script::evalsha_to_eval(self.node.shard.keyspace(), args)
         {
             let mut args = args.to_vec();

@@ -7,17 +7,14 @@ use resp::Reply;
 use routing::RequestGrouping;
 use routing::SLOTS_SPREAD;
 use routing::multi_shard;
-use settings::Redirect;
 use shard::SlotState;
 
 use super::Dispatch;
-use crate::commands::{self, Row, TOO_NEW};
+use crate::commands::{self, Row};
 use crate::node::Node;
 use crate::redirect::{is_last, redirection};
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-const ACROSS_IN_MULTI: &str = "ERR the command covers every shard of the cluster, so it cannot run \
-     in a transaction";
 
 /// Which shards a request is for.
 #[derive(Clone, Copy)]
@@ -51,7 +48,7 @@ impl Dispatch {
     /// The shards that a request is for. Fails if no shard can execute it, or if the client has to ask another node.
     pub(super) fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
         (self.owned, self.needs_all_slots) = (true, false);
-        if !self.node.router.is_clustered() {
+        if !self.node.mode().is_clustered() {
             return Ok(Target::Shard(self.node.shard.id()));
         }
         let spec = row.spec();
@@ -65,11 +62,14 @@ impl Dispatch {
         }
         // The handler reports malformed key arguments, since it knows the text.
         let Some(slot) = slots.first.filter(|_| is_well_formed) else {
-            return self.target_without_keys(row);
+            return Ok(self.target_without_keys(row));
         };
         let first_queued = self.session.multi.as_mut().map(|multi| *multi.slot.get_or_insert(slot));
         if slots.are_several || first_queued.is_some_and(|first| first != slot) {
-            return self.target_of_several_slots(row, args);
+            return match self.node.mode().forwards() {
+                true => Ok(Target::Shard(self.any_slots())),
+                false => Err(Reply::error(CROSSSLOT)),
+            };
         }
         self.owned = self.node.shard.gate().serves(slot);
         let shard = self.node.router.owner(slot);
@@ -88,7 +88,7 @@ impl Dispatch {
         let multi = self.session.multi.as_ref().expect("the caller checked");
         let Node { shard: local, router, .. } = &*self.node;
         let mut slot = multi.slot;
-        if router.is_clustered() && router.any_slots().is_enabled() {
+        if router.mode().is_clustered() && router.mode().forwards() {
             let watched = self.session.watches.iter().flat_map(|watch| &watch.keys);
             let mut slots = watched.map(|(_, key)| slot_of(key)).chain(multi.slot);
             slot = slots.next();
@@ -124,52 +124,28 @@ impl Dispatch {
             slots.add(spec, args);
         }
         let (spec, args) = inner.unwrap_or((spec, args));
-        self.node.router.any_slots().check(spec, args).map_err(|refusal| self.refusal(refusal))
+        self.node.router.any_slots().check(spec, args).map_err(Reply::error)
     }
 
-    fn target_without_keys(&mut self, row: Row) -> Result<Target, Reply<'static>> {
-        let Node { shard: local, router, .. } = &*self.node;
+    fn target_without_keys(&mut self, row: Row) -> Target {
+        let (Node { shard: local, router, .. }, mode) = (&*self.node, self.node.mode());
         // FLUSHALL covers every slot, including those that are moving.
         self.owned = !(row.spec().flags.has(Flags::WRITE) && local.is_moving());
-        let Row::Data(command) = row else { return Ok(Target::Shard(local.id())) };
+        let command = match row {
+            Row::Data(command) if mode.forwards() => command,
+            _ => return Target::Shard(local.id()),
+        };
         let (is_queued, covers_all) =
             (self.session.multi.is_some(), multi_shard::covers_all_shards(command));
-        if !router.any_slots().is_enabled() {
-            return match (self.forwards() && covers_all, is_queued) {
-                (false, _) => Ok(Target::Shard(local.id())),
-                (true, false) => Ok(Target::Several(command)),
-                (true, true) => Err(self.refusal(ACROSS_IN_MULTI)),
-            };
-        }
         // A single Redis of one shard runs the command itself, so that MONITOR and the statistics show it.
-        let runs_itself = router.any_slots().shard().is_some()
-            && (self.node.config.settings.is_single_redis() || !covers_all);
+        let runs_itself =
+            router.any_slots().shard().is_some() && (mode.is_single_redis() || !covers_all);
         if multi_shard::needs_no_transaction(command) && !is_queued && !runs_itself {
-            return Ok(Target::Several(command));
+            return Target::Several(command);
         }
         // A shard without slots may lack the scripts and functions.
         let needs_other = command.spec.group == Group::Scripting && !local.gate().serves_any();
-        Ok(Target::Shard(if covers_all || needs_other { self.any_slots() } else { local.id() }))
-    }
-
-    fn target_of_several_slots(
-        &mut self,
-        row: Row,
-        args: Args<'_>,
-    ) -> Result<Target, Reply<'static>> {
-        if self.node.router.any_slots().is_enabled() {
-            return Ok(Target::Shard(self.any_slots()));
-        }
-        match row {
-            Row::Data(command)
-                if self.forwards()
-                    && self.session.multi.is_none()
-                    && multi_shard::is_split(command, args) =>
-            {
-                Ok(Target::Several(command))
-            }
-            _ => Err(self.refusal(CROSSSLOT)),
-        }
+        Target::Shard(if covers_all || needs_other { self.any_slots() } else { local.id() })
     }
 
     /// Notes that the request, and the transaction that it is queued for, may reach any slots. Returns the shard that
@@ -187,18 +163,7 @@ impl Dispatch {
     /// pipeline becomes one transaction across them: each change of the shard would otherwise wait for a commit.
     #[inline]
     pub(super) fn needs_other_segment(&self, shard: u32) -> bool {
-        self.shard != shard
-            && !self.segment.request.is_empty()
-            && !self.node.router.any_slots().is_enabled()
-    }
-
-    /// The reply for one of a cluster's rules. A single Redis names the true cause while it is being upgraded.
-    fn refusal(&self, rule: &'static str) -> Reply<'static> {
-        Reply::error(if self.node.router.any_slots().awaits_upgrade() { TOO_NEW } else { rule })
-    }
-
-    fn forwards(&self) -> bool {
-        self.node.config.settings.redirect() == Redirect::Forward
+        self.shard != shard && !self.segment.request.is_empty() && !self.node.mode().forwards()
     }
 
     fn grouping(&self, args: Args<'_>) -> RequestGrouping {

@@ -74,7 +74,7 @@ impl Dispatch {
 
     fn watch(&mut self, shard: u32, args: Args<'_>) -> Action {
         let router = &self.node.router;
-        let has_any_slots = router.is_clustered() && router.any_slots().is_enabled();
+        let has_any_slots = router.mode().is_clustered() && router.mode().forwards();
         if let Some(watch) =
             self.session.watches.iter().find(|watch| watch.shard != shard && !has_any_slots)
         {

@@ -49,7 +49,7 @@ pub(super) fn page(node: &Node) -> String {
 }
 
 fn transactions(node: &Node, labels: &str) -> String {
-    if !node.router.is_clustered() {
+    if !node.mode().is_clustered() {
         return String::new();
     }
     histogram(

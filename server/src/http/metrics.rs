@@ -48,7 +48,7 @@ pub(super) fn sample(node: &Node) -> Sample {
     metrics.extend(accidents(node));
     metrics.extend(certificate(node));
     metrics.extend(process());
-    if node.router.is_clustered() {
+    if node.mode().is_clustered() {
         metrics.extend(topology(node));
         metrics.extend(moves(node));
         metrics.extend(comparisons(node));

@@ -164,7 +164,7 @@ pub fn thread_count(settings: &Settings) -> usize {
 /// Starts the I/O threads. A single one is Raft's thread, with another for more clients than may delay heartbeats.
 pub fn start_threads(node: &Arc<Node>) -> io::Result<Vec<IoThread>> {
     match thread_count(&node.config.settings) {
-        1 if node.router.is_clustered() => Ok(vec![start_here(node), start_thread(0, node)?]),
+        1 if node.mode().is_clustered() => Ok(vec![start_here(node), start_thread(0, node)?]),
         1 => Ok(vec![start_here(node)]),
         threads => (0..threads).map(|number| start_thread(number, node)).collect(),
     }
@@ -292,7 +292,7 @@ pub fn start_here(node: &Arc<Node>) -> IoThread {
     let (thread, connections) = connection_queue();
     node.tasks.spawn(serve_clients(node.clone(), connections, thread.count.clone()));
     // A node without peers has no heartbeats.
-    let clients_max = if node.router.is_clustered() { SHARED_CLIENTS_MAX } else { usize::MAX };
+    let clients_max = if node.mode().is_clustered() { SHARED_CLIENTS_MAX } else { usize::MAX };
     IoThread { is_shared: true, clients_max, ..thread }
 }
 

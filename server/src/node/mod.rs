@@ -88,6 +88,12 @@ pub struct Node {
 }
 
 impl Node {
+    /// What it is to its clients.
+    #[inline]
+    pub fn mode(&self) -> settings::Mode {
+        self.config.settings.mode()
+    }
+
     /// What the node keeps on disk besides its data.
     pub fn record(&self) -> &Arc<raft::NodeRecord> {
         self.shard.group().storage().record()

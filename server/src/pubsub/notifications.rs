@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use keyspace::events::{Class, Classes, Event};
 use routing::Router;
-use settings::{Redirect, Settings};
+use settings::Settings;
 use shard::KeyspaceEvent;
 
 use super::{ClusterBroadcast, Kind, PubSub};
@@ -80,7 +80,7 @@ impl KeyspaceNotifications {
     /// reconnect, they are redirected there.
     pub fn channels_moved(&self, is_gone: impl Fn(&[u8]) -> bool) {
         // With forwarding, every node receives the messages of every shard.
-        if self.settings.redirect() == Redirect::Moved {
+        if !self.settings.mode().forwards() {
             let is_gone = |_: &Client, kind, name: &[u8]| kind == Kind::Shard && is_gone(name);
             self.pubsub.clients_that(is_gone, Client::close_after_replies);
         }

@@ -68,7 +68,7 @@ struct Knowledge<'k> {
 impl View {
     /// What this client may see.
     pub fn of_client(node: &Node, client: &Client) -> View {
-        if node.router.is_clustered() {
+        if node.mode().is_clustered() {
             return View::of_side(node, client.listener.side);
         }
         let mut view = View::of_side(node, Side::Inside);

@@ -17,7 +17,7 @@ use base::unix_ms;
 use cluster::admin::proto::StatusRequest;
 use cluster::admin::proto::admin_client::AdminClient;
 use raft::{Group, NodeId};
-use settings::Redirect;
+use settings::Mode;
 use shard::Ending;
 use tokio::time::Instant;
 
@@ -57,7 +57,7 @@ const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
 /// Drains the node. Afterwards, its groups have stopped and the process can exit.
 pub async fn run(node: &Arc<Node>) {
     let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
-    if node.router.is_clustered()
+    if node.mode().is_clustered()
         && !node.router.is_in_cluster()
         && node.shard.group().is_archived()
     {
@@ -65,7 +65,7 @@ pub async fn run(node: &Arc<Node>) {
     }
     node.drain.begin();
     node.router.groups().for_each(Group::abstain);
-    let stay_min = if node.router.is_clustered() && node.shard.group().leads() {
+    let stay_min = if node.mode().is_clustered() && node.shard.group().leads() {
         STAY_MIN
     } else {
         Duration::ZERO
@@ -172,10 +172,7 @@ fn redirect_blocked_clients(node: &Node) {
 /// Whether clients are redirected to another node.
 fn redirects_clients(node: &Node) -> bool {
     let other = node.shard.group().leader().is_some_and(|leader| leader != node.router.node_id());
-    node.drain.has_begun()
-        && node.router.is_clustered()
-        && other
-        && node.config.settings.redirect() == Redirect::Moved
+    node.drain.has_begun() && other && node.mode() == Mode::Redirecting
 }
 
 /// Closes the clients that are idle. Blocked ones that cannot be redirected are idle too: they can wait
@@ -186,7 +183,7 @@ fn close_idle_clients(node: &Node, begun_ms: u64) {
     if since_ms < begun_ms || has_no_successor(node) {
         return;
     }
-    let forwards = node.config.settings.redirect() == Redirect::Forward;
+    let forwards = node.mode().forwards();
     for client in node.clients.all() {
         match client.blocked_on().filter(|_| forwards) {
             Some(ticket) => node.router.end_wait(&ticket, Ending::Stopping),

@@ -203,6 +203,7 @@ pub(super) async fn grow(
     router.meta().set_host(host);
     node.shared_settings.forget_configuration(&node.config.settings);
     known.keep_in(node.record());
+    node.config.settings.join_cluster();
     upkeep::start_for_cluster(node, first, Vec::new());
     if let Some(credentials) = &growth.credentials {
         node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));

@@ -166,7 +166,7 @@ async fn serve_clients(
     sockets: Vec<ClientSocket>,
     threads: Vec<IoThread>,
 ) -> io::Result<()> {
-    if node.router.is_clustered() {
+    if node.mode().is_clustered() {
         // A new cluster has reached its feature level only now.
         let _ =
             tokio::time::timeout(REPORT_TIMEOUT, shared_config::settings::report_file(node)).await;
@@ -220,7 +220,7 @@ async fn serve_peers(
     groups: Groups,
     mut socket: Option<std::net::TcpListener>,
 ) -> io::Result<()> {
-    while !node.router.is_clustered() {
+    while !node.mode().is_clustered() {
         let request = tokio::select! {
             ended = serve_peers_on(node, groups.clone(), socket.take()) => return ended,
             request = growth::requested(node) => request,

@@ -133,7 +133,7 @@ async fn load_groups(
 /// Applies the settings, and gives the components what needs the finished node. Returns its Raft groups.
 fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
     node.settings_changed();
-    if node.router.is_clustered() {
+    if node.mode().is_clustered() {
         shared_config::settings::apply(node, &node.router.topology());
     }
     let notifications = node.notifications.clone();
@@ -204,6 +204,9 @@ async fn start_meta(
         true => TopologyCache::open(configured, peers.clone(), storage.record())?,
         false => TopologyCache::alone(configured, peers.clone()),
     });
+    if clustered {
+        config.settings.join_cluster();
+    }
     let mut host = None;
     if clustered && assignment.shard == META_SHARD {
         host = Some(

@@ -20,7 +20,6 @@ use settings::{CheckedValues, Id, Settings};
 
 use super::acknowledge::wait_for_all_nodes;
 use super::{UpdateError, saved};
-use crate::legacy;
 use crate::node::Node;
 use crate::node::shared_settings::{USERS, entry, own_values};
 use crate::process::log;
@@ -37,11 +36,22 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a value that machines save. Every node receives them with each change of the topology.
 const SAVED_BYTES_MAX: usize = 4_096;
 
+/// Whether a value in this node's file replaces the cluster's. A node with data from before 0.3.0 has run with its own
+/// `maxmemory`, and must not get a limit that its data exceed.
+fn own_setting_prevails(node: &Node, name: &str, own: &[u8], in_force: &[u8]) -> bool {
+    // 0 means no limit, and wraps to the highest one.
+    let limit = |text: &[u8]| {
+        str::from_utf8(text).ok()?.parse::<u64>().ok().map(|bytes| bytes.wrapping_sub(1))
+    };
+    !node.shard.group().began_empty()
+        && name == settings::Id::Maxmemory.row().name
+        && limit(own) > limit(in_force)
+}
+
 /// The cluster's settings once it knows this node's file.
 fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
-    let prevails = |name: &str, own: &[u8], in_force: &[u8]| {
-        legacy::own_setting_prevails(node, name, own, in_force)
-    };
+    let prevails =
+        |name: &str, own: &[u8], in_force: &[u8]| own_setting_prevails(node, name, own, in_force);
     let (own, before) = (node.router.node_id(), topology.settings());
     let mut next = before.with_file(own, &node.shared_settings.file.lock(), prevails);
     let Some(fleet) = topology.fleet() else { return next };
@@ -175,7 +185,7 @@ pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
         Some(saved) => **saved != *now.as_bytes(),
         None => at_start.get(name) != Some(now),
     });
-    if settings.is_single_redis() {
+    if settings.mode().is_single_redis() {
         add_unsaved_of_others(&node, &mut changed).await?;
     }
     if changed.is_empty() {
@@ -189,7 +199,7 @@ pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
     let edit = |topology: &Topology| {
         let nodes: Vec<_> = topology.replicas().map(|(_, replica)| replica.node_id).collect();
         let mut next = with_own_file(&node, topology);
-        saved::save(&mut next.values, own, &changed, &nodes, settings.is_single_redis());
+        saved::save(&mut next.values, own, &changed, &nodes, settings.mode().is_single_redis());
         next
     };
     let unknown =
@@ -236,7 +246,7 @@ async fn add_unsaved_of_others(node: &Node, changed: &mut Texts) -> Result<(), U
 /// CONFIG REWRITE has written the values in force to the file. They must not count as a change at the next start,
 /// when the cluster may have others. Nor must those of the command line, which will override the file again.
 pub async fn file_was_rewritten(node: &Arc<Node>) {
-    if !node.router.is_clustered() {
+    if !node.mode().is_clustered() {
         return;
     }
     let (settings, overridden) = (&node.config.settings, &node.config.startup.overridden);
@@ -259,9 +269,6 @@ pub async fn report_file(node: &Node) -> bool {
     }
     if with_own_file(node, &topology).says(topology.settings()) {
         return true;
-    }
-    if !legacy::can_share_settings(node) {
-        return false;
     }
     let reported = change(node, |topology| with_own_file(node, topology)).await;
     reported.inspect_err(|why| tracing::debug!("the file is not reported yet: {why}")).is_ok()

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::topology::{Change, USERS_BYTES_MAX, UserList};
+use futures::future::join_all;
 use prost::Message as _;
 use routing::ChangeError;
+use routing::upgrade::ask_status;
 
 use super::UpdateError;
 use super::acknowledge::wait_for_all_nodes;
 use crate::acl::{Configured, UsersDraft, is_in_force};
-use crate::legacy;
 use crate::node::Node;
 
 /// How often a change is retried because a concurrent change came first.
@@ -46,7 +47,7 @@ async fn make_change<T>(
         let all_channels = node.config.settings.all_channels_by_default();
         let mut draft = UsersDraft { catalog: node.acl.catalog, list: seen.clone(), all_channels };
         let answer = edit(&mut draft)?;
-        if !node.router.is_clustered() {
+        if !node.mode().is_clustered() {
             save_and_apply(&node, seen.version, draft.list).await?;
             return Ok(answer);
         }
@@ -94,7 +95,7 @@ async fn save_and_apply(node: &Node, seen: u64, users: UserList) -> Result<(), U
 /// Called before a node accepts clients: fetches the newest users, and imports this node's
 /// configuration if it was not imported before.
 pub async fn sync_before_serving(node: &Arc<Node>) {
-    if node.router.is_clustered() && !fetch_before_serving(node).await {
+    if node.mode().is_clustered() && !fetch_before_serving(node).await {
         return;
     }
     let (configured, settings) = (&node.acl.configured, &node.config.settings);
@@ -112,7 +113,7 @@ pub async fn sync_before_serving(node: &Arc<Node>) {
 
 /// Imports a configuration, unless that was done before.
 async fn import(node: &Arc<Node>, configured: Configured) {
-    let is_clustered = node.router.is_clustered();
+    let is_clustered = node.mode().is_clustered();
     let now = &node.acl.users().list;
     let Some(digest) = configured.list.taken_in.last().copied() else { return };
     if now.version == 0 {
@@ -152,9 +153,33 @@ async fn fetch_before_serving(node: &Node) -> bool {
         );
     }
     if joins && node.shard.group().began_empty() {
-        legacy::wait_for_password(node).await;
+        wait_for_password(node).await;
     }
     true
+}
+
+/// Waits while this node needs no login, and another one does. A cluster with data from before 0.3.0 replicates its
+/// password only after its feature level has risen.
+async fn wait_for_password(node: &Node) {
+    const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+    let mut has_said_why = false;
+    while node.acl.users().default.is_open() {
+        let topology = node.router.topology();
+        let others = topology.replicas().map(|(_, replica)| replica.node_id);
+        let others = others.filter(|id| *id != node.router.node_id());
+        let answers = join_all(others.map(|id| ask_status(&node.router, id))).await;
+        let Some(other) = answers.into_iter().flatten().find(|status| status.needs_login) else {
+            return;
+        };
+        if !std::mem::replace(&mut has_said_why, true) {
+            tracing::error!(
+                "node {} has a password, and this node accepts no clients without: add requirepass or the users to \
+                 its file, or run `ringfort admin upgrade --finish`",
+                other.node_id
+            );
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// The warning for a configuration that was imported before, but no longer matches because users

@@ -61,7 +61,7 @@ impl Drop for Followed<'_> {
 
 /// The shards to follow while clients cache; `None`: this node follows none.
 fn wanted(router: &Router, tracking: &Tracking) -> Option<BTreeSet<u32>> {
-    (tracking.settings.is_single_redis() && router.any_slots().is_enabled()).then(|| {
+    tracking.settings.mode().is_single_redis().then(|| {
         let topology = router.topology();
         let own = topology.replica(router.node_id()).map(|(shard, _)| shard.id);
         topology.shards().iter().map(|shard| shard.id).filter(|shard| Some(*shard) != own).collect()

@@ -669,7 +669,7 @@ mod tests {
     #[test]
     fn a_cluster_whose_ports_are_in_use_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
-        let port = test_ports::reserve();
+        let port = test_support::ports::reserve();
         let _taken = TcpListener::bind((HOST, port)).unwrap();
         let planned = Layout::planned(&args(dir.path())).unwrap();
         let shape = Shape { port, ..planned.shape.clone() };
@@ -686,7 +686,7 @@ mod tests {
         assert!(error.contains("choose a port from 1 to 45530"), "{error}");
         let layout = Layout::open(&UpArgs { port: Some(45_530), ..args(dir.path()) }).unwrap();
 
-        let port = test_ports::reserve();
+        let port = test_support::ports::reserve();
         let _taken = TcpListener::bind((HOST, port)).unwrap();
         let shape = Shape { port, ..layout.shape.clone() };
         let error = Layout { shape, ..layout }.check_ports().unwrap_err().to_string();

@@ -150,7 +150,7 @@ mod tests {
     }
 
     fn listen() -> (TcpListener, u16) {
-        let port = test_ports::reserve();
+        let port = test_support::ports::reserve();
         (TcpListener::bind((HOST, port)).unwrap(), port)
     }
 

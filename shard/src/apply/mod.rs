@@ -279,7 +279,7 @@ impl ShardMachine {
             Effect::Exporting(..) => {
                 let mut deliveries = Deliveries::default();
                 self.blocked.reroute_segments(
-                    |segment| self.slots.is_spanned_by(&segment.request, &self.keyspace),
+                    |segment| self.slots.is_spanned_by(&segment.request),
                     &mut deliveries,
                 );
                 deliveries.flush();

@@ -81,7 +81,7 @@ impl Batcher {
     /// Why a request cannot be in a batch now, though its slots are served.
     #[inline]
     pub(super) fn obstacle(&self, request: &Request) -> Option<Outcome> {
-        if self.slots.is_moving() && self.slots.is_spanned_by(request, &self.keyspace) {
+        if self.slots.is_moving() && self.slots.is_spanned_by(request) {
             return Some(Outcome::SpansShards);
         }
         self.across.locks.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)

@@ -18,7 +18,7 @@ impl Batcher {
         let blocks = |segment: &Segment| segment.request.blocking().is_some();
         let has_blocking =
             plain.iter().any(|segment| blocks(segment)) || !listed.waiters.is_empty();
-        if !has_blocking || !self.settings.is_single_redis() {
+        if !has_blocking || !self.settings.mode().is_single_redis() {
             return false;
         }
         let mut deliveries = Deliveries::default();

@@ -8,7 +8,6 @@ use keyspace::entry::{EntryWriter, Record, RequestId};
 use metrics::Metrics;
 use metrics::report::Report;
 use prost::Message;
-use raft::Level;
 use resp::{Protocol, Reply};
 
 use super::{
@@ -185,12 +184,11 @@ impl Request {
     }
 }
 
-/// Decodes a message whose operations match its records, for a shard at this feature level. Does not check the
-/// commands. `ticket` is for a request that may block, and `watch` is this node's flag of a watched EXEC.
+/// Decodes a message whose operations match its records. Does not check the commands. `ticket` is for a request
+/// that may block, and `watch` is this node's flag of a watched EXEC.
 pub(crate) fn decode_request(
     message: ExecuteRequest,
     (ticket, watch): (Option<Arc<Ticket>>, Option<Arc<WatchFlag>>),
-    level: Level,
 ) -> Result<Box<Segment>, &'static str> {
     let ops = decode_ops(&message.ops).ok_or("malformed operations")?;
     let (writes, reads) = (decode_records(&message.writes)?, decode_records(&message.reads)?);
@@ -204,9 +202,7 @@ pub(crate) fn decode_request(
     }
     let (mut scripts, mut block) = (None, None);
     each_command(&writes, &mut |args| match keyspace::lookup(args).map(|command| command.run) {
-        Some(Run::Draft(_)) if scripts.is_none() => {
-            scripts = Some(RunAs(script_user(&message, level)))
-        }
+        Some(Run::Draft(_)) if scripts.is_none() => scripts = Some(RunAs(script_user(&message))),
         Some(Run::Block(how)) => block = Some(how),
         _ => {}
     });
@@ -246,12 +242,11 @@ fn decode_records(raw: &[u8]) -> Result<EntryWriter, &'static str> {
     Ok(records)
 }
 
-/// The user that a request's scripts run as, for a shard at this feature level; `None`: without
-/// restrictions.
-fn script_user(request: &ExecuteRequest, level: Level) -> Option<ScriptUser> {
+/// The user that a request's scripts run as; `None`: without restrictions.
+fn script_user(request: &ExecuteRequest) -> Option<ScriptUser> {
     let user = match &request.script_user {
         Some(user) => UserName { name: user.name.to_vec(), id: user.id },
-        None if request.scripts_unrestricted || level == base::level::LEGACY => return None,
+        None if request.scripts_unrestricted => return None,
         // A newer version may name users in another field. This user does not exist, so it has no
         // permissions.
         None => UserName { name: Vec::new(), id: u64::MAX },
@@ -359,7 +354,7 @@ mod tests {
             message.ops = vec![u32::from(!is_write), 1];
             let field = if is_write { &mut message.writes } else { &mut message.reads };
             *field = records.raw().to_vec().into();
-            let refusal = decode_request(message, (None, None), 3).err();
+            let refusal = decode_request(message, (None, None)).err();
             assert_eq!(refusal, Some("a record that only a leader creates"));
         }
     }
@@ -372,7 +367,7 @@ mod tests {
             is_watched: bool,
         ) {
             let message = ExecuteRequest { resp: 2, ops, writes: writes.into(), ..ExecuteRequest::default() };
-            if let Ok(segment) = decode_request(message, (None, is_watched.then(Arc::default)), 3) {
+            if let Ok(segment) = decode_request(message, (None, is_watched.then(Arc::default))) {
                 segment.request.each_command(&mut |_| {});
                 assert_eq!(segment.request.parts().count() > 0, segment.request.ops.iter().any(|op| op.count > 0 || op.kind == OpKind::Literal));
             }
@@ -387,21 +382,17 @@ mod tests {
     }
 
     #[test]
-    fn scripts_without_a_user_are_unrestricted_only_if_the_sender_says_so_or_is_old() {
-        let user = |request: ExecuteRequest, level| {
-            script_user(&request, level).map(|script| (script.user.name, script.user.id))
+    fn scripts_without_a_user_are_unrestricted_only_if_the_sender_says_so() {
+        let user = |request: ExecuteRequest| {
+            script_user(&request).map(|script| (script.user.name, script.user.id))
         };
         let unrestricted =
             || ExecuteRequest { scripts_unrestricted: true, ..ExecuteRequest::default() };
-        assert_eq!(user(ExecuteRequest::default(), 0), None);
-        assert_eq!(user(unrestricted(), 0), None);
-        assert_eq!(user(unrestricted(), 1), None);
-        let nobody = user(ExecuteRequest::default(), 1);
-        assert_eq!(nobody, Some((Vec::new(), u64::MAX)));
-        let named = Some(proto::User { name: "ann".into(), id: 4 });
-        let request = || ExecuteRequest { script_user: named.clone(), ..unrestricted() };
-        assert_eq!(user(request(), 0), Some((b"ann".to_vec(), 4)));
-        assert_eq!(user(request(), 1), Some((b"ann".to_vec(), 4)));
+        assert_eq!(user(unrestricted()), None);
+        assert_eq!(user(ExecuteRequest::default()), Some((Vec::new(), u64::MAX)));
+        let script_user = Some(proto::User { name: "ann".into(), id: 4 });
+        let named = ExecuteRequest { script_user, ..unrestricted() };
+        assert_eq!(user(named), Some((b"ann".to_vec(), 4)));
     }
 
     #[test]

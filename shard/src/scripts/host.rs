@@ -213,7 +213,7 @@ impl ScriptHost for ShardScriptHost {
     }
 
     fn is_single_redis(&self) -> bool {
-        self.settings.is_single_redis()
+        self.settings.mode().is_single_redis()
     }
 
     fn admits_any_slot(&self) -> bool {

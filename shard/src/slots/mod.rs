@@ -313,11 +313,8 @@ impl Slots {
         self.is_moving() && self.look(is_joined)
     }
 
-    /// The same for any command of a request, if a transaction across shards can split it.
-    pub(crate) fn is_spanned_by(&self, request: &Request, keyspace: &Keyspace) -> bool {
-        if keyspace.level() < level::TRANSACTIONS {
-            return false;
-        }
+    /// The same for any command of a request.
+    pub(crate) fn is_spanned_by(&self, request: &Request) -> bool {
         let mut spans = false;
         request.each_command(&mut |args| {
             let Some(command) = keyspace::lookup(args) else { return };

@@ -54,7 +54,6 @@ impl Backup<'_> {
         self.catalog.promise();
         self.ledgers.store(&self.archive, &self.catalog.ledger).await?;
         self.restorable_ms = self.catalog.last_ms(self.era);
-        crate::legacy::write_progress(&self.archive, &self.catalog).await;
         configured
     }
 

@@ -49,7 +49,7 @@ impl Connection {
             || (sent_at.elapsed() > Hangups::LONG_WAIT && client.has_left());
         let is_overdue = segment.request.blocking().is_some_and(Blocking::is_overdue);
         if (is_gone || is_overdue)
-            && node.config.settings.is_single_redis()
+            && node.mode().is_single_redis()
             && node.router.put_back(*shard, &segment).await
         {
             segment.end_wait(Ending::TimedOut, &node.metrics.errors);

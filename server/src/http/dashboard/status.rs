@@ -121,7 +121,7 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
         node: node.router.node_id(),
         cluster: Cluster {
             id: &topology.cluster_id,
-            is_standalone: !node.router.is_clustered(),
+            is_standalone: !node.mode().is_clustered(),
             epoch: topology.epoch,
             feature_level: view.answers().map(|answer| answer.level).min().unwrap_or(0),
             migration,

@@ -158,7 +158,8 @@ impl World {
         let mut listeners = BTreeMap::new();
         for (shard, count) in (0..).zip(replicas) {
             for index in 0..count {
-                let listener = std::net::TcpListener::bind(test_ports::reserve_address()).unwrap();
+                let listener =
+                    std::net::TcpListener::bind(test_support::ports::reserve_address()).unwrap();
                 listener.set_nonblocking(true).unwrap();
                 let id = node_id(shard, index);
                 addresses.insert(id, listener.local_addr().unwrap().to_string());
