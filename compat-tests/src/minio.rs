@@ -37,7 +37,7 @@ impl Minio {
     /// Starts it, and waits until it serves.
     pub fn start() -> Minio {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let (port, data) = (test_ports::reserve(), dir.path().join("data"));
+        let (port, data) = (test_support::ports::reserve(), dir.path().join("data"));
         // It takes every folder for a bucket.
         fs::create_dir_all(data.join(BUCKET)).expect("the folder is writable");
         write_certificates(dir.path()).expect("certificates can be made");

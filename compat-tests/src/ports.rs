@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 
-pub use test_ports::{reserve as free, reserve_block as free_block};
+pub use test_support::ports::{reserve as free, reserve_block as free_block};
 
 /// Client ports of nodes that have a host of their own.
 const HOST_PORTS: Range<u16> = 9_216..10_240;

@@ -375,7 +375,7 @@ mod tests {
 
     #[test]
     fn spans_are_counted_as_lost_without_a_collector() {
-        let free = test_ports::reserve_address();
+        let free = test_support::ports::reserve_address();
         let exporter = Exporter::start(&format!("http://{free}")).unwrap();
         exporter.spans.send(json!({})).unwrap();
         assert_eq!(exporter.finish(), 1);

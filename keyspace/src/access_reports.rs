@@ -100,15 +100,9 @@ mod tests {
     use resp::Reply;
 
     use super::*;
-    use crate::{Call, Clock, Observer, lookup};
+    use crate::{Call, Clock, NoObserver, lookup};
 
     const NOW_MS: u64 = 1_800_000_000_000;
-
-    struct NoObserver;
-
-    impl Observer for NoObserver {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
 
     fn run(keyspace: &Keyspace, now_ms: u64, words: &str) -> Reply<'static> {
         let args: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();

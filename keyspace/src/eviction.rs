@@ -139,15 +139,9 @@ fn below(bound: usize, random: &mut u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Call, Clock, Observer, lookup};
+    use crate::{Call, Clock, NoObserver, lookup};
 
     const START_MS: u64 = 1_700_000_000_000;
-
-    struct NoObserver;
-
-    impl Observer for NoObserver {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
 
     fn run(keyspace: &Keyspace, now_ms: u64, words: &str) {
         let args: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();

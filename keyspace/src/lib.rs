@@ -106,7 +106,9 @@ pub use importing::{
     COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args,
     import_transaction_args,
 };
-pub use keyspace::{Call, Clock, Corrupt, DATABASES_MAX, Keyspace, Observer, UnitId, slot_unit};
+pub use keyspace::{
+    Call, Clock, Corrupt, DATABASES_MAX, Keyspace, NoObserver, Observer, UnitId, slot_unit,
+};
 pub use log_time::BEHIND_MS_MAX;
 pub use long_work::LongWork;
 pub use lookups::{Lookups, take_lookups};

@@ -112,13 +112,7 @@ mod tests {
     use parking_lot::Condvar;
 
     use super::*;
-    use crate::{Clock, Observer, lookup};
-
-    struct Nobody;
-
-    impl Observer for Nobody {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
+    use crate::{Clock, NoObserver, lookup};
 
     thread_local! {
         static LONG: Cell<usize> = const { Cell::new(0) };
@@ -133,7 +127,7 @@ mod tests {
     fn write(keyspace: &Keyspace, args: &[&[u8]]) -> usize {
         let before = LONG.get();
         let calls = [Call { command: lookup(args).unwrap(), args, db: 0 }];
-        keyspace.write(&calls, Clock { now_ms: 1, seed: 1 }, &mut Nobody, &mut |_| {});
+        keyspace.write(&calls, Clock { now_ms: 1, seed: 1 }, &mut NoObserver, &mut |_| {});
         LONG.get() - before
     }
 

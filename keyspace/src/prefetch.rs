@@ -72,13 +72,7 @@ pub(crate) fn fetch<T>(at: *const T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Call, Clock, Observer, lookup};
-
-    struct NoObserver;
-
-    impl Observer for NoObserver {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
+    use crate::{Call, Clock, NoObserver, lookup};
 
     #[test]
     fn prefetching_changes_nothing_and_accepts_missing_keys() {

@@ -9,7 +9,7 @@ use resp::{ArgVec, Reply};
 
 use crate::budget::Allowance;
 use crate::command::{Command, Run, lookup};
-use crate::keyspace::{Call, Clock, Keyspace, Observer};
+use crate::keyspace::{Call, Clock, Keyspace, NoObserver};
 use crate::once::KEPT_REPLIES;
 use crate::wire::{Fault, WireReader, put_string, put_varint};
 
@@ -104,10 +104,4 @@ fn read<'a>(reader: &mut WireReader<'a>, databases: u8) -> Result<Record<'a>, Fa
         _ => return Err("not a valid write command"),
     }
     Ok(Record { command, now_ms, random, db, args })
-}
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }

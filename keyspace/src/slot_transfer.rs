@@ -2,7 +2,7 @@
 
 use base::level;
 
-use crate::keyspace::{Clock, Keyspace, Observer, Writer};
+use crate::keyspace::{Clock, Keyspace, NoObserver, Writer};
 use crate::locks::{Held, Unit};
 use crate::once::KEPT_REPLIES;
 use crate::slot::SLOTS;
@@ -84,12 +84,6 @@ impl Keyspace {
         drop(writer);
         self.discards().slots(tables);
     }
-}
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }
 
 #[cfg(test)]

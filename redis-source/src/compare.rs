@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use keyspace::{Call, Clock, Keyspace, Observer, lookup};
+use keyspace::{Call, Clock, Keyspace, NoObserver, lookup};
 use resp::Reply;
 
 use crate::{Endpoint, Keys, SourceError};
@@ -181,12 +181,6 @@ impl ValueComparison {
         });
         result
     }
-}
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }
 
 /// The elements of an array, a set or a map.

@@ -28,12 +28,8 @@ pub(super) fn check_version(version: u8, known: u8) -> Result<(), Malformed> {
 
 const CUT_SHORT: Malformed = Malformed("cut short");
 
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
+pub(super) fn put_varint(out: &mut Vec<u8>, number: u64) {
+    prost::encoding::encode_varint(number, out);
 }
 
 pub(super) struct Reader<'a> {
@@ -52,19 +48,10 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7F);
-            if bits << shift >> shift != bits {
-                break;
-            }
-            number |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(number);
-            }
-        }
-        Err(Malformed("with a number of more than 64 bits"))
+        let is_cut_short = self.rest.len() < 10;
+        let too_long = Malformed("with a number of more than 64 bits");
+        let number = prost::encoding::decode_varint(&mut self.rest);
+        number.map_err(|_| if is_cut_short { CUT_SHORT } else { too_long })
     }
 
     pub(super) fn varint_u32(&mut self) -> Result<u32, Malformed> {

@@ -310,7 +310,7 @@ async fn answers_and_refusals_are_returned() {
 
 #[tokio::test]
 async fn an_unreachable_node_is_reported_with_its_address() {
-    let address: Address = test_ports::reserve_address().to_string().parse().unwrap();
+    let address: Address = test_support::ports::reserve_address().to_string().parse().unwrap();
     let error = Admin::connect(&address, &tls::Wire::Plain).await.unwrap_err().to_string();
     assert!(error.starts_with(&format!("{address} is unreachable: ")), "{error}");
     assert!(error.contains("refused"), "{error}");

@@ -37,8 +37,8 @@ pub fn shifted_clock(folder: &Path, seconds: i64) -> Vec<String> {
 }
 
 pub(super) fn jump(test: &mut FaultTest, load: &Load) {
-    let node = test.random.below(test.cluster.nodes.len());
-    let seconds = *test.random.choose(&JUMPS);
+    let node = test.random.index(test.cluster.nodes.len());
+    let seconds = *test.random.pick(&JUMPS);
     set_clock(test.dir.path(), node, test.cluster.nodes[node].port, seconds);
     load.wait_for_more(super::WRITES_BEFORE);
 }

@@ -22,7 +22,7 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 pub(super) fn flip_bits(test: &mut FaultTest, load: &Load) {
     let replicas: Vec<usize> = test.replicas().collect();
     for _ in 0..FLIPS {
-        let victim = *test.random.choose(&replicas);
+        let victim = *test.random.pick(&replicas);
         test.cluster.kill_node(victim);
         let data = test.disks[victim].path().join("data");
         let before = tempfile::tempdir().expect("a temporary folder");
@@ -71,13 +71,13 @@ impl Bit {
     /// Any bit of the log or the checkpoints, where there is data.
     fn choose(data: &Path, random: &mut Random) -> Bit {
         loop {
-            let folder = data.join(random.choose(&["log", "packs"]));
+            let folder = data.join(random.pick(&["log", "packs"]));
             let mut files = files(&folder);
             if files.is_empty() {
                 continue;
             }
             files.sort();
-            let file = random.choose(&files).clone();
+            let file = random.pick(&files).clone();
             let bytes = std::fs::read(&file).expect("our own file");
             let used: Vec<usize> = bytes
                 .chunks(BLOCK_BYTES)
@@ -88,9 +88,9 @@ impl Bit {
             if used.is_empty() {
                 continue;
             }
-            let start = random.choose(&used) * BLOCK_BYTES;
-            let byte = start + random.below(BLOCK_BYTES.min(bytes.len() - start));
-            return Bit { file, byte: byte as u64, bit: random.below(8) as u32 };
+            let start = random.pick(&used) * BLOCK_BYTES;
+            let byte = start + random.index(BLOCK_BYTES.min(bytes.len() - start));
+            return Bit { file, byte: byte as u64, bit: random.index(8) as u32 };
         }
     }
 

@@ -287,7 +287,7 @@ impl FaultTest {
     /// A random follower of that shard.
     fn follower(&mut self) -> usize {
         let others = self.others(self.leader());
-        *self.random.choose(&others)
+        *self.random.pick(&others)
     }
 
     /// All replicas of that shard.
@@ -309,6 +309,6 @@ impl FaultTest {
 
     /// Sleeps for a random time, while clients continue.
     fn sleep_up_to(&mut self, ms_max: usize) {
-        std::thread::sleep(Duration::from_millis(self.random.below(ms_max) as u64));
+        std::thread::sleep(Duration::from_millis(self.random.index(ms_max) as u64));
     }
 }

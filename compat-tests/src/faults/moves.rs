@@ -35,8 +35,8 @@ impl Moves {
             let runtime = runtime.expect("a runtime");
             let mut accepted = 0;
             while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
-                let weights = (0..shards).map(|_| 1 + random.below(WEIGHT_MAX) as u32).collect();
-                accepted += u64::from(runtime.block_on(scale(*random.choose(&ports), weights)));
+                let weights = (0..shards).map(|_| 1 + random.index(WEIGHT_MAX) as u32).collect();
+                accepted += u64::from(runtime.block_on(scale(*random.pick(&ports), weights)));
             }
             accepted
         });

@@ -49,7 +49,7 @@ pub(super) fn cut_one_follower(test: &mut FaultTest, load: &Load) {
 
 pub(super) fn flap(test: &mut FaultTest, _: &Load) {
     for _ in 0..FLAPS {
-        let node = test.random.below(test.cluster.nodes.len());
+        let node = test.random.index(test.cluster.nodes.len());
         test.network.isolate(node);
         test.sleep_up_to(FLAP_MS_MAX);
         test.network.heal();
@@ -58,7 +58,7 @@ pub(super) fn flap(test: &mut FaultTest, _: &Load) {
 }
 
 pub(super) fn lose_packets(test: &mut FaultTest, _: &Load) {
-    let percent = *test.random.choose(&LOSS_PERCENT);
+    let percent = *test.random.pick(&LOSS_PERCENT);
     test.network.lose(percent);
     std::thread::sleep(LOSS);
     test.network.heal();

@@ -13,7 +13,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) fn cut_one(test: &mut FaultTest, load: &Load) {
     let (leader, follower) = (test.leader(), test.follower());
-    let victim = *test.random.choose(&[leader, follower]);
+    let victim = *test.random.pick(&[leader, follower]);
     test.disks[victim].cut_power();
     test.cluster.kill_node(victim);
     if victim == leader {
@@ -33,7 +33,7 @@ pub(super) fn cut_all(test: &mut FaultTest, _: &Load) {
 
 pub(super) fn fill_disk(test: &mut FaultTest, load: &Load) {
     let (leader, follower) = (test.leader(), test.follower());
-    let victim = *test.random.choose(&[leader, follower]);
+    let victim = *test.random.pick(&[leader, follower]);
     test.disks[victim].fill();
     let mut client = test.cluster.cluster_client();
     let (key, value) =

@@ -112,7 +112,7 @@ impl Worker {
 
     fn send(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, SendError> {
         if self.connection.is_none() {
-            let port = *self.random.choose(&self.ports);
+            let port = *self.random.pick(&self.ports);
             self.connection = Client::connect_within(port, REPLY_LIMIT).ok();
         }
         let client = self.connection.as_mut().ok_or(SendError::NotSent)?;

@@ -35,7 +35,7 @@ pub(super) fn run(options: TrialOptions) -> String {
         before.wait_for_more(WRITES_BEFORE);
         // Stop the leader half of the time, so that the others elect a node that has fewer writes.
         let leader = cluster.leader(0);
-        let stopped = if random.once_in(2) { leader } else { random.below(REPLICAS) };
+        let stopped = if random.once_in(2) { leader } else { random.index(REPLICAS) };
         cluster.signal(stopped, Signal::STOP);
         let cut = Instant::now();
         let others = (0..REPLICAS).filter(|index| *index != stopped);

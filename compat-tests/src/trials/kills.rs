@@ -37,7 +37,7 @@ pub(super) fn run(options: TrialOptions) -> String {
     let mut written = Written::default();
     let (mut kills, mut checks) = (0, 0);
     while kills < options.rounds * KILLS && started.elapsed() < options.time {
-        if random.below(2) == 0 {
+        if random.index(2) == 0 {
             // Kill it while it starts.
             thread::sleep(alive(&mut random));
             node.process.kill();
@@ -70,7 +70,7 @@ fn bulk(value: &str) -> Value {
 }
 
 fn alive(random: &mut Random) -> Duration {
-    ALIVE_MAX.mul_f64(random.below(100) as f64 / 100.0)
+    ALIVE_MAX.mul_f64(random.index(100) as f64 / 100.0)
 }
 
 impl Written {
@@ -88,8 +88,8 @@ impl Written {
 
     fn write_until_killed(&mut self, client: &mut Client, random: &mut Random) {
         loop {
-            let key = format!("key:{}", random.below(KEYS));
-            let value = random.below(10).to_string().repeat(random.below(VALUE_BYTES));
+            let key = format!("key:{}", random.index(KEYS));
+            let value = random.index(10).to_string().repeat(random.index(VALUE_BYTES));
             match client.try_call(&["SET", &key, &value]) {
                 Ok(answer) => {
                     assert_eq!(answer.to_string(), "+OK");

@@ -86,7 +86,7 @@ pub fn run(options: TrialOptions) -> String {
             break;
         }
         take(*step, &mut cluster);
-        let down = random.once_in(4).then(|| random.below(cluster.nodes.len()));
+        let down = random.once_in(4).then(|| random.index(cluster.nodes.len()));
         if let Some(node) = down {
             cluster.kill_node(node);
             nodes_killed += 1;
@@ -99,7 +99,7 @@ pub fn run(options: TrialOptions) -> String {
                 backups_killed += 1;
             }
         }
-        for _ in 0..=random.below(WRITES_MAX) {
+        for _ in 0..=random.index(WRITES_MAX) {
             write(&mut client, &mut keys, &mut random);
         }
         moments.push(moment(&keys));
@@ -166,8 +166,8 @@ fn take(step: Step, cluster: &mut Cluster) {
 
 /// Changes a key, and repeats that until it is acknowledged.
 fn write(client: &mut ClusterClient, keys: &mut BTreeMap<String, String>, random: &mut Random) {
-    let key = format!("key:{}", random.below(KEYS));
-    let value = random.bits().to_string().repeat(random.below(20) + 1);
+    let key = format!("key:{}", random.index(KEYS));
+    let value = random.bits().to_string().repeat(random.index(20) + 1);
     let is_deletion = random.once_in(10);
     let args: Vec<&[u8]> = match is_deletion {
         true => vec![b"DEL", key.as_bytes()],

@@ -153,7 +153,7 @@ impl Upgrade {
 
     /// Restarts every node with this program, one after the other, beginning with a random one.
     fn pass(&mut self, name: &str, to: &Path) {
-        let first = self.random.below(REPLICAS);
+        let first = self.random.index(REPLICAS);
         for number in 0..REPLICAS {
             if number == 1 {
                 self.kill(&format!("{name}-kill"));
@@ -178,7 +178,7 @@ impl Upgrade {
 
     /// Kills a node of either version, and starts it again.
     fn kill(&mut self, name: &str) {
-        let victim = self.random.below(REPLICAS);
+        let victim = self.random.index(REPLICAS);
         let (record, gap) = self.under_load(name, |cluster| {
             cluster.kill_node(victim);
             cluster.start_node(victim);

@@ -33,9 +33,9 @@ fn load(client: &mut Client, random: &mut Random, hot: &str, time: Duration) {
     while started.elapsed() < time {
         let mut requests = Vec::new();
         for _ in 0..50 {
-            let key = match random.below(20) {
+            let key = match random.index(20) {
                 0 => hot.to_owned(),
-                _ => format!("key:{}", random.below(100_000)),
+                _ => format!("key:{}", random.index(100_000)),
             };
             resp::request(&[b"GET".to_vec(), key.into_bytes()], &mut requests);
         }

@@ -1,15 +1,9 @@
 use resp::Reply;
 
 use super::*;
-use crate::keyspace::{Clock, Keyspace, Observer};
+use crate::keyspace::{Clock, Keyspace, NoObserver};
 
 const NOW_MS: u64 = 1_700_000_000_000;
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 fn run_at(keyspace: &Keyspace, now_ms: u64, db: u8, args: &[Vec<u8>]) -> Reply<'static> {
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();

@@ -68,6 +68,13 @@ pub trait Observer {
     fn notify(&mut self, _event: Event<'_>) {}
 }
 
+/// For writes that nobody watches.
+pub struct NoObserver;
+
+impl Observer for NoObserver {
+    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
+}
+
 /// A part of the state that is checkpointed separately: one slot of one database, or the keyspace's
 /// own metadata (the last entry's time, the database map and so on).
 pub type UnitId = u32;

@@ -1,16 +1,10 @@
 use resp::Reply;
 
 use super::*;
-use crate::keyspace::{Clock, Observer};
+use crate::keyspace::{Clock, NoObserver};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 /// Applies an entry with one command, as a shard does.
 fn apply(keyspace: &Keyspace, now_ms: u64, words: &str) -> Reply<'static> {

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use resp::Reply;
 
 use super::*;
-use crate::keyspace::{Clock, Keyspace, Observer};
+use crate::keyspace::{Clock, Keyspace, NoObserver};
 use crate::script::ScriptHost;
 
 const CLOCK: Clock = Clock { now_ms: 1_700_000_000_000, seed: 1 };
@@ -28,12 +28,6 @@ impl ScriptHost for NoHost {
         false
     }
     fn log(&self, _: u8, _: &str) {}
-}
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }
 
 /// Runs requests on one draft and applies its effects, as a leader does.

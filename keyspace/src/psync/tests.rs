@@ -6,15 +6,9 @@ use resp::{Limits, Parser};
 
 use super::*;
 use crate::slot::slot_of;
-use crate::{ImportedCommands, lookup};
+use crate::{ImportedCommands, NoObserver, lookup};
 
 const NOW_MS: u64 = 1_700_000_000_000;
-
-struct Nobody;
-
-impl Observer for Nobody {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 /// Runs a transaction, and appends to the stream what repeats it.
 fn run(keyspace: &Keyspace, commands: &[&str], now_ms: u64, stream: &mut CommandStream) {
@@ -23,7 +17,7 @@ fn run(keyspace: &Keyspace, commands: &[&str], now_ms: u64, stream: &mut Command
     let call = |args| Call { command: lookup(args).expect("a known command"), args, db: 0 };
     let calls: Vec<Call<'_>> = args.iter().map(|args| call(&args[..])).collect();
     let clock = Clock { now_ms, seed: now_ms };
-    keyspace.write_streamed(&calls, clock, &mut Nobody, &mut |_| {}, stream);
+    keyspace.write_streamed(&calls, clock, &mut NoObserver, &mut |_| {}, stream);
 }
 
 /// Runs what a follower gets. Returns the names of the commands.
@@ -35,7 +29,7 @@ fn follow(keyspace: &Keyspace, bytes: &[u8], now_ms: u64) -> Vec<String> {
             let command = lookup(&args).expect("a known command");
             let calls = [Call { command, args: &args, db: 0 }];
             let clock = Clock { now_ms, seed: 1 };
-            keyspace.write(&calls, clock, &mut Nobody, &mut |reply| {
+            keyspace.write(&calls, clock, &mut NoObserver, &mut |reply| {
                 assert!(!matches!(reply, Reply::Error(_)), "{name}: {reply:?}");
             });
         }
@@ -123,7 +117,7 @@ fn imported_commands_are_streamed_as_values() {
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let calls = [Call { command: lookup(&args).unwrap(), args: &args, db: 0 }];
         let clock = Clock { now_ms: NOW_MS, seed: 1 };
-        here.write_streamed(&calls, clock, &mut Nobody, &mut |_| {}, stream);
+        here.write_streamed(&calls, clock, &mut NoObserver, &mut |_| {}, stream);
     };
     let mut stream = CommandStream::default();
     import(1, &["RPUSH", "k", "a", "b"], &mut stream);

@@ -287,15 +287,9 @@ mod tests {
 
     use super::*;
     use crate::command::Level;
-    use crate::{Call, Clock, CommandStream, Keyspace, Observer, lookup};
+    use crate::{Call, Clock, CommandStream, Keyspace, NoObserver, lookup};
 
     const NOW_MS: u64 = 1_700_000_000_000;
-
-    struct Nobody;
-
-    impl Observer for Nobody {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
@@ -315,12 +309,18 @@ mod tests {
                 assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
             };
             let args = words(line);
-            both[0].write_streamed(&call(&args), clock, &mut Nobody, &mut succeeds, &mut stream);
+            both[0].write_streamed(
+                &call(&args),
+                clock,
+                &mut NoObserver,
+                &mut succeeds,
+                &mut stream,
+            );
             let (mut parser, limits) = (Parser::new(), Limits::authenticated(1 << 20));
             while let Some(args) = parser.next(&stream.bytes, &limits).unwrap() {
                 assert!(!is(args[0], "RESTORE"), "{line} sends the whole value");
                 if !["SELECT", "MULTI", "EXEC"].iter().any(|name| is(args[0], name)) {
-                    both[1].write(&call(&args), clock, &mut Nobody, &mut succeeds);
+                    both[1].write(&call(&args), clock, &mut NoObserver, &mut succeeds);
                 }
             }
             for question in questions {

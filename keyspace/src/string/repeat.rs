@@ -29,14 +29,8 @@ pub(super) fn delete(executed: &Executed<'_>) -> Option<Commands> {
 #[cfg(test)]
 mod tests {
     use crate::command::lookup;
-    use crate::keyspace::{Call, Clock, Keyspace, Observer};
+    use crate::keyspace::{Call, Clock, Keyspace, NoObserver};
     use crate::psync::CommandStream;
-
-    struct Nobody;
-
-    impl Observer for Nobody {
-        fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-    }
 
     #[test]
     fn followers_get_commands_without_conditions_and_relative_times() {
@@ -68,7 +62,7 @@ mod tests {
             let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let calls = [Call { command: lookup(&args).unwrap(), args: &args, db: 0 }];
             let clock = Clock { now_ms: 1_000, seed: 1 };
-            keyspace.write_streamed(&calls, clock, &mut Nobody, &mut |_| {}, &mut stream);
+            keyspace.write_streamed(&calls, clock, &mut NoObserver, &mut |_| {}, &mut stream);
             let bytes = std::mem::take(&mut stream.bytes);
             let lines = str::from_utf8(&bytes).unwrap().lines();
             let words: Vec<&str> = lines.filter(|line| !line.starts_with(['*', '$'])).collect();

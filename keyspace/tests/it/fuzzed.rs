@@ -1,15 +1,13 @@
 //! Runs the fuzz targets that only need this crate as ordinary tests.
 
-#[path = "../../../fuzz/targets/apply.rs"]
+#[path = "../../../compat-tests/fuzz/targets/apply.rs"]
 mod apply;
-#[path = "../../../fuzz/targets/checkpoint.rs"]
+#[path = "../../../compat-tests/fuzz/targets/checkpoint.rs"]
 mod checkpoint;
-#[path = "../../../fuzz/targets/payload.rs"]
+#[path = "../../../compat-tests/fuzz/targets/payload.rs"]
 mod payload;
-#[path = "../../../fuzz/replay.rs"]
-mod replay;
 
-use self::replay::replay;
+use test_support::fuzz::replay;
 
 #[test]
 fn replicas_are_equal_after_any_entry() {

@@ -33,3 +33,6 @@ mod threads;
 mod time;
 mod world;
 mod zsets;
+
+#[global_allocator]
+static COUNTING: test_support::allocations::Counting = test_support::allocations::Counting;

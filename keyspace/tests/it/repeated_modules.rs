@@ -1,13 +1,7 @@
 //! A Redis that follows by PSYNC gets the writes of JSON and the probabilistic types as commands.
 
-use keyspace::{Call, Clock, CommandStream, Keyspace, Observer, lookup};
+use keyspace::{Call, Clock, CommandStream, Keyspace, NoObserver, lookup};
 use resp::{Limits, Parser, Reply};
-
-struct Nobody;
-
-impl Observer for Nobody {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 const CLOCK: Clock = Clock { now_ms: 1, seed: 1 };
 
@@ -59,12 +53,12 @@ fn a_follower_gets_commands_where_it_has_the_same_result() {
         let (write, expected) = line.split_once(" -> ").unwrap_or((line, line));
         let args: Vec<&[u8]> = write.split(' ').map(str::as_bytes).collect();
         let mut stream = CommandStream::default();
-        here.write_streamed(&call(&args), CLOCK, &mut Nobody, &mut |_| {}, &mut stream);
+        here.write_streamed(&call(&args), CLOCK, &mut NoObserver, &mut |_| {}, &mut stream);
         let (mut parser, mut sent) = (Parser::new(), String::from("nothing"));
         while let Some(args) = parser.next(&stream.bytes, &Limits::authenticated(1 << 20)).unwrap()
         {
             if args[0] != b"SELECT" {
-                there.write(&call(&args), CLOCK, &mut Nobody, &mut |_| {});
+                there.write(&call(&args), CLOCK, &mut NoObserver, &mut |_| {});
                 let shown = if args[0] == b"RESTORE" { &args[..2] } else { &args[..] };
                 sent = String::from_utf8_lossy(&shown.join(&b' ')).into_owned();
             }

@@ -36,7 +36,7 @@ impl ControlPlane {
     /// Starts it and writes `DIR/kubeconfig` for the administrator and `DIR/operator.kubeconfig`
     /// for the operator.
     pub(crate) async fn start(dir: &Path) -> ControlPlane {
-        let [etcd, peer, api] = [(); 3].map(|()| test_ports::reserve());
+        let [etcd, peer, api] = [(); 3].map(|()| test_support::ports::reserve());
         let etcd_url = format!("http://127.0.0.1:{etcd}");
         let peer_url = format!("http://127.0.0.1:{peer}");
         let etcd = spawn(

@@ -142,7 +142,7 @@ async fn an_encrypted_source_is_followed_if_its_certificate_is_right() {
     authority.issue_to_folder(dir.path(), "the source", &names, day).unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
     let (port, files) =
-        (test_ports::reserve().to_string(), ["tls.crt", "tls.key", "ca.crt"].map(file));
+        (test_support::ports::reserve().to_string(), ["tls.crt", "tls.key", "ca.crt"].map(file));
     let [certificate, key, authorities] = &files;
     let arguments = ["--tls-port", &port, "--tls-cert-file", certificate, "--tls-key-file", key];
     let arguments = [&arguments[..], &["--tls-ca-cert-file", authorities], &AT_ONCE].concat();

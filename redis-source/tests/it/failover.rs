@@ -40,7 +40,7 @@ async fn the_successor_of_a_master_continues() {
 
 #[tokio::test]
 async fn slots_that_move_end_the_copy() {
-    let bus = test_ports::reserve().to_string();
+    let bus = test_support::ports::reserve().to_string();
     let cluster = ["--cluster-enabled", "yes", "--cluster-port", &bus];
     let node = Server::start(&[&cluster[..], &["--repl-diskless-sync-delay", "0"]].concat());
     node.call(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);

@@ -38,7 +38,7 @@ impl Server {
 
     pub(crate) fn start_program(program: &Path, arguments: &[&str]) -> Server {
         let dir = tempfile::tempdir().unwrap();
-        let port = test_ports::reserve();
+        let port = test_support::ports::reserve();
         let folder = dir.path().display().to_string();
         let own =
             ["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir", &folder, "--save", ""]
@@ -50,7 +50,7 @@ impl Server {
 
     /// Starts a Sentinel that watches a master under the name `main`.
     pub(crate) fn start_sentinel(master_port: &str) -> Server {
-        let (dir, port) = (tempfile::tempdir().unwrap(), test_ports::reserve());
+        let (dir, port) = (tempfile::tempdir().unwrap(), test_support::ports::reserve());
         let config = dir.path().join("sentinel.conf");
         let text = format!("port {port}\nsentinel monitor main 127.0.0.1 {master_port} 1\n");
         std::fs::write(&config, text).unwrap();

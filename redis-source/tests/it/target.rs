@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use keyspace::{Call, Clock, Keyspace, Observer, Record, lookup};
+use keyspace::{Call, Clock, Keyspace, NoObserver, Record, lookup};
 use redis_source::compare::{Extent, KeyReader, ValueComparison};
 use redis_source::{Endpoint, Event, Position, SourceReader};
 use resp::Reply;
@@ -15,12 +15,6 @@ pub(crate) struct Target {
     pub(crate) snapshots: u32,
     /// Up to where it has everything.
     pub(crate) position: Position,
-}
-
-struct Nobody;
-
-impl Observer for Nobody {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
 }
 
 impl Target {
@@ -75,7 +69,7 @@ impl Target {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
         let call = Call { command, args, db: database as u8 };
         let mut result = Reply::Null;
-        self.keyspace.write(&[call], Clock { now_ms, seed: 1 }, &mut Nobody, &mut |reply| {
+        self.keyspace.write(&[call], Clock { now_ms, seed: 1 }, &mut NoObserver, &mut |reply| {
             assert!(!matches!(reply, Reply::Error(_)), "{args:?}: {reply:?}");
             result = reply.into_owned();
         });

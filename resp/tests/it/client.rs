@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use resp::{DecodeError, REPLY_DEPTH_MAX, ReplyDecoder, Value, encode_request};
 
-use crate::allocations::allocated_bytes;
+use test_support::allocations::allocated_bytes;
 
 const BYTES_MAX: usize = 1024 * 1024;
 

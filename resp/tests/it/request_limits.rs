@@ -2,8 +2,8 @@
 
 use resp::{BULK_BYTES_MAX, INLINE_BYTES_MAX, Limits, Parser};
 
-use crate::allocations::allocated_bytes;
 use crate::pieces::{Outcome, parse, parse_pieces};
+use test_support::allocations::allocated_bytes;
 
 /// The error that a client gets for these bytes; `None` if Redis waits for more.
 fn error_of(bytes: &[u8], limits: &Limits) -> Option<String> {

@@ -7,8 +7,8 @@ use redis_protocol::resp2::decode::decode as oracle;
 use redis_protocol::resp2::types::OwnedFrame;
 use resp::{Limits, Parser, encode_request};
 
-use crate::allocations::allocated_bytes;
 use crate::pieces::{Request, cut, parse, parse_pieces};
+use test_support::allocations::allocated_bytes;
 
 /// Limits that random bytes can reach.
 const TINY: Limits =

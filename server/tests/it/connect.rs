@@ -15,7 +15,7 @@ struct Node {
 
 fn node(settings: &[&str]) -> Node {
     let dir = tempfile::tempdir().unwrap();
-    let port = test_ports::reserve();
+    let port = test_support::ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let mut args = vec!["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     settings.iter().for_each(|setting| args.extend(["--set", setting]));

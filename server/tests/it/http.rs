@@ -19,7 +19,7 @@ pub(crate) fn page(port: u16, path: &str) -> Option<(u16, String)> {
 #[test]
 fn a_running_node_is_healthy_ready_and_measured() {
     let dir = tempfile::tempdir().unwrap();
-    let port = test_ports::reserve();
+    let port = test_support::ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let args = ["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     let _node = Running::start(&args);
@@ -52,7 +52,7 @@ fn a_running_node_is_healthy_ready_and_measured() {
 #[test]
 fn incomplete_requests_do_not_make_a_probe_wait() {
     let dir = tempfile::tempdir().unwrap();
-    let port = test_ports::reserve();
+    let port = test_support::ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let _node =
         Running::start(&["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()]);
@@ -100,7 +100,7 @@ fn latency(port: u16, commands: &[&str]) -> f64 {
 #[test]
 fn a_writes_latency_includes_the_commit_but_not_blocked_or_paused_time() {
     let dir = tempfile::tempdir().unwrap();
-    let port = test_ports::reserve();
+    let port = test_support::ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let _node =
         Running::start(&["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()]);

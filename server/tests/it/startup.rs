@@ -41,7 +41,7 @@ fn a_secret_on_the_command_line_is_not_echoed() {
 #[test]
 fn a_node_needs_only_a_folder_and_keeps_its_data_after_a_kill() {
     let dir = tempfile::tempdir().unwrap();
-    let port = test_ports::reserve();
+    let port = test_support::ports::reserve();
     let listen = format!("127.0.0.1:{port}");
     let args = ["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     let write = |value: &str| {
@@ -63,7 +63,7 @@ fn a_node_needs_only_a_folder_and_keeps_its_data_after_a_kill() {
 #[cfg(target_os = "linux")]
 fn a_service_listens_where_its_variable_says_and_tells_systemd_when_it_serves_and_stops() {
     let dir = tempfile::tempdir().unwrap();
-    let (socket, port) = (dir.path().join("notify"), test_ports::reserve());
+    let (socket, port) = (dir.path().join("notify"), test_support::ports::reserve());
     let systemd = std::os::unix::net::UnixDatagram::bind(&socket).unwrap();
     systemd.set_read_timeout(Some(super::program::TIMEOUT)).unwrap();
     let told = || {
@@ -86,7 +86,7 @@ fn a_service_listens_where_its_variable_says_and_tells_systemd_when_it_serves_an
 #[test]
 fn the_log_is_json_on_request() {
     let dir = tempfile::tempdir().unwrap();
-    let listen = format!("127.0.0.1:{}", test_ports::reserve());
+    let listen = format!("127.0.0.1:{}", test_support::ports::reserve());
     let args = ["serve", "--listen", &listen, "--data-dir", dir.path().to_str().unwrap()];
     let node = Running::spawn(ringfort(&args).env("RINGFORT_LOG_FORMAT", "json"));
     let line = node.wait_for("ready: ");
@@ -100,7 +100,7 @@ fn the_log_is_json_on_request() {
 
 #[test]
 fn admin_names_the_address_that_does_not_answer() {
-    let port = test_ports::reserve() + 10_000;
+    let port = test_support::ports::reserve() + 10_000;
     let (status, output_text) = run(&["admin", "--node", &format!("127.0.0.1:{port}"), "status"]);
     assert_eq!(status.code(), Some(1));
     let wanted = format!("ringfort: 127.0.0.1:{port} is unreachable: Connection refused");
@@ -121,7 +121,7 @@ fn admin_ring_works_without_a_node() {
 #[test]
 fn settings_of_config_rewrite_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, port) = (dir.path().join("ringfort.toml"), test_ports::reserve());
+    let (file, port) = (dir.path().join("ringfort.toml"), test_support::ports::reserve());
     let data = dir.path().join("data");
     let text = format!(
         "# mine\nlisten = \"127.0.0.1:{port}\"\ndata-dir = {data:?}\n\n[settings]\ntimeout = 5 # s\n"

@@ -58,7 +58,7 @@ impl Up<'_> {
     }
 
     fn wait_until_gone(&self) {
-        until("free ports", || self.ports().all(test_ports::is_free).then_some(()));
+        until("free ports", || self.ports().all(test_support::ports::is_free).then_some(()));
     }
 
     fn admin(&self, words: &[&str]) -> (bool, String) {
@@ -83,7 +83,8 @@ fn admin(port: u16, words: &[&str]) -> (bool, String) {
 #[test]
 fn a_stopped_cluster_starts_again_with_its_data() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
+    let up =
+        Up { dir: dir.path(), shards: 2, replicas: 1, port: test_support::ports::reserve_block(2) };
     let mut running = up.start_ready();
     for key in ["a", "b", "c", "d"] {
         assert_eq!(call(up.owner_port(key), &format!("SET {key} 1{key}")).unwrap(), "+OK");
@@ -119,7 +120,8 @@ fn a_stopped_cluster_starts_again_with_its_data() {
 #[test]
 fn a_single_redis_keeps_its_queue_when_its_leader_is_killed() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(3) };
+    let up =
+        Up { dir: dir.path(), shards: 1, replicas: 3, port: test_support::ports::reserve_block(3) };
     let (folder, first) = (dir.path().display().to_string(), up.port.to_string());
     let words = ["up", "--single-redis", "--dir", &folder, "--port", &first];
     let running = Running::start(&words);
@@ -136,7 +138,8 @@ fn a_single_redis_keeps_its_queue_when_its_leader_is_killed() {
 #[test]
 fn a_single_redis_starts_with_several_shards() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
+    let up =
+        Up { dir: dir.path(), shards: 2, replicas: 1, port: test_support::ports::reserve_block(2) };
     let (folder, first) = (dir.path().display().to_string(), up.port.to_string());
     let words = ["up", "--single-redis", "--dir", &folder, "--port", &first];
     let running = Running::start(&[&words[..], &["--shards", "2", "--replicas", "1"]].concat());
@@ -153,7 +156,8 @@ fn a_single_redis_starts_with_several_shards() {
 #[test]
 fn dead_nodes_are_reported_do_not_stop_the_others_and_can_be_restarted() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(3) };
+    let up =
+        Up { dir: dir.path(), shards: 1, replicas: 3, port: test_support::ports::reserve_block(3) };
     let mut running = up.start_ready();
     assert_eq!(call(up.port, "SET k v").unwrap(), "+OK");
     let (fine, output) = up.admin(&["digest"]);
@@ -198,7 +202,7 @@ fn dead_nodes_are_reported_do_not_stop_the_others_and_can_be_restarted() {
 fn admin_takes_a_client_port_the_environment_or_a_file_as_its_node() {
     let dir = tempfile::tempdir().unwrap();
     let (folder, port) =
-        (dir.path().display().to_string(), test_ports::reserve_block(1).to_string());
+        (dir.path().display().to_string(), test_support::ports::reserve_block(1).to_string());
     let size = ["--shards", "1", "--replicas", "1"];
     let running =
         Running::start(&[&["up", "--tls", "--dir", &folder, "--port", &port], &size[..]].concat());
@@ -224,7 +228,7 @@ fn admin_takes_a_client_port_the_environment_or_a_file_as_its_node() {
 fn a_folder_or_file_does_not_reach_another_cluster_on_its_ports() {
     let (first, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let dir = first.path();
-    let up = Up { dir, shards: 1, replicas: 1, port: test_ports::reserve_block(1) };
+    let up = Up { dir, shards: 1, replicas: 1, port: test_support::ports::reserve_block(1) };
     let mut running = up.start_ready();
     running.signal(Signal::TERM);
     assert!(running.wait().success());
@@ -263,7 +267,8 @@ fn completions_and_manual_pages_cover_the_commands() {
 #[test]
 fn a_leader_without_a_majority_is_not_reported_as_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 2, port: test_ports::reserve_block(2) };
+    let up =
+        Up { dir: dir.path(), shards: 1, replicas: 2, port: test_support::ports::reserve_block(2) };
     let _running = up.start_ready();
     let leader = up.port + up.leader() - 1;
     let follower = up.ports().find(|port| *port != leader).unwrap();
@@ -292,7 +297,8 @@ fn a_leader_without_a_majority_is_not_reported_as_leader() {
 #[test]
 fn no_node_outlives_a_killed_parent() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 2, replicas: 1, port: test_ports::reserve_block(2) };
+    let up =
+        Up { dir: dir.path(), shards: 2, replicas: 1, port: test_support::ports::reserve_block(2) };
     let mut running = up.start_ready();
     running.signal(Signal::KILL);
     running.wait();
@@ -304,7 +310,8 @@ fn no_node_outlives_a_killed_parent() {
 fn a_cluster_grows_and_shrinks_to_the_requested_size() {
     let dir = tempfile::tempdir().unwrap();
     // Two shards of three: 6 nodes, of which the first stays to the end.
-    let up = Up { dir: dir.path(), shards: 1, replicas: 1, port: test_ports::reserve_block(6) };
+    let up =
+        Up { dir: dir.path(), shards: 1, replicas: 1, port: test_support::ports::reserve_block(6) };
     let mut running = up.start_ready();
     for key in 0..50 {
         assert_eq!(call(up.port, &format!("SET key:{key} {key}")).unwrap(), "+OK");
@@ -346,7 +353,8 @@ fn a_cluster_grows_and_shrinks_to_the_requested_size() {
 #[test]
 fn a_shard_without_its_majority_is_recovered_and_gets_new_replicas() {
     let dir = tempfile::tempdir().unwrap();
-    let up = Up { dir: dir.path(), shards: 1, replicas: 3, port: test_ports::reserve_block(6) };
+    let up =
+        Up { dir: dir.path(), shards: 1, replicas: 3, port: test_support::ports::reserve_block(6) };
     let mut running = up.start_ready();
     assert_eq!(call(up.port, "SET k v").unwrap(), "+OK");
     let (made, output) = up.admin(&["recover", "--lose-writes"]);

@@ -12,9 +12,9 @@ use super::names::Names;
 use super::net::Host;
 use super::node::Death;
 use super::planted::Planted;
-use super::random::Random;
 use super::world::World;
 use super::{copies, os, trace};
+use test_support::Random;
 
 /// Longer than a node waits for absent members before it forms a group without them.
 const ABSENT_MS: u64 = 12_000;
@@ -72,7 +72,7 @@ impl Accident {
 }
 
 fn shuffled(hosts: impl Iterator<Item = Host>, random: &mut Random) -> Vec<Host> {
-    let mut hosts: Vec<(u64, Host)> = hosts.map(|host| (random.next(), host)).collect();
+    let mut hosts: Vec<(u64, Host)> = hosts.map(|host| (random.bits(), host)).collect();
     hosts.sort_unstable();
     hosts.into_iter().map(|(_, host)| host).collect()
 }

@@ -17,8 +17,8 @@ use super::history::{ACCOUNTS, Command, History, Outcome};
 use super::net::{Host, address};
 use super::node::Plan;
 use super::planted::Planted;
-use super::random::Random;
 use super::{CLIENT_PORT, trace};
+use test_support::Random;
 
 /// Longer than a node searches for a leader.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);

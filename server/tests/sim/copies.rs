@@ -5,8 +5,8 @@ use super::net::Host;
 use super::node::Death;
 use super::os;
 use super::planted::Planted;
-use super::random::Random;
 use super::world::World;
+use test_support::Random;
 
 /// Time for nodes to look a name up again, and for an election.
 const SETTLE_MS: u64 = 2_500;

@@ -15,10 +15,10 @@ use raft::{Hang, Survival};
 use super::net::{Host, LinkQuality};
 use super::node::{Death, Plan};
 use super::planted::Planted;
-use super::random::Random;
 use super::world::World;
 use super::{MS, PEER_PORT, names, os, trace};
 use ringfort::node::Node;
+use test_support::Random;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -370,13 +370,16 @@ impl Faults {
 /// The kinds of faults without which a planted bug would not show.
 fn revealing_kinds(planted: Planted) -> Vec<Kind> {
     match planted {
-        Planted::AnswerBeforeFsync | Planted::DataNotSynced | Planted::NamesNotSynced => {
+        Planted::AnswerBeforeFsync
+        | Planted::DataNotSynced
+        | Planted::NamesNotSynced
+        | Planted::CheckpointNotSynced => {
             vec![Kind::Blackout]
         }
         Planted::AnyReplicaAnswers => vec![Kind::Isolate],
         Planted::ClocksDrift => vec![Kind::ClockRate, Kind::Isolate],
         Planted::SleepNotCounted => vec![Kind::Sleep],
-        Planted::DiskForgotten | Planted::CheckpointNotSynced => vec![Kind::Kill],
+        Planted::DiskForgotten => vec![Kind::Kill],
         Planted::UnknownIsCalledFailure
         | Planted::UnknownIsRepeated
         | Planted::TokenForgotten
@@ -409,7 +412,7 @@ fn survival(random: &mut Random) -> Survival {
     match random.below(4) {
         0 => Survival::Kept,
         1 => Survival::Lost,
-        _ => Survival::Torn { seed: random.next() },
+        _ => Survival::Torn { seed: random.bits() },
     }
 }
 
@@ -479,7 +482,7 @@ fn damage(world: &mut World, host: Host, random: &mut Random) -> bool {
     if !is_whole || world.nodes[shard].iter().any(|node| node.is_damaged) {
         return false;
     }
-    world.nodes[host].is_damaged = world.nodes[host].log.flip_any(random.next());
+    world.nodes[host].is_damaged = world.nodes[host].log.flip_any(random.bits());
     world.nodes[host].is_damaged
 }
 

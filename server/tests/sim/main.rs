@@ -17,7 +17,7 @@
 //! stories  one fault at a fixed moment, and exactly what clients get, and when
 //! ```
 //!
-//! Left out: TLS, checkpoints in sled.
+//! Left out: TLS.
 
 #![cfg(target_os = "linux")]
 // `pub` only means that other modules use an item.
@@ -35,7 +35,6 @@ mod net;
 mod node;
 mod os;
 mod planted;
-mod random;
 mod runs;
 mod stories;
 mod threads;
@@ -56,8 +55,8 @@ use self::faults::{Faults, Kind};
 use self::history::Outcome;
 use self::node::Plan;
 use self::planted::Planted;
-use self::random::Random;
 use self::world::World;
+use test_support::Random;
 
 /// A millisecond in nanoseconds.
 const MS: u64 = 1_000_000;
@@ -201,7 +200,6 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         settings,
         settings_next: if is_full { settings_next } else { Vec::new() },
         is_full,
-        is_legacy: is_upgraded(options) || options.planted == Some(Planted::CheckpointNotSynced),
         sync_time_max: Duration::from_micros(random.between(100, 12_000)),
         dir: dir.to_owned(),
         transactions: options.has_transactions.then_some(options.seed),

@@ -13,8 +13,8 @@ use bytes::{Buf, Bytes, BytesMut};
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
 use super::names::Names;
-use super::random::Random;
 use super::trace;
+use test_support::Random;
 
 /// A simulated machine.
 pub type Host = usize;

@@ -9,21 +9,20 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::Address;
-use raft::{MemoryStore, SimDisk, Site, SkippedSyncs, Storage, Survival};
+use raft::{SimDisk, Site, SkippedSyncs, Storage, Survival};
 use settings::Settings;
 use tokio::sync::Notify;
 
 use super::machine::Machine;
 use super::net::{Host, address};
 use super::planted::Planted;
-use super::random::Random;
 use super::{CLIENT_PORT, PEER_PORT, names, os, trace};
-use raft::sim::create_legacy_storage;
 use ringfort::config::startup::Startup;
 use ringfort::config::{ClusterConfig, Config, ReplicaConfig, SeedNode, ShardConfig};
 use ringfort::listener;
 use ringfort::node::Node;
 use ringfort::serve;
+use test_support::Random;
 
 /// Why a server ended that was asked to stop.
 pub const ASKED: &str = "it was asked to stop";
@@ -46,8 +45,6 @@ pub struct Plan {
     /// Whether to use what was added to the simulation later. Without it, old seeds give the same runs as
     /// before.
     pub is_full: bool,
-    /// Whether the nodes begin with the storage of 0.1.0, and migrate it.
-    pub is_legacy: bool,
     /// The longest sync of a log.
     pub sync_time_max: Duration,
     /// The folder for the nodes' files other than logs and checkpoints.
@@ -142,7 +139,6 @@ struct ServerHandle {
 #[derive(Default)]
 struct FolderCopy {
     log: SimDisk,
-    checkpoints: MemoryStore,
     /// All other files.
     files: Vec<(OsString, Vec<u8>)>,
 }
@@ -164,10 +160,6 @@ pub struct SimNode {
     site: Site,
     /// The disk of the log and of the packs.
     pub log: SimDisk,
-    /// The checkpoints at feature level 0.
-    checkpoints: Arc<MemoryStore>,
-    /// The checkpoints as of the previous death.
-    stale: Option<MemoryStore>,
     copy: Option<FolderCopy>,
     handle: Rc<RefCell<ServerHandle>>,
     stop_request: Rc<Notify>,
@@ -191,8 +183,6 @@ impl SimNode {
             original: host,
             site: Site { inode: Some(host as u64), ..Site::default() },
             log: SimDisk::default(),
-            checkpoints: Arc::default(),
-            stale: None,
             copy: None,
             handle: Rc::default(),
             stop_request: Rc::default(),
@@ -228,26 +218,17 @@ impl SimNode {
         let skipped = match plan.planted {
             Some(Planted::DataNotSynced) => SkippedSyncs::Data,
             Some(Planted::NamesNotSynced) => SkippedSyncs::Names,
+            Some(Planted::CheckpointNotSynced) => SkippedSyncs::Packs,
             _ => SkippedSyncs::None,
         };
-        self.log.behave(self.random.next(), plan.sync_time_max, skipped);
+        self.log.behave(self.random.bits(), plan.sync_time_max, skipped);
         (self.handle, self.stop_request) = (Rc::default(), Rc::default());
         let (handle, stop_request) = (self.handle.clone(), self.stop_request.clone());
-        let (log, checkpoints, config) = (
-            self.log.clone(),
-            self.checkpoints.clone(),
-            plan.config(self.original, host, self.has_next),
-        );
+        let (log, config) = (self.log.clone(), plan.config(self.original, host, self.has_next));
         let site = self.site.clone();
         trace::note(&format!("node {} starts", host + 1));
-        let is_legacy = plan.is_legacy && self.lives.get() == 1;
         self.machine.start(now_ns, async move {
-            if is_legacy {
-                let options = serve::storage_options(&config);
-                create_legacy_storage(&log, checkpoints.clone(), &options)
-                    .expect("the disks are new");
-            }
-            let ended = run(config, site, &log, checkpoints, &handle, &stop_request).await;
+            let ended = run(config, site, &log, &handle, &stop_request).await;
             handle.borrow_mut().ended = Some(ended.map_err(|error| error.to_string()));
         });
     }
@@ -263,7 +244,6 @@ impl SimNode {
     pub fn keep_copy(&mut self, plan: &Plan) {
         self.copy = Some(FolderCopy {
             log: self.log.after_crash(Survival::Kept),
-            checkpoints: self.checkpoints.crash(self.checkpoints.unflushed()),
             files: read_files(&plan.data_dir(self.machine.host)),
         });
     }
@@ -291,7 +271,7 @@ impl SimNode {
         for (name, bytes) in copy.files {
             std::fs::write(dir.join(name), bytes).expect("a temporary folder");
         }
-        (self.log, self.checkpoints) = (copy.log, Arc::new(copy.checkpoints));
+        self.log = copy.log;
     }
 
     /// Gives a node that does not run an empty folder, as if its volume were not mounted. [`SimNode::replace_folder`]
@@ -318,26 +298,18 @@ impl SimNode {
         }
         trace::note(&format!("node {} dies: {death:?}", host + 1));
         self.log.stop();
-        // What the store had written but not flushed was only in the process' memory.
-        let kept = self.random.below(self.checkpoints.unflushed() as u64 + 1) as usize;
-        let stale = self.stale.replace(self.checkpoints.crash(kept));
-        let checkpoints = match (plan.planted, stale) {
-            (Some(Planted::CheckpointNotSynced), Some(stale)) => stale,
-            _ => self.checkpoints.crash(kept),
-        };
         if let Death::Power(_) = death {
             os::net(|net| net.power_off(host));
         }
         self.handle.take();
         self.machine.kill(now_ns);
         os::net(|net| net.end_process(host));
-        self.checkpoints = Arc::new(checkpoints);
         match death {
             Death::Process => self.log.restart_process(),
             Death::Power(survival) => self.log = self.log.after_crash(survival),
         }
         if plan.planted == Some(Planted::DiskForgotten) {
-            (self.log, self.checkpoints) = (SimDisk::default(), Arc::default());
+            self.log = SimDisk::default();
         }
         self.starts_ns = Some(now_ns + pause_ns);
     }
@@ -347,12 +319,11 @@ async fn run(
     config: Config,
     site: Site,
     log: &SimDisk,
-    checkpoints: Arc<MemoryStore>,
     handle: &RefCell<ServerHandle>,
     stop_request: &Notify,
 ) -> Result<(), serve::ServeError> {
     let sockets = listener::bind_sockets(&config)?;
-    let storage = Storage::simulated(log, checkpoints, &serve::storage_options(&config));
+    let storage = Storage::simulated(log, &serve::storage_options(&config));
     let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
     let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;

@@ -27,8 +27,8 @@ use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
 use super::net::{Host, Net};
-use super::random::Random;
 use super::threads;
+use test_support::Random;
 
 /// After so many polls without becoming idle, a runtime counts as waiting for time to pass, like a loop that
 /// reads the clock.
@@ -209,7 +209,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, bytes: size_t, flags: c_uint
         RANDOM.with_borrow_mut(|random| {
             let random = held.as_mut().unwrap_or(random);
             for some in from_raw_parts_mut(buffer.cast::<u8>(), bytes).chunks_mut(8) {
-                some.copy_from_slice(&random.next().to_le_bytes()[..some.len()]);
+                some.copy_from_slice(&random.bits().to_le_bytes()[..some.len()]);
             }
         });
     }

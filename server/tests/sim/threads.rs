@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Builder, Runtime};
 
 use super::os;
-use super::random::Random;
+use test_support::Random;
 
 static GATE: Mutex<Gate> =
     Mutex::new(Gate { created: 0, admitted: 0, entered: 0, ended: 0, monotonic_ns: None });

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use keyspace::slot::slot_of;
 use test_transactions::Reply;
 
-use super::random::Random;
 use super::transactions::Client;
 use super::world::World;
 use super::{MS, wait_until};
+use test_support::Random;
 
 /// The first name after those of the other clients.
 const NAME: usize = 20;

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
 use super::net::Host;
-use super::random::Random;
 use super::world::World;
 use super::{MS, faults, trace, transaction_limits, wait_until};
+use test_support::Random;
 
 /// Time for a new cluster to reach the feature level that has transactions across shards.
 const RISE_NS: u64 = 10_000 * MS;

@@ -12,9 +12,9 @@ use super::invariants::{self, Invariants};
 use super::machine::Machine;
 use super::net::Host;
 use super::node::{Death, Plan, SimNode};
-use super::random::Random;
 use super::{MS, os, stories, trace};
 use ringfort::node::Node;
+use test_support::Random;
 
 /// Time between two checks of all logs.
 const CHECK_INTERVAL_NS: u64 = 40 * MS;

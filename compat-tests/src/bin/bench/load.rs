@@ -166,7 +166,7 @@ impl Load {
             Operation::Set => true,
             Operation::Mix => random.once_in(5),
         };
-        Request { key: key(random.below(self.keys)), writes, value_bytes: self.value_bytes }
+        Request { key: key(random.index(self.keys)), writes, value_bytes: self.value_bytes }
     }
 }
 

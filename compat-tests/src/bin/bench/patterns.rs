@@ -201,7 +201,7 @@ impl Round {
         is_adding: bool,
     ) -> BenchResult {
         let pattern = match self.pattern {
-            Pattern::Mixed => *random.choose(&[Pattern::Set, Pattern::Limiter]),
+            Pattern::Mixed => *random.pick(&[Pattern::Set, Pattern::Limiter]),
             pattern => pattern,
         };
         match pattern {
@@ -209,7 +209,7 @@ impl Round {
                 connection.write(&["SET", &random_key("", random), VALUE], is_ok).await?
             }
             Pattern::Limiter => {
-                let key = format!("limit:{}", random.below(KEYS));
+                let key = format!("limit:{}", random.index(KEYS));
                 connection.write(&["EVALSHA", &self.limiter, "1", &key], is_positive).await?
             }
             Pattern::Watched => {
@@ -335,7 +335,7 @@ impl Connection {
 }
 
 fn random_key(prefix: &str, random: &mut Random) -> String {
-    format!("{prefix}key:{}", random.below(KEYS))
+    format!("{prefix}key:{}", random.index(KEYS))
 }
 
 fn is_ok(reply: &Value) -> bool {

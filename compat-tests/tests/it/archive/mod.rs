@@ -104,7 +104,7 @@ fn a_continuous_backup_ends_when_it_has_failed_for_as_long_as_wanted() {
     let until = |what, holds: &dyn Fn() -> bool| {
         wait::until_true(what, Duration::from_secs(30), holds);
     };
-    until("the first round", &|| folder.join("progress.json").exists());
+    until("the first round", &|| folder.join("ledger").exists());
     std::fs::rename(&folder, dir.path().join("away")).expect("the folder is there");
     std::fs::write(&folder, "not a folder").expect("the folder is writable");
     node.client().call(&["SET", "key", "value"]);

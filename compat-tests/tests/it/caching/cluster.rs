@@ -53,7 +53,7 @@ fn write(ports: &[u16], stop: &AtomicBool, written: &AtomicUsize) {
     let mut client = ClusterClient::new(ports, REPLY_LIMIT);
     let mut random = Random::new(7);
     while !stop.load(Ordering::Relaxed) {
-        let (key, value) = (key(random.below(KEYS)), written.load(Ordering::Relaxed).to_string());
+        let (key, value) = (key(random.index(KEYS)), written.load(Ordering::Relaxed).to_string());
         let done = client.call(key.as_bytes(), &[b"SET", key.as_bytes(), value.as_bytes()]);
         if matches!(done, Outcome::Answered(_)) {
             written.fetch_add(1, Ordering::Relaxed);
@@ -64,7 +64,7 @@ fn write(ports: &[u16], stop: &AtomicBool, written: &AtomicUsize) {
 fn read(cache: &mut Cache, seed: u64, stop: &AtomicBool) {
     let mut random = Random::new(seed);
     while !stop.load(Ordering::Relaxed) {
-        cache.get(&key(random.below(KEYS)));
+        cache.get(&key(random.index(KEYS)));
     }
     cache.receive_for(INVALIDATION_DELAY_MAX);
 }

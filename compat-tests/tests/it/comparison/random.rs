@@ -291,7 +291,7 @@ pub(super) fn block(rows: &[Row], generator: &mut Generator) -> Vec<Step> {
     block.push(vec![refused.map(<[u8]>::to_vec).into()]);
     generator.reset();
     // Most commands of a block are of two groups, so that they build large collections together.
-    let focus: [&str; 2] = std::array::from_fn(|_| *generator.random().choose(&GROUPS[..9]));
+    let focus: [&str; 2] = std::array::from_fn(|_| *generator.random().pick(&GROUPS[..9]));
     let in_focus = |row: &&Row| focus.contains(&row.group.as_str());
     let builds = |row: &&Row| in_focus(row) && BUILDERS.contains(&row.name.as_str());
     let builders: Vec<&Row> = rows.iter().filter(builds).collect();
@@ -304,14 +304,14 @@ pub(super) fn block(rows: &[Row], generator: &mut Generator) -> Vec<Step> {
             block.push(vec![vec![b"EXEC".to_vec()]]);
         }
         if random.once_in(200) {
-            let db = random.choose(&["0", "0", "1", "15", "16"]);
+            let db = random.pick(&["0", "0", "1", "15", "16"]);
             block.push(vec![vec![b"SELECT".to_vec(), db.as_bytes().to_vec()]]);
         }
-        let row = match random.below(4) {
-            0 if !builders.is_empty() => *random.choose(&builders),
-            _ => random.choose(rows),
+        let row = match random.index(4) {
+            0 if !builders.is_empty() => *random.pick(&builders),
+            _ => random.pick(rows),
         };
-        if (!in_focus(&row) && random.below(3) > 0) || (is_rare(row) && !random.once_in(3)) {
+        if (!in_focus(&row) && random.index(3) > 0) || (is_rare(row) && !random.once_in(3)) {
             continue;
         }
         // Ringfort chooses the encoding of a restored key by all limits, Redis only by the number of elements.
@@ -319,7 +319,7 @@ pub(super) fn block(rows: &[Row], generator: &mut Generator) -> Vec<Step> {
             continue;
         }
         if row.name == "multi" && !random.once_in(4) {
-            exec_at = Some(block.len() + 2 + random.below(8));
+            exec_at = Some(block.len() + 2 + random.index(8));
         }
         block.extend(generator.step(row));
     }
@@ -337,7 +337,7 @@ fn is_rare(row: &Row) -> bool {
 /// Sets some of the encoding limits in two of three blocks.
 fn limits(random: &mut Random) -> Vec<Step> {
     let mut steps = Vec::new();
-    let some = random.below(3);
+    let some = random.index(3);
     for (name, _, values) in LIMITS {
         if some > 0 && random.once_in(2) {
             steps.push(vec![config_set(name, random.choose::<&str>(values))]);

@@ -5,8 +5,6 @@
 //!
 //! Leaves out: work that allocates nothing, such as a search.
 
-mod allocations;
-
 use std::collections::BTreeSet;
 
 use keyspace::command::{self, Flags};
@@ -14,8 +12,8 @@ use keyspace::slot::slot_of;
 use keyspace::{Call, Command, Run, lookup};
 use resp::Reply;
 
-use self::allocations::allocated_bytes;
 use crate::world::World;
+use test_support::allocations::allocated_bytes;
 
 const CASES: &str = include_str!("cases.txt");
 

@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::faults::Faults;
 use super::net::{Host, address};
 use super::node::{Death, Plan};
-use super::random::Random;
 use super::world::World;
 use super::{CLIENT_PORT, CONVERGE_NS, MS, NOW_US, START_NS, invariants, os, runs, trace};
+use test_support::Random;
 
 /// The environment variable of a process that runs the test itself, instead of starting another process.
 const IN_PROCESS: &str = "SIM_STORY";
@@ -55,7 +55,6 @@ impl TestCluster {
         });
         let settings = [("tls-cluster", "no"), ("redirect", "forward"), setting];
         let plan = Plan {
-            is_legacy: false,
             shards,
             replicas: 3,
             joins: false,

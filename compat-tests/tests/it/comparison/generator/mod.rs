@@ -61,7 +61,7 @@ impl Generator {
     fn words(&mut self, row: &Row) -> Words {
         let random = &mut self.random;
         let many = random.once_in(MANY_ONCE_IN);
-        let bounds = *random.choose(&[Bounds::Index, Bounds::Score, Bounds::Lex]);
+        let bounds = *random.pick(&[Bounds::Index, Bounds::Score, Bounds::Lex]);
         self.values.begin(row, bounds);
         let mut call = Call {
             row,
@@ -140,7 +140,7 @@ impl Call<'_> {
         {
             return if self.bounds == Bounds::Lex { lex } else { score };
         }
-        &choices[self.random.below(choices.len())]
+        &choices[self.random.index(choices.len())]
     }
 
     fn repeats(&mut self, arg: &Arg) -> usize {
@@ -151,7 +151,7 @@ impl Call<'_> {
             return count;
         }
         let role = role::of(self.row, arg);
-        let some = 1 + self.random.below(REPEATS_MAX);
+        let some = 1 + self.random.index(REPEATS_MAX);
         match role {
             Role::Key => self.keys_wanted.take().unwrap_or(some),
             // MSETEX announces the number of its pairs.
@@ -162,7 +162,7 @@ impl Call<'_> {
             // XREAD has an id for each key, ZUNION a weight.
             Role::Id if self.row.name.starts_with("xread") => self.as_many_as_keys(some),
             Role::Score if self.keys > 1 => self.as_many_as_keys(some),
-            _ if self.many => 1 + self.random.below(MANY_MAX),
+            _ if self.many => 1 + self.random.index(MANY_MAX),
             _ => some,
         }
     }
@@ -185,14 +185,14 @@ impl Call<'_> {
                 self.values.key(self.random, self.row, arg)
             }
             Role::KeyCount | Role::IdCount | Role::FieldCount => {
-                let count = 1 + self.random.below(REPEATS_MAX);
+                let count = 1 + self.random.index(REPEATS_MAX);
                 let wanted = match role {
                     Role::KeyCount => &mut self.keys_wanted,
                     Role::IdCount => &mut self.ids_wanted,
                     _ => &mut self.fields_wanted,
                 };
                 *wanted = Some(count);
-                match self.random.below(30) {
+                match self.random.index(30) {
                     0 => self.values.value(self.random, Role::Count),
                     _ => count.to_string().into_bytes(),
                 }
@@ -218,11 +218,11 @@ impl Call<'_> {
             scores.for_each(|(word, _)| *word = b"0".to_vec());
             return self.words;
         }
-        match self.random.below(60) {
+        match self.random.index(60) {
             0 => drop(self.words.pop()),
             1 => self.words.push(values::misplaced(self.random)),
             2 => {
-                let at = self.random.below(self.words.len());
+                let at = self.random.index(self.words.len());
                 self.words[at] = values::misplaced(self.random);
             }
             _ if self.random.once_in(BIG_ONCE_IN) => self.make_big(),
@@ -235,7 +235,7 @@ impl Call<'_> {
         let long = [Role::Value, Role::Member];
         // Commands without values stay as they are: LCS of two large strings would take too long.
         let Some(at) = self.roles.iter().position(|role| long.contains(role)) else { return };
-        let byte = *self.random.choose(b"x\x00\xff1");
+        let byte = *self.random.pick(b"x\x00\xff1");
         self.words[at] = vec![byte; BIG_BYTES];
         for (word, role) in self.words.iter_mut().zip(&self.roles) {
             if *role == Role::Key {

@@ -389,7 +389,7 @@ impl Values {
         };
         // These commands also accept sets.
         let sets = ["zunion", "zinter", "zdiff"].iter().any(|name| row.name.starts_with(name));
-        match random.below(24) {
+        match random.index(24) {
             0 if row.group != "hyperloglog" => any(random, ODD_KEYS),
             0 | 1 => others(random),
             2 | 3 if sets => any(random, KEYS[4].1),
@@ -415,39 +415,39 @@ impl Values {
             }
             Role::LexBound if random.once_in(4) => {
                 let member = self.member(random);
-                [random.choose(&[b"[", b"("]).as_slice(), &member].concat()
+                [random.pick(&[b"[", b"("]).as_slice(), &member].concat()
             }
             Role::Score | Role::ScoreBound if random.once_in(3) => {
-                (random.below(40)).to_string().into_bytes()
+                (random.index(40)).to_string().into_bytes()
             }
             Role::Longitude if random.once_in(3) => coordinate(random, 180),
             Role::Latitude if random.once_in(3) => coordinate(random, 85),
             Role::KeyCount | Role::IdCount | Role::Count | Role::Index => number(random),
             Role::Increment if random.once_in(6) => any(random, NUMBERS_EDGE),
             Role::Increment => any(random, NUMBERS),
-            Role::BitOffset if random.once_in(3) => random.below(2_000).to_string().into_bytes(),
+            Role::BitOffset if random.once_in(3) => random.index(2_000).to_string().into_bytes(),
             Role::Period if random.once_in(2) => {
-                let period = PERIODS_FROM + random.below(PERIODS_TO - PERIODS_FROM);
+                let period = PERIODS_FROM + random.index(PERIODS_TO - PERIODS_FROM);
                 period.to_string().into_bytes()
             }
             Role::NewId => self.new_id(random),
-            Role::Id | Role::IdBound | Role::Threshold if random.below(3) > 0 => self.id(random),
+            Role::Id | Role::IdBound | Role::Threshold if random.index(3) > 0 => self.id(random),
             Role::IdBound if random.once_in(2) => any(random, ID_BOUNDS_OPEN),
-            Role::Threshold if random.below(3) > 0 => random.below(120).to_string().into_bytes(),
+            Role::Threshold if random.index(3) > 0 => random.index(120).to_string().into_bytes(),
             Role::Dump => self.dump(random),
             role => usual(random, pool(role)),
         }
     }
 
     fn member(&mut self, random: &mut Random) -> Vec<u8> {
-        match random.below(10) {
+        match random.index(10) {
             0 if !self.numbers_only => any(random, TEXTS),
             0 => any(random, NUMBERS_EDGE),
             1..6 if !self.numbers_only => any(random, MEMBERS),
             6 | 7 if !self.numbers_only => {
-                format!("m{}", random.below(MEMBERS_NUMBERED)).into_bytes()
+                format!("m{}", random.index(MEMBERS_NUMBERED)).into_bytes()
             }
-            _ => random.below(MEMBERS_NUMBERED).to_string().into_bytes(),
+            _ => random.index(MEMBERS_NUMBERED).to_string().into_bytes(),
         }
     }
 
@@ -455,22 +455,22 @@ impl Values {
         if random.once_in(8) {
             return any(random, NEW_IDS_EDGE);
         }
-        self.id += random.below(ID_STEP_MAX);
-        match random.below(4) {
+        self.id += random.index(ID_STEP_MAX);
+        match random.index(4) {
             0 => format!("{}-*", self.id),
             1 => self.id.to_string(),
-            _ => format!("{}-{}", self.id, random.below(5)),
+            _ => format!("{}-{}", self.id, random.index(5)),
         }
         .into_bytes()
     }
 
     /// An id that usually exists.
     fn id(&self, random: &mut Random) -> Vec<u8> {
-        let ms = random.below(self.id + 2);
-        let id = match random.below(5) {
+        let ms = random.index(self.id + 2);
+        let id = match random.index(5) {
             0 => ms.to_string(),
-            1 => format!("({ms}-{}", random.below(5)),
-            _ => format!("{ms}-{}", random.below(5)),
+            1 => format!("({ms}-{}", random.index(5)),
+            _ => format!("{ms}-{}", random.index(5)),
         };
         id.into_bytes()
     }
@@ -479,14 +479,14 @@ impl Values {
     fn dump(&self, random: &mut Random) -> Vec<u8> {
         let mut dump = match self.dumps.len() {
             0 => return text(random),
-            _ => random.choose(&self.dumps).clone(),
+            _ => random.pick(&self.dumps).clone(),
         };
-        match random.below(8) {
+        match random.index(8) {
             0 => {
-                let at = random.below(dump.len());
-                dump[at] ^= 1 << random.below(8);
+                let at = random.index(dump.len());
+                dump[at] ^= 1 << random.index(8);
             }
-            1 => dump.truncate(random.below(dump.len())),
+            1 => dump.truncate(random.index(dump.len())),
             _ => {}
         }
         dump
@@ -515,13 +515,13 @@ pub(super) fn misplaced(random: &mut Random) -> Vec<u8> {
 }
 
 fn any(random: &mut Random, choices: Choices) -> Vec<u8> {
-    choices[random.below(choices.len())].to_vec()
+    choices[random.index(choices.len())].to_vec()
 }
 
 /// A key of any type, except HyperLogLogs.
 fn any_key(random: &mut Random) -> Vec<u8> {
     loop {
-        let (group, keys) = random.choose(&KEYS);
+        let (group, keys) = random.pick(&KEYS);
         if *group != "hyperloglog" {
             return any(random, keys);
         }
@@ -529,23 +529,23 @@ fn any_key(random: &mut Random) -> Vec<u8> {
 }
 
 fn number(random: &mut Random) -> Vec<u8> {
-    let likely = if random.below(3) > 0 { COUNTS_LIKELY } else { COUNTS.len() };
-    COUNTS[random.below(likely)].to_vec()
+    let likely = if random.index(3) > 0 { COUNTS_LIKELY } else { COUNTS.len() };
+    COUNTS[random.index(likely)].to_vec()
 }
 
 fn text(random: &mut Random) -> Vec<u8> {
-    let choices = *random.choose(&[TEXTS, NUMBERS, NUMBERS, NUMBERS_EDGE, MEMBERS]);
+    let choices = *random.pick(&[TEXTS, NUMBERS, NUMBERS, NUMBERS_EDGE, MEMBERS]);
     any(random, choices)
 }
 
 fn coordinate(random: &mut Random, degrees: usize) -> Vec<u8> {
-    let whole = random.below(2 * degrees) as i64 - degrees as i64;
-    format!("{whole}.{}", random.below(1_000_000)).into_bytes()
+    let whole = random.index(2 * degrees) as i64 - degrees as i64;
+    format!("{whole}.{}", random.index(1_000_000)).into_bytes()
 }
 
 fn usual(random: &mut Random, (usual, choices): Pool) -> Vec<u8> {
     let among = if random.once_in(UNUSUAL_ONCE_IN) { choices.len() } else { usual };
-    choices[random.below(among)].to_vec()
+    choices[random.index(among)].to_vec()
 }
 
 fn pool(role: Role) -> Pool {

@@ -12,7 +12,7 @@ use crate::wire::{self, Malformed};
 pub(crate) fn run(input: &[u8]) {
     match input.split_first() {
         Some((0..=127, bytes)) => {
-            let read = |request| wire::read_append_request(request, 0);
+            let read = wire::read_append_request;
             assert_round_trip(bytes, read, wire::append_request);
         }
         Some((128..=159, bytes)) => {

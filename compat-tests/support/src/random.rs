@@ -1,6 +1,7 @@
 //! Random numbers that depend only on a seed.
 
-/// A generator (splitmix64): the same seed gives the same numbers on every machine.
+/// A generator (splitmix64): the same seed gives the same numbers on every machine and with every
+/// version of our dependencies.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -12,11 +13,11 @@ impl Random {
 
     /// A second generator, whose numbers do not depend on how many more this one gives.
     pub fn branch(&mut self) -> Random {
-        Random(self.next())
+        Random(self.bits())
     }
 
     /// Any number.
-    pub fn next(&mut self) -> u64 {
+    pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -26,7 +27,17 @@ impl Random {
 
     /// A number below `limit`, which is not 0.
     pub fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
+        self.bits() % limit
+    }
+
+    /// The same for a length.
+    pub fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    /// True once in `times`.
+    pub fn once_in(&mut self, times: usize) -> bool {
+        self.index(times) == 0
     }
 
     /// A number from `from` to `to`, both included.
@@ -41,6 +52,6 @@ impl Random {
 
     /// One of the elements.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
-        &of[self.below(of.len() as u64) as usize]
+        &of[self.index(of.len())]
     }
 }

@@ -11,10 +11,8 @@ thread_local! {
     static ALLOCATED_BYTES: Cell<usize> = const { Cell::new(0) };
 }
 
-struct Counting;
-
-#[global_allocator]
-static COUNTING: Counting = Counting;
+/// A test program installs it with `#[global_allocator]`.
+pub struct Counting;
 
 // SAFETY: all memory comes from and returns to `System`, with the caller's layout; counting only
 // accesses a thread-local that needs neither allocation nor a destructor.
@@ -42,8 +40,10 @@ fn count(bytes: usize) {
 }
 
 /// Runs `work` and returns how many bytes this thread allocated meanwhile, freed or not.
-pub(crate) fn allocated_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
+pub fn allocated_bytes<T>(work: impl FnOnce() -> T) -> (usize, T) {
+    drop(std::hint::black_box(Box::new(0_u8)));
     let before = ALLOCATED_BYTES.get();
+    assert!(before > 0, "`Counting` is not the global allocator");
     let result = work();
     (ALLOCATED_BYTES.get() - before, result)
 }

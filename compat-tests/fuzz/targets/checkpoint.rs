@@ -4,16 +4,10 @@
 use std::sync::{Arc, LazyLock};
 
 use keyspace::slot::slot_of;
-use keyspace::{Call, Clock, Keyspace, Observer, lookup};
+use keyspace::{Call, Clock, Keyspace, NoObserver, lookup};
 
 /// The input's slot is that of this key; other keys in it start with it in braces.
 const KEY: &[u8] = b"k";
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 /// Runs one input; panics if it finds a bug.
 pub(crate) fn run(input: &[u8]) {

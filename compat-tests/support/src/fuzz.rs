@@ -4,13 +4,15 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::Random;
+
 /// Seed of the mutations. Fixed, so that a failure is caused by a change of the code.
 const SEED: u64 = 0x5EED_0F1A_57F0_A75E;
 /// Maximum number of bytes that one mutation adds or removes.
 const PIECE_BYTES_MAX: usize = 16;
 
 /// Runs `target` with each input in `fuzz/corpus/NAME.tar.gz`, then with `variants` mutated ones.
-pub(crate) fn replay(name: &str, variants: usize, target: impl Fn(&[u8])) {
+pub fn replay(name: &str, variants: usize, target: impl Fn(&[u8])) {
     let inputs = corpus(name);
     assert!(inputs.len() > 100, "{name} has only {} inputs", inputs.len());
     let run_and_print = |input: &[u8]| {
@@ -19,10 +21,10 @@ pub(crate) fn replay(name: &str, variants: usize, target: impl Fn(&[u8])) {
         std::mem::forget(guard);
     };
     inputs.iter().for_each(|input| run_and_print(input));
-    let mut random = Random(SEED);
+    let mut random = Random::new(SEED);
     for _ in 0..variants {
-        let one = &inputs[random.below(inputs.len())];
-        let other = &inputs[random.below(inputs.len())];
+        let one = &inputs[random.index(inputs.len())];
+        let other = &inputs[random.index(inputs.len())];
         run_and_print(&mutate(one, other, &mut random));
     }
 }
@@ -37,7 +39,7 @@ impl Drop for PrintOnPanic<'_> {
 }
 
 fn corpus(name: &str) -> Vec<Vec<u8>> {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("a folder").join("fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
     let folder = std::env::temp_dir().join(format!("ringfort-{name}-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a temporary folder");
     let archive = fuzz.join("corpus").join(name).with_extension("tar.gz");
@@ -56,33 +58,20 @@ fn corpus(name: &str) -> Vec<Vec<u8>> {
 /// Mutates an input: changes, adds or removes some bytes, or copies some from another input.
 fn mutate(one: &[u8], other: &[u8], random: &mut Random) -> Vec<u8> {
     let mut bytes = one.to_vec();
-    for _ in 0..=random.below(4) {
-        let at = random.below(bytes.len() + 1);
-        let end = (at + 1 + random.below(PIECE_BYTES_MAX)).min(bytes.len());
-        match random.below(5) {
+    for _ in 0..=random.index(4) {
+        let at = random.index(bytes.len() + 1);
+        let end = (at + 1 + random.index(PIECE_BYTES_MAX)).min(bytes.len());
+        match random.index(5) {
             0 => bytes.extend_from_within(at..end),
             1 => drop(bytes.drain(at..end)),
-            2 => bytes.insert(at, random.below(256) as u8),
+            2 => bytes.insert(at, random.index(256) as u8),
             3 => bytes.truncate(at),
-            _ if at < bytes.len() => bytes[at] ^= 1 << random.below(8),
+            _ if at < bytes.len() => bytes[at] ^= 1 << random.index(8),
             _ => {}
         }
-        if random.below(4) == 0 {
-            bytes.extend_from_slice(&other[random.below(other.len() + 1)..]);
+        if random.index(4) == 0 {
+            bytes.extend_from_slice(&other[random.index(other.len() + 1)..]);
         }
     }
     bytes
-}
-
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
 }

@@ -4,14 +4,8 @@
 
 use std::sync::{Arc, LazyLock};
 
-use keyspace::{Call, Clock, Keyspace, Observer, lookup};
+use keyspace::{Call, Clock, Keyspace, NoObserver, lookup};
 use resp::Reply;
-
-struct NoObserver;
-
-impl Observer for NoObserver {
-    fn touched(&mut self, _: u8, _: u16, _: &[u8]) {}
-}
 
 /// Runs one input; panics if it finds a bug.
 pub(crate) fn run(input: &[u8]) {
