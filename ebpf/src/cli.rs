@@ -10,7 +10,7 @@ use crate::error::TraceError;
 ///
 /// Copies packets with BPF: the nodes need no setting and no restart.
 #[derive(Debug, Parser)]
-#[command(name = "ringfort-trace", version = env!("RINGFORT_VERSION"))]
+#[command(name = "ringfort-trace", version = version::WITH_COMMIT)]
 pub struct Cli {
     /// Peer address of any node, to read the cluster's topology from; by default the usual local ones
     #[arg(long, value_name = "HOST:PORT")]

@@ -19,7 +19,7 @@ const IMAGE: &str = concat!("ringfort:", env!("CARGO_PKG_VERSION"));
 
 /// Runs Ringfort clusters on Kubernetes, described by KVStore resources.
 #[derive(Debug, Parser)]
-#[command(name = "ringfort-operator", version = env!("RINGFORT_VERSION"))]
+#[command(name = "ringfort-operator", version = version::WITH_COMMIT)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

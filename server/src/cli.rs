@@ -22,7 +22,7 @@ use crate::up::{self, UP_DIR, UpArgs, UpError};
 /// Takes the arguments of redis-server, too: `ringfort redis.conf --port 6380 --requirepass secret`. A file `-` is
 /// standard input.
 #[derive(Debug, Parser)]
-#[command(name = "ringfort", version = env!("RINGFORT_VERSION"))]
+#[command(name = "ringfort", version = version::WITH_COMMIT)]
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]

@@ -268,6 +268,6 @@ mod tests {
     fn the_tests_and_the_nodes_print_the_words_that_are_looked_for() {
         let source = |path: &str| crate::shell::read(&crate::shell::root().join(path)).unwrap();
         assert!(source("compat-tests/src/timing.rs").contains(&format!("{TIMING:?}")));
-        assert!(source("shard/src/consistency/driver.rs").contains(REPLICAS_DIFFER));
+        assert!(source("crates/shard/src/consistency/driver.rs").contains(REPLICAS_DIFFER));
     }
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask fuzz`: runs the fuzz targets with cargo-fuzz.
 //!
-//! The targets are in `fuzz/`, a workspace of its own, with a seed corpus for each as an archive.
+//! The targets are in `compat-tests/fuzz/`, a workspace of its own, with a seed corpus for each as an archive.
 //! Inputs that reach new code are kept in the build folder for the next run. A failing input is
 //! written there too and reported.
 
@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::shell::{TaskResult, command, output, root, run as run_program, target};
 use crate::tools;
 
-/// The targets in `fuzz/fuzz_targets`.
+/// The targets in `compat-tests/fuzz/fuzz_targets`.
 const TARGETS: [&str; 6] = ["apply", "checkpoint", "payload", "peer", "request", "trace"];
 /// Minimum number of inputs per second for a run to be meaningful.
 const INPUTS_MIN: u64 = 20;
@@ -114,7 +114,7 @@ impl Target {
         std::fs::remove_dir_all(&kept).map_err(|e| format!("{}: {e}", kept.display()))?;
         self.folder("kept")?;
         run_program(self.command(&[&kept, &corpus]).arg("-merge=1"))?;
-        let archives = root().join("fuzz/corpus");
+        let archives = root().join("compat-tests/fuzz/corpus");
         std::fs::create_dir_all(&archives).map_err(|e| format!("{}: {e}", archives.display()))?;
         let mut tar = command("tar");
         tar.args(["--owner=0", "--group=0", "--numeric-owner", "--mtime=@0", "--sort=name"]);
@@ -129,7 +129,7 @@ impl Target {
     }
 
     fn archive(&self) -> PathBuf {
-        root().join("fuzz/corpus").join(self.name).with_extension("tar.gz")
+        root().join("compat-tests/fuzz/corpus").join(self.name).with_extension("tar.gz")
     }
 
     fn folder(&self, kind: &str) -> TaskResult<PathBuf> {
@@ -143,5 +143,8 @@ fn fuzz(word: &str) -> Command {
     let mut fuzz = command("cargo");
     // Coverage instrumentation is the only nightly feature that it needs.
     fuzz.args(["fuzz", word]).env("RUSTC_BOOTSTRAP", "1");
+    if word != "--version" {
+        fuzz.arg("--fuzz-dir").arg(root().join("compat-tests/fuzz"));
+    }
     fuzz
 }

@@ -14,7 +14,7 @@ const IMPORTS_MARKER: &str = "<!-- table: imports -->";
 const FENCES_MARKER: &str = "<!-- table: fences -->";
 
 /// The crates whose modules must not import each other in a circle. A folder counts as one module.
-const ACYCLIC: [&str; 3] = ["shard", "routing", "server"];
+const ACYCLIC: [&str; 3] = ["crates/shard", "crates/routing", "server"];
 
 /// A crate of the workspace, and the names of the packages that it depends on, including for tests.
 struct Member {

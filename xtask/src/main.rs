@@ -76,12 +76,12 @@ enum Task {
     },
     /// Fuzzes the decoders and the command layer.
     Fuzz {
-        /// A target in `fuzz/` [default: all].
+        /// A target in `compat-tests/fuzz/` [default: all].
         name: Option<String>,
         /// Seconds per target.
         #[arg(long, default_value_t = 60)]
         seconds: u32,
-        /// Afterwards minimize the corpus and store it in `fuzz/corpus`.
+        /// Afterwards minimize the corpus and store it in `compat-tests/fuzz/corpus`.
         #[arg(long)]
         keep: bool,
     },

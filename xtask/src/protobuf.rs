@@ -4,15 +4,15 @@
 //! `xtask/gen/generated.sum` has the hashes of the sources and of the code generated from them, so
 //! that the check needs no compiler either: building one takes four minutes.
 //!
-//! `proto/*.proto` becomes `proto/src/gen/<protobuf package>.rs`.
+//! `crates/proto/*.proto` becomes `crates/proto/src/gen/<protobuf package>.rs`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::shell::{TaskResult, cargo, command, output, read, root, run, target};
 
-const SOURCES: &str = "proto";
-const GENERATED: &str = "proto/src/gen";
+const SOURCES: &str = "crates/proto";
+const GENERATED: &str = "crates/proto/src/gen";
 const SUM: &str = "xtask/gen/generated.sum";
 
 /// Generates the code and updates the hashes.
@@ -37,7 +37,7 @@ pub(crate) fn check() -> TaskResult {
     if read(&root().join(SUM))? == sum()? {
         return Ok(());
     }
-    Err("proto/src/gen is not generated from the current protobuf files: cargo xtask gen".into())
+    Err("crates/proto/src/gen is not generated from the current protobuf files: cargo xtask gen".into())
 }
 
 /// The git hashes of the generator, its sources and the generated code.

@@ -24,7 +24,7 @@ const NAME_COMPARISONS: [&str; 4] =
     ["match spec.name", "match command.spec.name", "matches!(spec.name", "spec.name =="];
 /// The command tables themselves, and tests that single out a command.
 const MAY_COMPARE_NAMES: [&str; 3] =
-    ["keyspace/src/command", "server/src/commands/registry.rs", "fuzz/targets"];
+    ["crates/keyspace/src/command", "server/src/commands/registry.rs", "compat-tests/fuzz/targets"];
 
 /// Fails with a list of all files and lines that break a rule.
 pub(crate) fn check() -> TaskResult {

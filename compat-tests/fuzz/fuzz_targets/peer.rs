@@ -5,13 +5,13 @@
 #![no_main]
 #![expect(dead_code, reason = "replicas use more of these modules")]
 
-#[path = "../../raft/src/checksum.rs"]
+#[path = "../../../raft/src/checksum.rs"]
 mod checksum;
 #[path = "../targets/peer.rs"]
 mod target;
-#[path = "../../raft/src/types.rs"]
+#[path = "../../../raft/src/types.rs"]
 mod types;
-#[path = "../../raft/src/wire.rs"]
+#[path = "../../../raft/src/wire.rs"]
 mod wire;
 
 use proto::raft as pb;

@@ -11,7 +11,7 @@ const SEED: u64 = 0x5EED_0F1A_57F0_A75E;
 /// Maximum number of bytes that one mutation adds or removes.
 const PIECE_BYTES_MAX: usize = 16;
 
-/// Runs `target` with each input in `fuzz/corpus/NAME.tar.gz`, then with `variants` mutated ones.
+/// Runs `target` with each input in `compat-tests/fuzz/corpus/NAME.tar.gz`, then with `variants` mutated ones.
 pub fn replay(name: &str, variants: usize, target: impl Fn(&[u8])) {
     let inputs = corpus(name);
     assert!(inputs.len() > 100, "{name} has only {} inputs", inputs.len());

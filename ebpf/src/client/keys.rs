@@ -1,6 +1,6 @@
 //! Finds a command's first key, and the slot of a key.
 //!
-//! The tracer must not import the server's command table (`keyspace/src/command`), or it would be as large as
+//! The tracer must not import the server's command table (`crates/keyspace/src/command`), or it would be as large as
 //! the server. So this lists the few commands whose first key is not their first argument; a test compares the
 //! lists with a server's COMMAND.
 

@@ -1,6 +1,6 @@
 //! Finds the commands in an entry of a shard's log, and in a forwarded request.
 //!
-//! `keyspace/src/entry` writes them and describes the layout: a header, then records. Only the commands'
+//! `crates/keyspace/src/entry` writes them and describes the layout: a header, then records. Only the commands'
 //! fingerprints are read here, and a record of another layout ends the reading.
 
 use prost::Message;

@@ -8,7 +8,7 @@ use super::{Row, describe, registry};
 const INTRODUCTION: &str = "\
 # Commands
 
-The commands that Ringfort supports, generated from the tables in `keyspace/src` and \
+The commands that Ringfort supports, generated from the tables in `crates/keyspace/src` and \
 `server/src/commands`. Names, arguments and replies are those of Redis. All keys of a command \
 must be in one slot, unless the node is standalone or forwards.
 ";

@@ -123,7 +123,7 @@ fn server_section(node: &Node, _: u64, lines: &mut String) {
 
 /// The first digits of the commit; zeros if the build does not know it, as in Redis.
 fn commit() -> &'static str {
-    let commit = env!("RINGFORT_VERSION").split_once('(').and_then(|(_, commit)| commit.get(..8));
+    let commit = version::WITH_COMMIT.split_once('(').and_then(|(_, commit)| commit.get(..8));
     commit.unwrap_or("00000000")
 }
 

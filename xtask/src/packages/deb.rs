@@ -36,7 +36,7 @@ pub(super) fn write(
     let package = folder.join(format!("ringfort_{version}_{}.deb", architecture.name()));
     let staged = package.with_extension("tmp");
     empty_folder(&staged)?;
-    let packaging = root().join("packaging");
+    let packaging = root().join("xtask/packaging");
     for program in PROGRAMS {
         install(&programs.join(program), &staged.join("usr/bin").join(program), "755")?;
     }

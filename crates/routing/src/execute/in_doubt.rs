@@ -1,0 +1,168 @@
+//! Finds out what became of a forwarded segment that its leader did not answer: from this node's own log
+//! (`crates/shard/src/receipts.rs`), or from the followers of another shard (`crates/shard/src/witness.rs`).
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use proto::forward::Inquiry;
+use raft::NodeId;
+use tokio::time::Instant;
+
+use crate::lanes::{Lane, Reign};
+use crate::router::{LEADER_POLL, Router};
+use shard::{Ending, Expectation, Outcome, Receipt, ReplySink, Request, Segment, Verdict};
+
+/// A leader whose last heartbeat is older may be gone, and is not asked: four heartbeats.
+const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(300);
+
+/// How a forwarded request can be found.
+pub(super) enum Trace<'a> {
+    Own(Expectation<'a>),
+    Witnessed(Receipt, Lane<'a>),
+}
+
+/// Replaces a segment's unknown outcome by the true one, unless the log does not tell it before the deadline. The
+/// blocking command of a single Redis has no deadline, since what it has popped may have to be put back.
+pub(super) async fn settle(
+    router: &Router,
+    sink: &impl ReplySink,
+    trace: &Trace<'_>,
+    segment: &mut Segment,
+    deadline: Instant,
+) {
+    let ticket = segment.request.blocking().map(|blocking| blocking.ticket.clone());
+    let has_deadline = ticket.is_none() || !router.mode().is_single_redis();
+    // A blocked command has waited at a working leader until now.
+    let mut deadline =
+        if ticket.is_some() { Instant::now() + router.forward_timeout() } else { deadline };
+    // The last entry that may execute the request, once its leader has revoked it.
+    let mut last_possible = None;
+    loop {
+        match trace.verdict(router, last_possible, deadline).await {
+            Some(Verdict::Executed(executed)) => {
+                // The leader has counted the commands, so there is nothing to report or to log.
+                segment.response = executed;
+                return;
+            }
+            Some(Verdict::Lost) => return,
+            Some(Verdict::Never) => {
+                segment.response.outcome = Outcome::NotLeader;
+                return;
+            }
+            None => {}
+        }
+        if !has_deadline {
+            deadline = Instant::now() + router.forward_timeout();
+        }
+        let ending = ticket.as_ref().and_then(|ticket| ticket.ending());
+        if Instant::now() >= deadline
+            || ending == Some(Ending::Stopping)
+            // What a pop has removed for a client that left may have to be put back.
+            || (ticket.is_none() && sink.has_hung_up().await)
+        {
+            return;
+        }
+        if last_possible.is_none() {
+            last_possible = trace.revoke(router, deadline).await;
+        }
+        router.leader_changed(LEADER_POLL).await;
+    }
+}
+
+impl<'a> Trace<'a> {
+    /// For a request that is about to be sent. Only a single Redis has the followers of other shards compute replies.
+    pub(super) fn of(
+        router: &'a Router,
+        (leader, shard): (NodeId, u32),
+        request: &Request,
+    ) -> Option<Trace<'a>> {
+        if shard == router.shard.id() {
+            return router.shard.expect(request).map(Trace::Own);
+        }
+        let id =
+            router.mode().is_single_redis().then(|| router.shard.id_for_witnesses(request))??;
+        let (term, _) = router.leaders.with_term(shard).filter(|(_, known)| *known == leader)?;
+        let lane = router.lanes.take(Reign { shard, leader, term });
+        Some(Trace::Witnessed(Receipt { id, term, lane: Some(lane.number) }, lane))
+    }
+
+    pub(super) fn receipt(&self) -> Receipt {
+        match self {
+            Trace::Own(expectation) => expectation.receipt,
+            Trace::Witnessed(receipt, _) => *receipt,
+        }
+    }
+
+    /// `None`: it is too early to tell.
+    async fn verdict(
+        &self,
+        router: &Router,
+        last_possible: Option<u64>,
+        deadline: Instant,
+    ) -> Option<Verdict> {
+        match self {
+            Trace::Own(expectation) => {
+                let group = router.shard.group();
+                // Before the verdict is read: the entry with the receipt may be applied in between.
+                let is_too_late = group.applied_term() > expectation.receipt.term
+                    || last_possible.is_some_and(|index| group.applied() >= index);
+                expectation.verdict().or(is_too_late.then_some(Verdict::Never))
+            }
+            Trace::Witnessed(receipt, lane) => {
+                let inquiry = Inquiry {
+                    receipt: Some((*receipt).into()),
+                    sent_after: lane.committed,
+                    last_possible,
+                };
+                ask_followers(router, lane.reign, inquiry, deadline).await
+            }
+        }
+    }
+
+    /// If only the stream to a working leader broke, no later term begins. Then that leader is asked never to execute
+    /// the request. Returns the last entry that may have done so.
+    async fn revoke(&self, router: &Router, deadline: Instant) -> Option<u64> {
+        let (receipt, group) = (self.receipt(), router.shard.group());
+        let (shard, (term, leader)) = match self {
+            Trace::Own(_) => {
+                let is_heard = group.leader_heard_ago().is_some_and(|ago| ago < HEARTBEAT_AGE_MAX);
+                (group.id(), (group.term(), group.leader().filter(|_| is_heard)?))
+            }
+            Trace::Witnessed(_, lane) => {
+                (lane.reign.shard, router.leaders.with_term(lane.reign.shard)?)
+            }
+        };
+        if term != receipt.term {
+            return None;
+        }
+        router.links.revoke(leader, shard, receipt, deadline).await.map(|answer| answer.as_of)
+    }
+}
+
+/// The leader is not asked: it keeps no replies of its own entries.
+async fn ask_followers(
+    router: &Router,
+    reign: Reign,
+    inquiry: Inquiry,
+    deadline: Instant,
+) -> Option<Verdict> {
+    let topology = router.topology();
+    // Another shard may have got the number, and would know nothing of the request.
+    let shard = topology.replica(reign.leader).map(|(shard, _)| shard);
+    let Some(shard) = shard.filter(|shard| shard.replicas.len() > 1) else {
+        return Some(Verdict::Lost);
+    };
+    let followers =
+        shard.replicas.iter().map(|replica| replica.node_id).filter(|node| *node != reign.leader);
+    let testimonies =
+        join_all(followers.map(|node| router.links.inquire(node, shard.id, inquiry, deadline)))
+            .await;
+    let verdicts = testimonies.into_iter().flatten().map(|encoded| Verdict::of_testimony(&encoded));
+    let worth = |verdict: &Option<Verdict>| match verdict {
+        Some(Verdict::Lost) => 0,
+        None => 1,
+        Some(Verdict::Never) => 2,
+        Some(Verdict::Executed(_)) => 3,
+    };
+    verdicts.max_by_key(worth)?
+}
