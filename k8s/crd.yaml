@@ -574,7 +574,7 @@ spec:
               singleRedis:
                 description: |-
                   The store answers as a single Redis does, for programs that know no cluster: 16 databases, any
-                  keys together in a command, and every pod serves every key. Needs an image of 0.3.0 or later.
+                  keys together in a command, and every pod serves every key.
                   A change restarts the pods one by one.
                 type: boolean
               storage:
@@ -654,6 +654,8 @@ spec:
                 x-kubernetes-list-type: map
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the store.
             nullable: true
             properties:
@@ -957,6 +959,8 @@ spec:
             - store
             type: object
           status:
+            default:
+              observedGeneration: -1
             description: The observed state of the backup.
             nullable: true
             properties:
@@ -995,6 +999,11 @@ spec:
                 default: ""
                 description: What it waits for, or why it failed.
                 type: string
+              observedGeneration:
+                description: The generation of the spec that this status describes.
+                format: int64
+                nullable: true
+                type: integer
               size:
                 description: The size of everything at its url, where later backups only add what is new.
                 nullable: true

@@ -64,10 +64,11 @@ async fn reconcile(
     context: Arc<BackupContext>,
 ) -> Result<Action, OperatorError> {
     let before = backup.status.clone().unwrap_or_default();
-    if is_over(&before) || backup.metadata.deletion_timestamp.is_some() {
+    if backup.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
-    let mut after = advance(&context, &backup).await?;
+    let mut after = if is_over(&before) { before } else { advance(&context, &backup).await? };
+    after.observed_generation = backup.metadata.generation;
     after.conditions = conditions(&backup, &after, &Time(Timestamp::now()));
     if backup.status.as_ref() != Some(&after) {
         let patch = json!({

@@ -183,6 +183,10 @@ pub struct KVStoreBackupSpec {
 #[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct KVStoreBackupStatus {
+    /// The generation of the spec that this status describes.
+    // No default: the finished backups of an older operator would look unfinished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
     /// Pending, Running, Complete or Failed.
     #[serde(default)]
     pub state: BackupPhase,

@@ -80,7 +80,7 @@ pub struct KVStoreSpec {
     #[schemars(range(min = 1, max = 256))]
     pub shards: Option<u32>,
     /// The store answers as a single Redis does, for programs that know no cluster: 16 databases, any
-    /// keys together in a command, and every pod serves every key. Needs an image of 0.3.0 or later.
+    /// keys together in a command, and every pod serves every key.
     /// A change restarts the pods one by one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub single_redis: bool,
@@ -188,6 +188,10 @@ pub fn definitions() -> [Value; 2] {
         let mut definition = serde_json::to_value(definition).expect("our own types are JSON");
         definition["metadata"]["annotations"][VERSION] = env!("CARGO_PKG_VERSION").into();
         remove_unknown_formats(&mut definition);
+        // Helm and Flux call an object without a status finished, and wait while it has another generation.
+        let fields =
+            &mut definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
+        fields["status"]["default"] = serde_json::json!({ "observedGeneration": -1 });
         definition
     })
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cluster::admin::proto;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use k8s_openapi::jiff::SignedDuration;
 use kube::ResourceExt;
 
 use super::{backup, describe, problems, recovery};
@@ -18,6 +19,19 @@ use crate::plan::{
 /// Reasons of `Degraded` that may end without a person: machines are added, a pod catches up, a
 /// request is repeated.
 const MAY_PASS: [&str; 3] = ["Unschedulable", "PodNotReady", "ReconcileFailed"];
+
+/// Reasons that often end by themselves soon: another controller creates a Secret, or a registry answers again.
+const MAY_PASS_SOON: [&str; 7] = [
+    "CertificateUnavailable",
+    "PasswordUnavailable",
+    "SecretMissing",
+    "UsersNotApplied",
+    "CreateContainerConfigError",
+    "ErrImagePull",
+    "ImagePullBackOff",
+];
+/// How long that may take. Less than the five minutes of Helm and Flux, so that they can name the reason.
+const SOON: SignedDuration = SignedDuration::from_mins(3);
 
 /// The reason of `Progressing` while a store waits for a restart permit (`restart_permits`).
 const POSTPONED: &str = "RestartPostponed";
@@ -35,12 +49,14 @@ pub(super) fn conditions(
     let migration = snapshot.topology().and_then(|topology| topology.migration.as_ref());
     let progressing = progressing(store, snapshot, observed, steps);
     let degraded = problems::degraded(store, snapshot, observed, errors, now);
-    let for_deployers = for_deployers(&progressing, &degraded);
+    let before = store.status.as_ref().map_or(&[][..], |status| &status.conditions);
+    let since = before.iter().find(|one| one.type_ == degraded.kind && one.status == "True");
+    let is_recent = since.is_none_or(|one| now.0.duration_since(one.last_transition_time.0) < SOON);
+    let for_deployers = for_deployers(&progressing, &degraded, is_recent);
     let ready = ready_and_restored(store, snapshot, observed);
     let reconciled = reconciled(&ready, &progressing, &degraded);
     let new_conditions =
         [ready, progressing, degraded, slots_assigned(store, observed, migration), reconciled];
-    let before = store.status.as_ref().map_or(&[][..], |status| &status.conditions);
     let generation = store.metadata.generation.unwrap_or_default();
     let all = new_conditions.into_iter().chain(for_deployers);
     let all = all.chain(backup::conditions(store, snapshot, now));
@@ -67,8 +83,14 @@ fn reconciled(
 /// ([kstatus]): a store with a problem must not look finished to them.
 ///
 /// [kstatus]: https://github.com/kubernetes-sigs/cli-utils/blob/master/pkg/kstatus/README.md
-fn for_deployers(progressing: &NewCondition, degraded: &NewCondition) -> [NewCondition; 2] {
-    let stalled = degraded.holds && !MAY_PASS.contains(&degraded.reason);
+fn for_deployers(
+    progressing: &NewCondition,
+    degraded: &NewCondition,
+    is_recent: bool,
+) -> [NewCondition; 2] {
+    let may_pass = MAY_PASS.contains(&degraded.reason)
+        || (is_recent && MAY_PASS_SOON.contains(&degraded.reason));
+    let stalled = degraded.holds && !may_pass;
     // A store that waits for a restart permit matches its spec, and may wait for hours.
     let is_changing = progressing.holds && progressing.reason != POSTPONED;
     let reconciling = !stalled && (is_changing || degraded.holds);

@@ -111,7 +111,8 @@ fn a_store_with_a_problem_does_not_look_finished_to_tools_that_deploy() {
             "restartCount": 0, "state": { "waiting": { "reason": reason } } });
         conditions(&status_with_pod(json!({ "containerStatuses": [container] }), &[]))
     };
-    assert_eq!(waiting("ImagePullBackOff"), ["Fals", "True"]);
+    assert_eq!(waiting("InvalidImageName"), ["Fals", "True"]);
+    assert_eq!(waiting("ErrImagePull"), ["True", "Fals"], "the next pull may work");
     assert_eq!(waiting("ContainerCreating"), ["True", "Fals"], "the cluster is forming");
     let unscheduled =
         json!({ "type": "PodScheduled", "status": "False", "reason": "Unschedulable" });
@@ -187,7 +188,30 @@ fn degraded_says_which_users_differ_from_the_spec() {
     let snapshot = ClusterSnapshot { user_errors, ..ClusterSnapshot::default() };
     let status = status_of(&snapshot, &["a step failed".to_owned()]);
     assert_eq!(condition(&status, "Degraded"), "True UsersNotApplied: user a was not changed: why");
-    assert!(condition(&status, "Stalled").starts_with("True"), "a person has to correct it");
+}
+
+#[test]
+fn a_missing_secret_stalls_a_store_only_after_some_minutes() {
+    let why = || Some("Secret of-another-controller does not exist".to_owned());
+    let snapshots = [
+        ClusterSnapshot { certificate_error: why(), ..ClusterSnapshot::default() },
+        ClusterSnapshot { password_error: why(), ..ClusterSnapshot::default() },
+        ClusterSnapshot { user_errors: why().into_iter().collect(), ..ClusterSnapshot::default() },
+    ];
+    for snapshot in snapshots {
+        let store = json!({ "apiVersion": "ringfort.dev/v1alpha1", "kind": "KVStore",
+            "metadata": { "name": "shop", "namespace": "market" }, "spec": {} });
+        let mut store: KVStore = serde_json::from_value(store).expect("types are right");
+        for (second, holds) in [(0, "Reconciling"), (170, "Reconciling"), (190, "Stalled")] {
+            let now = Time(Timestamp::from_second(second).expect("it is early"));
+            let observed = observed_state::observed(&store, &defaults(), &snapshot, &now);
+            let status = status::status(&store, &snapshot, &observed, &[], &[], &now);
+            for kind in ["Reconciling", "Stalled"] {
+                assert_eq!(condition(&status, kind).starts_with("True"), kind == holds, "{second}");
+            }
+            store.status = Some(status);
+        }
+    }
 }
 
 #[test]

@@ -44,6 +44,7 @@ pub(crate) async fn run(dir: &Path, names: &[String]) {
     tokio::spawn(provider::grow_volumes(plane.client.clone()));
     let client = &plane.client;
     install(client).await;
+    expect_unseen(client).await;
     let first = operator(dir, "first", &INSTALLED);
     let is_wanted = |part: &str| names.is_empty() || names.iter().any(|name| name == part);
     if names == ["serve"] {
@@ -186,6 +187,25 @@ async fn replace_and_update(store: &Store<'_>) {
     assert_eq!(external_access::pods(store).await, uids, "no pod has restarted");
 }
 
+/// Without an operator, new objects must not look finished to Helm and Flux, which compare the generations.
+async fn expect_unseen(client: &Client) {
+    async fn check<K>(api: Api<K>, kind: &str, spec: Value)
+    where
+        K: Clone + serde::Serialize + serde::de::DeserializeOwned + std::fmt::Debug,
+    {
+        let object = json!({ "apiVersion": "ringfort.dev/v1alpha1", "kind": kind,
+            "metadata": { "name": "unseen" }, "spec": spec });
+        let object = serde_json::from_value(object).expect("types are right");
+        api.create(&PostParams::default(), &object).await.expect("it is new");
+        let stored = json!(api.get("unseen").await.expect("it was created"));
+        assert_eq!(stored["status"]["observedGeneration"], -1, "{stored}");
+        api.delete("unseen", &DeleteParams::default()).await.expect("it can be deleted");
+    }
+    check(Api::<KVStore>::default_namespaced(client.clone()), "KVStore", json!({})).await;
+    let backups = Api::<operator::crd::KVStoreBackup>::default_namespaced(client.clone());
+    check(backups, "KVStoreBackup", json!({ "store": "unseen" })).await;
+}
+
 /// The replicas that are ready, of those that there should be.
 fn replicas(store: &KVStore) -> &str {
     store.status.as_ref().map_or("", |status| &status.replicas)
@@ -241,7 +261,9 @@ async fn install(client: &Client) {
         apply_file(client, file, &PatchParams::apply("test").validation_strict()).await;
     }
     let stores: Api<KVStore> = Api::default_namespaced(client.clone());
-    while stores.list(&ListParams::default()).await.is_err() {
+    let backups: Api<operator::crd::KVStoreBackup> = Api::default_namespaced(client.clone());
+    let all = ListParams::default();
+    while stores.list(&all).await.is_err() || backups.list(&all).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let class = json!({ "metadata": { "name": CLASS }, "provisioner": "test/kubelet",
