@@ -11,7 +11,6 @@
 
 use std::fs::File;
 use std::io::{Read, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -329,13 +328,7 @@ fn write_file(mut writer: RdbWriter, path: &Path) -> Result<(File, u64), CopyErr
 
 /// A file that is deleted when it is closed, even if this process is killed.
 fn unlinked_file(path: &Path) -> std::io::Result<File> {
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
     std::fs::remove_file(path).map(|()| file)
 }
 

@@ -76,8 +76,13 @@ impl Folder {
 
     /// Fails if its path leads to another folder by now, in which nothing of this machine may be written.
     pub(super) fn expect_in_place(&self) -> Result<()> {
-        use std::os::unix::fs::MetadataExt as _;
-        let identity = |found: fs::Metadata| (found.dev(), found.ino());
+        #[cfg(unix)]
+        let identity = |found: fs::Metadata| {
+            use std::os::unix::fs::MetadataExt as _;
+            (found.dev(), found.ino())
+        };
+        #[cfg(not(unix))]
+        let identity = |found: fs::Metadata| found.created().ok();
         let named = fs::metadata(self.dir.join(LOCK)).map(identity);
         let is_replaced = match (named, self.lock.metadata().map(identity)) {
             (Ok(named), Ok(locked)) => named != locked,

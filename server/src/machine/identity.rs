@@ -85,7 +85,7 @@ impl Identity {
             ),
             None => return Err(usage(NO_TLS)),
         };
-        let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let name = host_name();
         let host = match (&args.host, earlier.filter(|it| it.address.port == args.port)) {
             (Some(host), _) => host.clone(),
             (None, Some(earlier)) => keep_or_find_host(earlier, args, &name)?,
@@ -137,6 +137,16 @@ fn read_settings(
         named.insert(name.to_ascii_lowercase(), value.to_owned());
     }
     Ok((named, checked))
+}
+
+#[cfg(unix)]
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(not(unix))]
+fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
 }
 
 /// A machine that has not moved keeps its name, whatever DNS says. Otherwise it would take its IP address for a new

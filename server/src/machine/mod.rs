@@ -151,7 +151,7 @@ impl Machine {
         folder.save()?;
         growth::withdraw(folder.dir());
         if let Wire::Tls(credentials) = wire {
-            tokio::spawn(Credentials::follow(Arc::downgrade(credentials)));
+            base::spawn(Credentials::follow(Arc::downgrade(credentials)));
         }
         let service = MachineServiceServer::new(founding::Service::new(self.clone()));
         let server = tonic::transport::Server::builder().add_service(service);
