@@ -4,6 +4,10 @@
 //! happens here, in layers without I/O: `tcp` reassembles streams, `client` pairs commands with replies,
 //! `http2` and `grpc` read the messages between nodes, and `wire` holds all connections and produces events.
 //! `session` is the loop that prints them.
+//!
+//! Each layer can start in the middle of a stream, and counts what it could not decode. `writes` finds the same command
+//! in all places, for `follow` and `check`. `bpf/heat.c` copies nothing, and counts commands by slot. Decision 0010 has
+//! the reasons.
 
 // In a binary, `pub` only means that other modules use an item.
 #![allow(unreachable_pub)]

@@ -3,6 +3,23 @@
 //!
 //! Knows nothing of Redis: payloads and units are opaque bytes. openraft, sled and the log engine
 //! do not leave this crate.
+//!
+//! | topic | where |
+//! |---|---|
+//! | proposing, reading, members | `group`; a standalone node does without openraft (`group::standalone`, decision 0030) |
+//! | may a replica vote or lead | `group::condition`: one enum with pure transitions |
+//! | the log | `log`: one queue and one thread for all groups |
+//! | replication | `network`. Followers learn of a commit with the next entry; heartbeats have their own connection |
+//! | apply | `state_machine`; `large` moves work that grows with a payload to other threads |
+//! | checkpoints | `checkpoint` writes the units that changed, and `group::purging` then purges the log |
+//! | formats | `level`; `legacy` reads those of earlier releases (decision 0022) |
+//! | time | `clocks` agrees on it (decision 0034) |
+//! | a node's state | `record`: one checksummed file (decision 0044) |
+//! | lost or old folders | `recovery::marks` notices them, and `recovery::refill` fills them again (decision 0021) |
+//! | a group that was formed anew | `group::forming` keeps it apart (decision 0033) |
+//! | copied folders | `network::presence` and `recovery::site` (decision 0043) |
+//! | growth; a lost majority | `group::growth` hands a log to Raft; `group::takeover` leaves one member (decision 0042) |
+//! | a disk that hangs | `log::disk_wait` notices it, and `group::withdrawal` gives up the lead |
 
 mod archive;
 mod checkpoint;

@@ -16,6 +16,20 @@
 //! | `node` | holds the state |
 //! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
 //! | `process`, `catalog`, `redis_conf` | import no other module |
+//!
+//! | topic | where |
+//! |---|---|
+//! | gates | `dispatch::admit`; `redirect` decides between `MOVED` and forwarding |
+//! | requests | `connection::exchange` submits those of all ready clients together, and gets them back |
+//! | transactions | `session::transaction` queues commands, and `dispatch::transaction` makes them a request |
+//! | CLIENT PAUSE, MONITOR | `dispatch::hooks`, behind one flag |
+//! | configuration | `config` reads TOML, or lines as Redis does; `shared_config` has the cluster's (decision 0036) |
+//! | users and protection | `acl` (decision 0013); `protection` reports what is in force; `process::private` |
+//! | Pub/Sub, caching | `pubsub`, without the log and at most once; `tracking` (decision 0014) |
+//! | starting and stopping | `serve`; `serve::unready` answers probes meanwhile, and `serve::drain` moves clients away |
+//! | growth, recovery | `serve::growth`; `recovery` (decision 0042) |
+//! | machines | `machine` runs their nodes (decision 0041), and `machine::copies` refuses a clone |
+//! | metrics, dashboard | `http`; `node::history` keeps two weeks of measurements |
 
 // In the other modules, `pub` only means that the rest of the crate uses an item.
 #![allow(unreachable_pub)]

@@ -2,6 +2,13 @@
 //!
 //! The command queries nodes and prints the result. The nodes check every request themselves. Pure functions
 //! compute the output from the answers, so that it can be tested without a cluster.
+//!
+//! | topic | where |
+//! |---|---|
+//! | RDB files | `backup`, with `backup::joined` for one file of all shards; `restore`, and `large_key` |
+//! | any moment of the past | `archive` stores and replays checkpoints and logs, also of data folders (decision 0028) |
+//! | a running Redis | `import` sends its commands to their slots (decision 0026) |
+//! | machines | `machines` (decision 0041) and `recover` (decision 0042) |
 
 mod archive;
 mod args;

@@ -384,12 +384,10 @@ mod tests {
             databases,
             ..proto::Topology::default()
         };
-        for (cluster, databases) in
-            [(STANDALONE_CLUSTER_ID, 0), (STANDALONE_CLUSTER_ID, 16), ("shop", 4)]
-        {
+        for (cluster, databases) in [(STANDALONE_CLUSTER_ID, 16), ("shop", 4)] {
             expect_databases(&path, &content, &target(cluster, databases)).unwrap();
         }
-        for databases in [0, 3] {
+        for databases in [1, 3] {
             let refused = expect_databases(&path, &content, &target("shop", databases))
                 .unwrap_err()
                 .to_string();

@@ -12,4 +12,4 @@ mod supervisor;
 pub use backoff::Backoff;
 pub use clock::unix_ms;
 pub use memory::{release_memory, release_memory_by, resident_bytes};
-pub use supervisor::Supervisor;
+pub use supervisor::{Supervisor, spawn};

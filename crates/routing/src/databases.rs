@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use base::level;
 use cluster::topology::{Change, Topology};
 use futures::future::join_all;
 use raft::NodeId;

@@ -133,7 +133,7 @@ impl Leaders {
                     let (identity, peers) = (identity.clone(), peers.clone());
                     let follower =
                         ReplicaFollower { leaders: self.clone(), replica, identity, peers };
-                    AbortOnDropHandle::new(tokio::spawn(follower.run()))
+                    AbortOnDropHandle::new(base::spawn(follower.run()))
                 });
             }
             if changes.changed().await.is_err() {

@@ -6,6 +6,35 @@
 //!
 //! Knows no sockets or sessions, and nothing of the inside of a shard. What it needs of the node's clients is in
 //! [`LocalClients`].
+//!
+//! # A forwarded request
+//!
+//! 1. `execute::forwarding` gives it a receipt, if it is under 1 MiB, and `links` sends it to the leader.
+//! 2. There, `forward_service` has it checked and calls `Shard::execute`. The response returns over the same stream.
+//! 3. If the leader fails first, `execute::in_doubt` finds the receipt in this node's log. A node of another shard asks
+//!    the followers (decision 0032).
+//!
+//! # A transaction across shards
+//!
+//! 1. `execute::spread` finds keys of several shards, in one command or in a pipeline. `coordinator` puts the request
+//!    into a batch with others that wait.
+//! 2. `across::attempt` opens a session at each leader, which locks the keys and runs its parts on a draft.
+//! 3. `across::commit` has the other shards with effects log them (Prepare). Home then logs its own with the outcome
+//!    (Commit), and the client gets its reply.
+//! 4. Finish applies the prepared effects and unlocks their keys. If the coordinator fails, `across::resolver` settles
+//!    the batch with home (decision 0040).
+//!
+//! # The rest
+//!
+//! | topic | where |
+//! |---|---|
+//! | who leads, and the nodes' zones | `leaders` |
+//! | the topology | `meta`: the meta group replicates it, every node follows it, and any may request a change |
+//! | WATCH | `watch` places keys at the leader, which keeps them with the stream (`forward_service::sessions`) |
+//! | keys of any slots | `any_slots` (decision 0031); blocking commands wait in `across::blocking` |
+//! | SCAN, RANDOMKEY, SCRIPT LOAD; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
+//! | numbered databases | `databases` keeps their number in line with the nodes' settings (decision 0025) |
+//! | upgrades | `upgrade` raises the feature level once all nodes understand it |
 
 // Segments stay boxed as they pass between threads.
 #![allow(clippy::vec_box)]

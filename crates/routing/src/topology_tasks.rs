@@ -48,7 +48,7 @@ pub(crate) async fn follow(router: Arc<Router>, others: Vec<NodeId>) {
         followers.retain(|id, _| sources.contains(id));
         for id in sources {
             followers.entry(id).or_insert_with(|| {
-                AbortOnDropHandle::new(tokio::spawn(follow_node(router.clone(), id)))
+                AbortOnDropHandle::new(base::spawn(follow_node(router.clone(), id)))
             });
         }
         if changes.changed().await.is_err() {

@@ -135,6 +135,7 @@ impl Shard {
 
     #[inline]
     async fn write_once(&self, sink: &impl ReplySink, mut segment: Box<Segment>) -> Box<Segment> {
+        debug_assert!(!segment.response.outcome.may_have_run(), "a write is proposed once");
         let (return_to, finished) = sink.promise();
         segment.return_to = Some(return_to);
         sink.submit(self, segment);

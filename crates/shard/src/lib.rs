@@ -36,7 +36,8 @@
 //!   wait for a read barrier (`reading`). Reads between writes run on the leader, at their place in the entry.
 //! - **Scripts** must not run on every replica, since they can be killed and take any time. The leader runs them
 //!   before their entry exists, on a copy-on-write draft (`scripts`), and the entry has their effects.
-//! - **A watched EXEC** is proposed only while nothing else is in flight (`watch`).
+//! - **A watched EXEC** waits for entries in flight that may change its keys. `watch::verdict` decides whether it runs:
+//!   before each attempt, before the batch, and in the entry.
 //! - **A blocking command** that finds nothing waits on the leader (`blocked`). Each later entry lists the waiters that
 //!   it may serve, so that all replicas serve the same.
 //! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
@@ -44,6 +45,20 @@
 //! - **A transaction across shards** has a session here, with locks and a draft (`participant`, `across`). Other
 //!   requests wait for its keys before the batcher (`locked`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.
+//!
+//! # The rest
+//!
+//! | topic | where |
+//! |---|---|
+//! | several entries in flight | `propose::pipeline` spaces them by the distance of the quorum (decision 0039) |
+//! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
+//! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
+//! | the time | `clock` (decision 0034) |
+//! | an entry that stops every replica | `apply::skipping` (decision 0035) |
+//! | reads from replicas | `replica_lag` measures how old their data is |
+//! | comparing replicas | `consistency`, at the same index after each checkpoint |
+//! | caching, notifications, PSYNC | `client_events` (decision 0014) and `psync` (decision 0027) |
+//! | any moment of the past | `replay` runs an archive's entries again (decision 0028) |
 //!
 //! # Adding a kind of request
 //!

@@ -74,6 +74,7 @@ impl Reader {
 
     /// Runs a segment's reads on this thread.
     pub(crate) fn read_here(&self, segment: &mut Segment, now_ms: u64) -> ReadResult {
+        debug_assert!(!segment.request.has_writes(), "only an entry changes data");
         let (Segment { request, response, .. }, gate) = (segment, self.slots.gate());
         let admission = gate.admission();
         if gate.for_reads(request) != SlotState::Served {

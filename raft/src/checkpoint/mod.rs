@@ -119,6 +119,10 @@ impl Checkpoints {
     /// Makes a finished checkpoint the current one, durably; `false`: the current one is of a later entry,
     /// and stays.
     pub(crate) fn make_current(self: &Arc<Self>, to: &Checkpoint) -> StorageResult<bool> {
+        assert!(
+            Arc::ptr_eq(self, &to.checkpoints),
+            "a checkpoint is on this disk before it is current"
+        );
         let _switching = self.switch_lock.lock();
         let current = self.current();
         if current.is_some_and(|current| current.manifest().last > to.manifest().last) {

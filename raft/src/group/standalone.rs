@@ -129,7 +129,7 @@ impl Standalone {
             reader: log.reader(),
             tasks: tasks.downgrade(),
         };
-        tokio::spawn(async move {
+        base::spawn(async move {
             if let Err(error) = applier.run(received).await {
                 let _ = failure.set(error.to_string());
             }
@@ -468,7 +468,7 @@ impl Applier {
             return self.applied.is_making_checkpoint.store(false, Ordering::Relaxed);
         };
         let (applied, tasks) = (Arc::clone(&self.applied), self.tasks.clone());
-        tokio::spawn(async move {
+        base::spawn(async move {
             let built = builder.build_snapshot().await;
             drop(builder);
             applied.is_making_checkpoint.store(false, Ordering::Release);

@@ -150,10 +150,10 @@ pub(super) async fn start(
     let group = assemble(options, storage, sequencer, &network, checkpoints, clock, no_vote_until);
     spawn_tasks(&group, network, growth, failure);
     if let Some(lost_state) = lost_state {
-        tokio::spawn(await_refill(group.clone(), lost_state));
+        base::spawn(await_refill(group.clone(), lost_state));
     } else if pristine && group.inner.options.bootstrap {
         if group.inner.options.members.len() > 1 || group.has_unknown_loss() {
-            tokio::spawn(form_unless_formed(group.clone()));
+            base::spawn(form_unless_formed(group.clone()));
         } else {
             form(&group, random_u64()).await?;
         }
@@ -244,24 +244,24 @@ fn spawn_tasks(
     match group.inner.sequencer.raft() {
         Some(raft) => spawn_raft_tasks(group, raft.clone(), failure),
         None => {
-            tokio::spawn(publish_leadership(group.clone(), Arc::clone(&failure)));
+            base::spawn(publish_leadership(group.clone(), Arc::clone(&failure)));
             *group.inner.for_raft.lock() = Some(RaftParts { network, failure });
         }
     }
     let (sequencer, leadership) = (group.inner.sequencer.clone(), group.watch_leader());
     let (weak, purging) = (Arc::downgrade(&group.inner), Arc::clone(&growth));
-    tokio::spawn(purge_after_checkpoints(weak, log, purging, group.watch_leader()));
+    base::spawn(purge_after_checkpoints(weak, log, purging, group.watch_leader()));
     let transfers = Arc::clone(&group.inner.snapshot_transfers);
-    tokio::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
-    tokio::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
-    tokio::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
+    base::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
+    base::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
+    base::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
 }
 
 pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<OnceLock<String>>) {
-    tokio::spawn(publish_leadership(group.clone(), failure));
-    tokio::spawn(run_election_timer(group.clone(), raft));
-    tokio::spawn(keep_founding(group.clone()));
-    tokio::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
+    base::spawn(publish_leadership(group.clone(), failure));
+    base::spawn(run_election_timer(group.clone(), raft));
+    base::spawn(keep_founding(group.clone()));
+    base::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
     // Begins the recovery of a folder that is known to need one.
     group.has_unknown_loss();
 }
@@ -294,7 +294,7 @@ fn exchange_marks(options: &GroupOptions, storage: &Storage, peers: &Peers, had_
             storage.persistent_states(),
         );
         let mut is_loading = storage.watch_loading();
-        tokio::spawn(async move {
+        base::spawn(async move {
             if is_loading.wait_for(|is_loading| !is_loading).await.is_ok() {
                 introducing.await;
             }

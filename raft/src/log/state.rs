@@ -143,6 +143,8 @@ impl Inner {
 
     /// Takes an entry that [`Inner::accepts`].
     pub(super) fn push(&mut self, entry: Entry) {
+        debug_assert!(self.accepts(entry.log_id.index), "the log has no holes");
+        debug_assert!(self.last < Some(entry.log_id), "the terms in a log never fall");
         self.next = entry.log_id.index + 1;
         self.last = Some(entry.log_id);
         self.tail_bytes += memory_bytes(&entry);
@@ -155,6 +157,8 @@ impl Inner {
         if next >= self.next {
             return;
         }
+        let is_dropped = |id: LogId| (next..self.next).contains(&id.index);
+        debug_assert!(!self.committed.is_some_and(is_dropped), "a committed entry stays");
         (self.last, self.next) = (last, next);
         while self.tail.back().is_some_and(|entry| entry.log_id.index >= self.next) {
             let entry = self.tail.pop_back().expect("there is a last one");

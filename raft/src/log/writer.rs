@@ -378,6 +378,7 @@ impl Writer {
     fn rotate(&mut self) -> io::Result<()> {
         self.write()?;
         self.sync()?;
+        assert_eq!(self.current.synced, self.current.position, "only the last file can be torn");
         self.complete();
         let sequence = self.current.header.sequence + 1;
         let header = FileHeader {
@@ -414,7 +415,11 @@ impl Writer {
                     VecDeque::from([old])
                 }
                 Effect::Vote(group, vote) => {
-                    group.inner.lock().written.vote = Some(vote);
+                    let Current { synced, position, .. } = self.current;
+                    debug_assert_eq!(synced, position, "a vote is on disk before it is given");
+                    let before = group.inner.lock().written.vote.replace(vote);
+                    let term = |vote: Vote| vote.leader_id.term;
+                    debug_assert!(before.map(term) <= Some(term(vote)), "votes never go back");
                     continue;
                 }
                 Effect::Committed(group, id) => {

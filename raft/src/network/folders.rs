@@ -162,7 +162,7 @@ pub(crate) async fn introduce(
         tasks.extract_if(.., |node, _| !nodes.contains(node)).for_each(|(_, task)| task.abort());
         for node in nodes.into_iter().filter(|node| *node != own) {
             let (folder, peers) = (Arc::downgrade(&folder), peers.clone());
-            tasks.entry(node).or_insert_with(|| tokio::spawn(introduce_to(node, folder, peers)));
+            tasks.entry(node).or_insert_with(|| base::spawn(introduce_to(node, folder, peers)));
         }
         // No new mark if nothing changed: a copy of the folder is then as good as the folder.
         let is_due = last_mark.0.elapsed() >= MARK_INTERVAL;
@@ -241,7 +241,7 @@ async fn introduce_once(
     if answer.reach() == Reach::OtherProcess && relation == Relation::Peer {
         identity.set_copy_found_by(node);
     }
-    tokio::spawn(save_received_marks(folder));
+    base::spawn(save_received_marks(folder));
     Ok((relation, answer))
 }
 

@@ -106,7 +106,11 @@ fn append(previous: Option<pb::LogId>, entries: &[pb::LogId]) -> pb::AppendReque
         clocks: Vec::new(),
         entries: entries
             .iter()
-            .map(|id| pb::Entry { id: Some(*id), checksum: 0, body: None })
+            .map(|id| pb::Entry {
+                id: Some(*id),
+                checksum: 0,
+                body: Some(pb::entry::Body::Blank(pb::Blank {})),
+            })
             .collect(),
         group: 1,
         to: 2,
@@ -315,7 +319,11 @@ async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
         ..pb::Manifest::default()
     });
     let head = pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest });
-    let request = follower.request(stream::iter([pb::SnapshotPart { part: Some(head) }]));
+    let data = bytes::Bytes::from_static(b"state");
+    let chunk = pb::Chunk { unit: 1, number: 0, checksum: crate::crc32c(&data), data };
+    let parts = [head, pb::snapshot_part::Part::Chunk(chunk)];
+    let request =
+        follower.request(stream::iter(parts.map(|part| pb::SnapshotPart { part: Some(part) })));
     assert!(follower.client.snapshot(request).await.is_err());
     let failure = follower.group.failed().borrow().clone();
     assert!(failure.as_ref().unwrap().ends_with("no storage space"), "{failure:?}");

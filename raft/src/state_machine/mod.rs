@@ -217,6 +217,7 @@ impl StateMachine {
     pub(crate) fn apply_now(&mut self, entry: Entry) -> Result<(), io::Error> {
         let index = entry.log_id.index();
         let bytes = self.apply_here(entry)?;
+        debug_assert!(!is_large(bytes as usize), "large entries are applied on another thread");
         self.growth.add(index, 1, bytes);
         Ok(())
     }
@@ -276,6 +277,7 @@ impl StateMachine {
     fn next_id(&self, entry: &Entry) -> LogId {
         let is_new = self.applied.is_none_or(|last| last.index < entry.log_id.index);
         assert!(is_new, "entries are applied in order, and once");
+        debug_assert!(self.applied < Some(entry.log_id), "applied terms never fall");
         entry.log_id
     }
 

@@ -60,7 +60,7 @@ pub(super) async fn log(node: &Arc<Node>, request: ArchiveLogRequest) -> Result<
     let kept = group.keep_log_for_archive(start.at.map_or(0, |at| at.index)).await;
     kept.map_err(|error| unavailable(&error))?;
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
-    tokio::spawn(async move {
+    base::spawn(async move {
         let sent = send_log(&group, start, end, now_ms, &pieces).await;
         if let Err(Some(status)) = sent {
             // The receiver may have left meanwhile.

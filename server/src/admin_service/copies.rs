@@ -42,7 +42,7 @@ pub(super) type Held = ReceiverStream<Result<WritesHeld, Status>>;
 pub(super) fn hold_writes(node: Arc<Node>, mut caller: Streaming<HoldWritesRequest>) -> Held {
     let (messages, taken) = mpsc::channel(2);
     // In a task, which also releases the shards if the caller is gone.
-    tokio::spawn(async move {
+    base::spawn(async move {
         let wait = async |indexes: BTreeMap<u32, u64>| {
             let held = WritesHeld { indexes: indexes.into_iter().collect() };
             messages.send(Ok(held)).await.is_ok() && matches!(caller.message().await, Ok(Some(_)))

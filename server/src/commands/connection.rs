@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use base::level;
 use keyspace::command::{Arg, ArgKind, Flags, Group, Keys};
 use keyspace::{Args, Spec};
 use resp::Reply;

@@ -93,7 +93,7 @@ async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Re
         let permit = permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let has_asked = Arc::new(AtomicBool::new(false));
         let (site, flag) = (site.clone(), has_asked.clone());
-        let task = tokio::spawn(async move {
+        let task = base::spawn(async move {
             let serving = serve_connection(stream, &site, &flag);
             // A client that is too slow or disconnects gets no response.
             let _ = tokio::time::timeout(EXCHANGE_TIMEOUT, serving).await;

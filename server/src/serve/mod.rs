@@ -172,6 +172,7 @@ async fn serve_clients(
             tokio::time::timeout(REPORT_TIMEOUT, shared_config::settings::report_file(node)).await;
     }
     let listeners = sockets.into_iter().map(ClientSocket::open).collect::<io::Result<Vec<_>>>()?;
+    assert!(node.shard.group().level() >= routing::upgrade::SERVED_MIN, "the start has waited");
     node.is_open.store(true, Ordering::Relaxed);
     node.tasks.spawn(crate::protection::compare_with_cluster(node.clone()));
     systemd::notify(systemd::READY);

@@ -103,11 +103,7 @@ pub async fn follow_other_shards(tracking: Arc<Tracking>, router: Arc<Router>) {
         tasks.retain(|shard, _| wanted.contains(shard));
         for shard in wanted {
             let start = || {
-                AbortOnDropHandle::new(tokio::spawn(follow(
-                    tracking.clone(),
-                    router.clone(),
-                    shard,
-                )))
+                AbortOnDropHandle::new(base::spawn(follow(tracking.clone(), router.clone(), shard)))
             };
             tasks.entry(shard).or_insert_with(start);
         }

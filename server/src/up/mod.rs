@@ -256,7 +256,7 @@ impl Supervisor {
                         let control = self.layout.borrow().control();
                         tokio::task::spawn_local(carry_out_all(self.clone(), wanted.clone()));
                         let requests = requests.clone();
-                        tokio::spawn(async move { control::listen(&control, requests).await });
+                        base::spawn(async move { control::listen(&control, requests).await });
                         print_ready(&self.layout.borrow())?;
                     }
                     Some(missing) => {

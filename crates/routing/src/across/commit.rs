@@ -53,6 +53,7 @@ pub(super) async fn prepare(attempt: &mut Attempt<'_>) -> Result<Prepared, Failu
         all.into_iter().map(|(shard, _)| *shard).filter(|shard| Some(*shard) != home).collect()
     };
     let (shards, readers): (Vec<u32>, Vec<u32>) = (others(writers), others(readers));
+    assert!(home.is_some() || shards.is_empty(), "every prepared batch has a home that decides");
     let step = Prepare { home: home.unwrap_or(0), epoch: attempt.router.topology().epoch() };
     let prepared = join_all(shards.iter().map(|shard| attempt.end(*shard, Action::Prepare(step))));
     let released =
@@ -75,6 +76,7 @@ pub(super) async fn decide(
     is_awaited: bool,
 ) -> Result<Decision, Failure> {
     let Some(home) = prepared.home else { return Ok(Decision::Committed(prepared)) };
+    assert!(!prepared.shards.contains(&home), "home logs its effects with the outcome");
     let topology = attempt.router.topology();
     let is_awaited = is_awaited && attempt.sessions[&home].level >= level::INCARNATIONS;
     let commit = Commit { prepared: prepared.shards.clone(), epoch: topology.epoch(), is_awaited };

@@ -41,14 +41,14 @@ const CONTENDED_MAX: Duration = Duration::from_secs(30);
 
 /// A request that was not executed, for a reason that may not hold for each of its commands.
 pub(crate) struct Refused {
-    segment: Box<Segment>,
-    outcome: Outcome,
+    pub(crate) segment: Box<Segment>,
+    pub(crate) outcome: Outcome,
     error: Reply<'static>,
 }
 
 impl Refused {
     /// Answers all its commands with the error.
-    fn answer(mut self, router: &Router) -> Box<Segment> {
+    pub(crate) fn answer(mut self, router: &Router) -> Box<Segment> {
         self.segment.refuse(self.outcome, &self.error, &router.metrics.errors);
         self.segment
     }

@@ -71,7 +71,7 @@ fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
         let running =
             Running { router: router.clone(), number: state.last_number, members: seats.len() };
         let router = router.clone();
-        tokio::spawn(async move { batch::run(&router, lane.home, seats, running).await });
+        base::spawn(async move { batch::run(&router, lane.home, seats, running).await });
     }
     (!state.waiting.is_empty()).then_some(now + SLOW_AFTER)
 }

@@ -185,6 +185,10 @@ impl Router {
         mut segment: Box<Segment>,
         deadline: Instant,
     ) -> Box<Segment> {
+        debug_assert!(
+            !segment.response.outcome.may_have_run(),
+            "what may have run is not sent again"
+        );
         let leads = self.leads(shard);
         match segment.request.watch().map(|watch| watch.before_attempt(leads, self.watch_epoch())) {
             None | Some(WatchVerdict::Holds) => {}
@@ -210,6 +214,7 @@ impl Router {
     }
 
     fn unavailable(&self, mut segment: Box<Segment>, error: &'static str) -> Box<Segment> {
+        debug_assert!(!segment.response.outcome.may_have_run(), "\"not executed\" is true");
         segment.refuse(Outcome::Unavailable, &Reply::error(error), &self.metrics.errors);
         segment
     }

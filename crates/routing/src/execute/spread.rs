@@ -39,6 +39,10 @@ impl Router {
         mut segment: Box<Segment>,
         watches: &mut [Watch],
     ) -> Box<Segment> {
+        debug_assert!(
+            !segment.response.outcome.may_have_run(),
+            "what may have run is not sent again"
+        );
         if let Some(shard) = self
             .only_shard(&segment.request, watches)
             .filter(|_| segment.response.outcome == Outcome::Pending)

@@ -59,7 +59,7 @@ impl Forward for ForwardService {
             return Err(Status::unavailable("the shard's feature level is too low"));
         }
         let (responses, outgoing) = mpsc::channel(RESPONSES_MAX);
-        tokio::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
+        base::spawn(serve(router.clone(), caller.node, request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
     }
 
@@ -76,7 +76,7 @@ impl Forward for ForwardService {
         let mut leaders = router.shard.group().watch_leader();
         let mut zone = router.settings.availability_zone();
         let (sender, outgoing) = mpsc::channel(1);
-        tokio::spawn(async move {
+        base::spawn(async move {
             loop {
                 let known = *leaders.borrow_and_update();
                 let message = Leader {
@@ -184,7 +184,7 @@ async fn serve(
     let shared = Arc::<Requests>::default();
     shared.hangups.checked(uptime());
     // In a task of its own, since a long command may delay the task that serves the stream.
-    tokio::spawn(send_keepalives(shared.clone(), responses.downgrade()));
+    base::spawn(send_keepalives(shared.clone(), responses.downgrade()));
     let mut sessions = Sessions::new(router.clone(), shared.hangups.clone());
     let mut in_flight = FuturesUnordered::new();
     // Kept apart, since they may block without limit. There is at most one for each of the other

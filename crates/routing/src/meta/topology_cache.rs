@@ -125,6 +125,7 @@ impl TopologyCache {
             }
             first || news
         });
+        debug_assert!(self.now().epoch() >= before.epoch(), "the topology never goes back");
         self.register_peers();
         let known = before.replicas().map(|(_, replica)| replica.node_id);
         known

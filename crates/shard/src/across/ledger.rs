@@ -101,10 +101,14 @@ impl Ledger {
                     reach(&effects)
                 };
                 let claim = locks.lock_prepared(id, keys.into());
-                self.prepared.insert(id, PreparedBatch { step, effects, claim, since });
+                debug_assert!(!self.outcomes.contains_key(&id), "a batch's home does not prepare");
+                let earlier =
+                    self.prepared.insert(id, PreparedBatch { step, effects, claim, since });
+                debug_assert!(earlier.is_none(), "a batch is prepared once");
                 (None, None)
             }
             Kind::Committed(Committed { step, effects }) => {
+                debug_assert!(!self.prepared.contains_key(&id), "only a batch's home commits");
                 let step = step.unwrap_or_default();
                 let (is_delivered, kept_until) =
                     (step.prepared.is_empty(), since + outcome_kept(&step));

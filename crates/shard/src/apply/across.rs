@@ -48,8 +48,9 @@ impl Applying<'_> {
         self.commands += calls.len() as u64;
         let allowance = keyspace.replace_allowance(Allowance::UNLIMITED);
         keyspace.fix_write_time(Some(effects.now_ms));
-        if !self.run(&calls, &mut |_| {}) {
-            // Should be unreachable: slots are not frozen while they have locks.
+        let ran = self.run(&calls, &mut |_| {});
+        debug_assert!(ran, "slots are not frozen while a batch holds locks in them");
+        if !ran {
             tracing::error!(
                 "the writes of a transaction across shards were lost, since their slots have moved"
             );

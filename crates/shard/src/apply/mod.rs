@@ -11,7 +11,7 @@ use base::level;
 use base::long_work;
 use cluster::migration::{Effect, Step};
 use keyspace::entry::EntryReader;
-use keyspace::slot::slot_of;
+use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Call, Clock, Keyspace};
 use metrics::stats::count;
 use metrics::{Meter, Metrics};
@@ -273,6 +273,7 @@ impl ShardMachine {
         }
         let _replacing = self.psync.begin_replacing();
         let effect = long_work::run(|| self.slots.apply(&step, entry.term, &self.keyspace));
+        debug_assert!(self.serves_only_own_slots(), "the log decides which slots are served");
         // The held segments check again who owns their slots.
         self.batcher.wake();
         match effect {
@@ -296,6 +297,12 @@ impl ShardMachine {
             _ => {}
         }
         Ok(())
+    }
+
+    fn serves_only_own_slots(&self) -> bool {
+        let mut served = (0..SLOTS).filter(|slot| self.slots.gate().serves(*slot));
+        self.slots.is_standalone()
+            || self.slots.look(|group| served.all(|slot| group.owned().contains(slot)))
     }
 
     /// Runs a write from an entry of `term`; returns whether it ran. If it touches a slot that the

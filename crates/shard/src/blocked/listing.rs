@@ -72,7 +72,8 @@ impl Registry {
         }
         for waiter in &listed.waiters {
             let blocked = self.blocked.get_mut(waiter).expect("only blocked commands are chosen");
-            blocked.listed_in = Some(batch);
+            let earlier = blocked.listed_in.replace(batch);
+            debug_assert_eq!(earlier, None, "a waiter is listed in one entry at a time");
             writer.waiter(*waiter, &blocked.segment.request.writes);
             let request = &blocked.segment.request;
             if let Some(receipt) = request.receipt {

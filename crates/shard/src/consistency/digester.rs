@@ -120,7 +120,7 @@ impl Digester {
         let pinned = pinned.map_err(|_| PinError::Replaced)?;
         let (to, answer) = oneshot::channel();
         // In a task of its own, since a pin must not be dropped on a thread that others wait for.
-        tokio::spawn(digest_units(pinned, previous, self.digested.clone(), to));
+        base::spawn(digest_units(pinned, previous, self.digested.clone(), to));
         answer.await.map_err(|_| PinError::Replaced)
     }
 }

@@ -46,7 +46,7 @@ impl Migrate for MigrateService {
     ) -> Result<Response<Self::StepsStream>, Status> {
         let caller = self.0.identity.admit(&request)?;
         let (responses, outgoing) = mpsc::channel(STEPS_IN_FLIGHT_MAX);
-        tokio::spawn(serve(self.0.clone(), caller.node, request.into_inner(), responses));
+        base::spawn(serve(self.0.clone(), caller.node, request.into_inner(), responses));
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
     }
 }

@@ -149,7 +149,7 @@ impl Batcher {
         let Some(proposed) = wait(&mut proposing, &mut should_give_up).await else {
             self.abandoned.fetch_add(1, Ordering::Relaxed);
             let batcher = self.clone();
-            tokio::spawn(async move {
+            base::spawn(async move {
                 // The outcome does not matter: applying the entry has already broken the affected watches.
                 let _ = proposing.await;
                 batcher.abandoned.fetch_sub(1, Ordering::Relaxed);

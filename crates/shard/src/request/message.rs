@@ -11,8 +11,8 @@ use prost::Message;
 use resp::{Protocol, Reply};
 
 use super::{
-    Blocking, Ending, Kind, Op, OpKind, Outcome, Receipt, Request, RunAs, ScriptUser, Seen,
-    Segment, Ticket, UnknownCause, UserName, each_command, report,
+    Blocking, Kind, Op, OpKind, Outcome, Receipt, Request, RunAs, ScriptUser, Seen, Segment,
+    Ticket, UnknownCause, UserName, each_command, report,
 };
 use crate::watch::{ExecWatch, WatchFlag};
 use std::sync::Arc;
@@ -28,10 +28,6 @@ const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 16 * 1024 * 1024;
 /// The reply to each command of a request whose replies are too long for one response.
 const REPLIES_TOO_LONG: &str = "ERR the command was executed, but its replies are too long to be \
      forwarded: send fewer commands at a time";
-
-/// Reply of a leader of version 0.1.0 to a client of a node that is stopping.
-const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state \
-     changed (master -> replica?)";
 
 impl Segment {
     /// Its request for another node, without what identifies it on the stream.
@@ -118,7 +114,7 @@ impl Segment {
 
     /// Takes over the final response of the node that it was forwarded to.
     pub fn set_response(&mut self, message: ExecuteResponse) {
-        let Segment { request, response, .. } = self;
+        let response = &mut self.response;
         response.outcome = match outcome_of(&message) {
             proto::Outcome::Done if message.lost_quorum => Outcome::Unknown(UnknownCause::Quorum),
             proto::Outcome::Done => Outcome::Done,
@@ -134,11 +130,7 @@ impl Segment {
         if let (Some(sent), Some(wanted)) = (message.report, &mut response.report) {
             response.logged = report::decode(sent, wanted);
         }
-        let ending = request.blocking().and_then(|blocking| blocking.ticket.ending());
-        let error = message.replies.strip_prefix(b"-").unwrap_or_default();
-        if ending != Some(Ending::Stopping) || !error.starts_with(UNBLOCKED.as_bytes()) {
-            response.set_encoded(&message.replies, message.ends);
-        }
+        response.set_encoded(&message.replies, message.ends);
     }
 
     /// Takes over the command that the leader runs in place of a blocked one, as when `$` becomes an id. If the record

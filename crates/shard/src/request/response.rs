@@ -52,6 +52,13 @@ pub enum Outcome {
     SpansShards,
 }
 
+impl Outcome {
+    /// Whether the request may have changed data, so that it must never be sent again.
+    pub fn may_have_run(self) -> bool {
+        matches!(self, Outcome::Done | Outcome::Unknown(_))
+    }
+}
+
 /// Why it is unknown whether writes were executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownCause {

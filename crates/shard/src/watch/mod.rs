@@ -103,7 +103,7 @@ impl Watch {
 /// Database and key.
 pub type WatchedKey = (u8, Vec<u8>);
 
-/// The keys that this node watches: as the leader, and for shadows.
+/// The keys that this node watches: for any client as the leader, and for its own clients as a follower.
 #[derive(Default)]
 pub(crate) struct Watches {
     /// Number of watched keys, so that `apply` skips the lock while there are none.

@@ -315,6 +315,8 @@ impl Draft {
             }
             packs.insert(self.number, pack);
         }
+        let is_stored = |unit: &Unit| packs.contains_key(&unit.generation);
+        assert!(units.values().all(is_stored), "a checkpoint has every pack that it names");
         let manifest = Manifest { last, membership, level, units, generation: self.number };
         Ok(Arc::new(Packed { manifest, packs }))
     }
