@@ -5,6 +5,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      command:
+        description: What to run on the prepared machine
+        type: string
+        default: .ci/run
 
 permissions:
   contents: read
@@ -38,4 +43,4 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update
           apt-get install --yes python3-venv
-      - run: .ci/run
+      - run: ${{ inputs.command || '.ci/run' }}

@@ -16,6 +16,9 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yaml
 
+  long:
+    uses: ./.github/workflows/long.yaml
+
   packages:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -41,7 +44,7 @@ jobs:
           path: notes.md
 
   release:
-    needs: [test, packages]
+    needs: [test, long, packages]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

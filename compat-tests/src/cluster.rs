@@ -18,7 +18,7 @@ use crate::ports;
 use crate::process::Process;
 use crate::resp::Value;
 use crate::standalone::{self, is_ready, program};
-use crate::{timing, wait};
+use crate::{io_threads, timing, wait};
 
 /// An election takes about a second, and longer on a busy machine with many nodes.
 const READY_LIMIT: Duration = Duration::from_secs(60);
@@ -98,7 +98,8 @@ impl Cluster {
     ) -> Cluster {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let count = shards * replicas;
-        let own_settings: Vec<String> = settings.iter().map(|&setting| setting.into()).collect();
+        let given = settings.iter().map(|&setting| setting.into());
+        let own_settings: Vec<String> = given.chain(io_threads::setting(settings)).collect();
         let nodes = (0..count)
             .map(|index| {
                 let Site { data_dir, through, program: other } = site_of(index);

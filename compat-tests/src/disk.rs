@@ -51,6 +51,7 @@ impl Drop for Frozen<'_> {
 impl Disk {
     /// Creates a disk of `mib` MiB in `folder`; it uses only as much space as is written to it.
     pub fn create(folder: &Path, name: &str, mib: u64) -> Disk {
+        crate::expect_marked_for_root();
         let disk =
             Disk { image: folder.join(format!("{name}.ext4")), mount_point: folder.join(name) };
         let image = File::create(&disk.image).expect("a writable folder");

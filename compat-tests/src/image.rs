@@ -25,6 +25,7 @@ pub struct Image(TempDir);
 impl Image {
     /// Fills a temporary folder with what the image has.
     pub fn create() -> Image {
+        crate::expect_marked_for_root();
         assert!(rustix::process::geteuid().is_root(), "only root can change the root folder");
         let image = Image(tempfile::tempdir().expect("a temporary folder"));
         image.add(&program(), "/ringfort");

@@ -16,6 +16,7 @@ pub mod golden;
 pub mod histories;
 pub mod http;
 pub mod image;
+mod io_threads;
 mod kept_logs;
 pub mod load;
 pub mod loopback;
@@ -39,3 +40,14 @@ pub mod trials;
 pub mod up;
 pub mod wait;
 pub mod words;
+
+/// The name of the test whose thread this is. `None` in other threads, and in the programs of `src/bin`.
+fn test_name() -> Option<String> {
+    std::thread::current().name().filter(|name| name.contains("::")).map(String::from)
+}
+
+/// Panics in a test that `cargo test` runs, since that has to pass for an ordinary user.
+fn expect_marked_for_root() {
+    let is_marked = std::env::args().any(|word| word == "--ignored" || word == "--include-ignored");
+    assert!(is_marked || test_name().is_none(), "mark this test as one that needs root");
+}

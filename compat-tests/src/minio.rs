@@ -1,6 +1,6 @@
 //! MinIO, a real server of S3's protocol: over HTTPS under a private authority, with one empty bucket.
 //!
-//! `cargo xtask minio` installs it in cargo's target folder; `COMPAT_MINIO` names another copy of the program.
+//! `cargo xtask install minio` installs it in cargo's target folder; `COMPAT_MINIO` names another copy of the program.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -85,7 +85,7 @@ impl Minio {
 fn program() -> PathBuf {
     let other = std::env::var_os("COMPAT_MINIO").map(PathBuf::from);
     let path = other.unwrap_or_else(|| target().join("compat-minio/minio"));
-    assert!(path.is_file(), "{} is missing: cargo xtask minio", path.display());
+    assert!(path.is_file(), "{} is missing: cargo xtask install minio", path.display());
     path
 }
 

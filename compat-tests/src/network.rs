@@ -17,6 +17,7 @@ pub struct Network {
 impl Network {
     /// Creates a bridge with `hosts` hosts.
     pub fn create(hosts: usize) -> Network {
+        crate::expect_marked_for_root();
         assert!(hosts <= usize::from(HOSTS_PER_BRIDGE), "too many hosts for a bridge");
         let hosts = u16::try_from(hosts).expect("few hosts");
         for first_port in ports::bridges() {

@@ -17,11 +17,11 @@ const START_LIMIT: Duration = Duration::from_secs(120);
 
 /// A file of Redis 8.8: `redis-server`, or a module for `--loadmodule`: `rejson.so`, `redisbloom.so`. Or the
 /// `valkey-server` of Valkey 9.1.
-/// `cargo xtask redis` installs them in cargo's target folder; `COMPAT_REDIS` names another one.
+/// `cargo xtask install redis` installs them in cargo's target folder; `COMPAT_REDIS` names another one.
 pub fn newer(file: &str) -> PathBuf {
     let folder = std::env::var_os("COMPAT_REDIS").map(PathBuf::from);
     let path = folder.unwrap_or_else(|| target().join("compat-redis")).join(file);
-    assert!(path.is_file(), "{} is missing: cargo xtask redis", path.display());
+    assert!(path.is_file(), "{} is missing: cargo xtask install redis", path.display());
     path
 }
 

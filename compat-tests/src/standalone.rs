@@ -21,7 +21,10 @@ pub fn program() -> PathBuf {
         Some(path) => path.into(),
         None => build().join("ringfort"),
     };
-    assert!(program.is_file(), "the server is not built: cargo build --workspace --bins");
+    assert!(
+        program.is_file(),
+        "the server is not built: run `cargo test` without choosing a package"
+    );
     program
 }
 
@@ -73,7 +76,8 @@ impl Standalone {
         let listen = format!("127.0.0.1:{port}");
         let own = [&program, "serve", "--listen", &listen, "--data-dir", &data];
         let words = through.iter().chain(&own).chain(flags);
-        let words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
+        let mut words: Vec<String> = words.map(|word| (*word).to_owned()).collect();
+        words.extend(crate::io_threads::setting(flags).map(|setting| format!("--set={setting}")));
         let process = Process::start("ringfort", &mut process::command(&words), dir.path());
         let mut standalone = Standalone { process, port, words, dir };
         standalone.wait_until_ready();

@@ -1,6 +1,6 @@
 //! Checks that a busy machine can fail although the server is right: a time limit, a rate, an election.
 //!
-//! `cargo xtask test` runs a test once more, alone, if it failed only by these (`xtask/src/flaky.rs`).
+//! `cargo xtask test` runs a test once more, alone, if it failed only by these (`xtask/src/suite/flaky.rs`).
 //!
 //! Invariant: no check here can fail because of a lost write, a wrong reply or replicas that differ. A wait for a key
 //! or for a certain reply can, and uses [`crate::wait`]. A test checks its data first where it can, since a failure of

@@ -41,7 +41,7 @@ impl Tracer {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let beside = program().with_file_name("ringfort-trace");
         let path = std::env::var_os("RINGFORT_TRACE_BIN").map_or(beside, PathBuf::from);
-        assert!(path.is_file(), "the tracer is not built: cargo build --workspace --bins");
+        assert!(path.is_file(), "the tracer is not built: run `cargo xtask test`");
         let mut process = Process::start("trace", Command::new(path).args(arguments), dir.path());
         timing::until_true("the tracer to trace", START_LIMIT, || {
             process.expect_running();
@@ -87,6 +87,7 @@ impl Trace {
 
 /// Whether this process may load BPF programs. If not, prints that the test was not run.
 pub fn may_trace(test: &str) -> bool {
+    crate::expect_marked_for_root();
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let held = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let held = held.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok()).unwrap_or(0);

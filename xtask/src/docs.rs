@@ -37,10 +37,11 @@ pub(crate) fn check() -> TaskResult {
             continue;
         }
         links(text).iter().filter_map(|link| broken(file, link, &texts)).for_each(&mut report);
-        if !file.starts_with("docs/") || file == INDEX {
+        let is_page = file.starts_with("docs/") && file != INDEX;
+        if !is_page && file != "ARCHITECTURE.md" {
             continue;
         }
-        if !file.starts_with(DECISIONS) && !indexed.contains(Path::new(file)) {
+        if is_page && !file.starts_with(DECISIONS) && !indexed.contains(Path::new(file)) {
             report(format!("is not listed in {INDEX}"));
         }
         let bytes = written_bytes(text);

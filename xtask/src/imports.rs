@@ -13,6 +13,9 @@ use crate::shell::{TaskResult, cargo, command, output, read, root};
 const IMPORTS_MARKER: &str = "<!-- table: imports -->";
 const FENCES_MARKER: &str = "<!-- table: fences -->";
 
+/// The tests of every crate may use the packages whose names begin like this.
+const FOR_ALL_TESTS: &str = "ringfort-test-";
+
 /// The crates whose modules must not import each other in a circle. A folder counts as one module.
 const ACYCLIC: [&str; 3] = ["crates/shard", "crates/routing", "server"];
 
@@ -165,8 +168,12 @@ fn members() -> TaskResult<Vec<Member>> {
             .and_then(|path| path.strip_prefix(root()).ok())
             .ok_or("a member outside the repository")?;
         let names = package["dependencies"].as_array().into_iter().flatten();
+        let is_for_tests = |d: &&Value| {
+            d["kind"] == "dev" && d["name"].as_str().is_some_and(|n| n.starts_with(FOR_ALL_TESTS))
+        };
+        let names = names.filter(|d| !is_for_tests(d));
         members.push(Member {
-            folder: folder.to_string_lossy().into_owned(),
+            folder: folder.strip_prefix("crates").unwrap_or(folder).to_string_lossy().into_owned(),
             package: package["name"].as_str().unwrap_or_default().to_owned(),
             depends_on: names.filter_map(|d| d["name"].as_str()).map(str::to_owned).collect(),
         });

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::clients::install_once;
 use crate::releases::OLD_SERVER_VARIABLE;
-use crate::shell::{TaskResult, cargo, run as run_program, server, target};
+use crate::shell::{TaskResult, run as run_program, server, target};
 use crate::{conda, images, suite, tools, verify};
 
 /// The variable for a folder with etcd, kube-apiserver, kube-controller-manager and kubectl.
@@ -26,8 +26,8 @@ pub(crate) fn run(parts: &[String]) -> TaskResult {
             server()
         }
     };
-    let mut test = cargo();
-    test.arg("test").args(suite::PACKAGES).args(["--test", "kube", "--"]);
+    let mut test = suite::cargo_test();
+    test.args(["--test", "kube", "--"]);
     test.args(parts).env(ASSETS, assets).env("KUBE_TEST_IMAGE", image(&server, "new")?);
     if let Some(old) = std::env::var_os(OLD_SERVER_VARIABLE) {
         test.env("KUBE_TEST_OLD_IMAGE", image(Path::new(&old), "old")?);

@@ -1,7 +1,7 @@
 //! Repository tasks: builds, checks, tests and measurements. `cargo xtask help` lists them.
 //!
-//! `verify` never writes to the repository; `fix` may. No tools have to be installed beforehand: a
-//! task installs what it needs, or names it.
+//! `verify` never writes to the repository; `fix` may. A task installs the programs that it needs where
+//! it can, and else names them.
 
 mod bench;
 mod bpf;
@@ -12,12 +12,12 @@ mod deny;
 mod docs;
 mod examples;
 mod faults;
-mod flaky;
 mod fuzz;
 mod images;
 mod imports;
 mod kind;
 mod kube;
+mod long;
 mod minio;
 mod oci;
 mod packages;
@@ -47,7 +47,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Checks formatting, lints, imports, generated files, style rules and documentation; writes nothing.
+    /// Checks formatting, lints, imports, generated code, style rules and documentation; writes nothing.
     Verify,
     /// Checks only the documentation's links and sizes, and the workflows.
     Docs,
@@ -57,17 +57,18 @@ enum Task {
     Gen,
     /// Compiles the tracer's eBPF programs; needs clang-14 and llvm-14.
     Bpf,
-    /// Runs all tests; installs what they need.
-    Test {
-        /// Run only the black-box tests whose names contain this.
-        filter: Option<String>,
+    /// Runs `cargo test`, and then the tests that need root, rivals, other languages or an idle machine.
+    Test(suite::Options),
+    /// Runs the tests that take too long for every change.
+    Long {
+        /// [default: all]
+        parts: Vec<long::Part>,
     },
-    /// Installs the client libraries for the black-box tests, without running any.
-    Clients,
-    /// Downloads the newer Redis that the black-box tests compare with, without running any.
-    Redis,
-    /// Downloads MinIO, which the black-box tests back up to, without running any.
-    Minio,
+    /// Installs what tests need, without running any.
+    Install {
+        /// Such as `redis`, `minio` or `clients` [default: what `test` needs].
+        needs: Vec<String>,
+    },
     /// Checks the dependencies for known advisories, their licences and their sources.
     Deny {
         /// Passed on to `cargo deny check`, such as `--disable-fetch`.
@@ -107,7 +108,7 @@ enum Task {
         /// The release's commit; its version must not have a folder yet.
         commit: String,
     },
-    /// Tests the operator against a real Kubernetes API server; needs Go and root.
+    /// Tests the operator against a real Kubernetes API server; needs root and micromamba.
     KubeTest {
         /// `life`, `quota`, `backups`, `operators` [default: all], or `serve`: tests nothing and keeps the API
         /// server, the operator and its pods running, for kubectl. With `ipv6`, pods have no IPv4 addresses.
@@ -158,12 +159,9 @@ fn main() -> ExitCode {
         Task::Fix => verify::fix(),
         Task::Gen => protobuf::write(),
         Task::Bpf => bpf::write(),
-        Task::Test { filter } => suite::run(filter.as_deref()),
-        Task::Clients => clients::install().map(|missing| {
-            missing.iter().for_each(|clients| println!("NOT INSTALLED: {clients}"));
-        }),
-        Task::Redis => redis::install(),
-        Task::Minio => minio::install(),
+        Task::Test(options) => suite::run(&options),
+        Task::Long { parts } => long::run(&parts),
+        Task::Install { needs } => suite::install(&needs),
         Task::Deny { arguments } => deny::run(&arguments),
         Task::Fuzz { name, seconds, keep } => fuzz::run(name.as_deref(), seconds, keep),
         Task::Sim(options) => sim::run(&options),

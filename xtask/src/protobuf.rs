@@ -37,7 +37,8 @@ pub(crate) fn check() -> TaskResult {
     if read(&root().join(SUM))? == sum()? {
         return Ok(());
     }
-    Err("crates/proto/src/gen is not generated from the current protobuf files: cargo xtask gen".into())
+    Err("crates/proto/src/gen is not generated from the current protobuf files: cargo xtask gen"
+        .into())
 }
 
 /// The git hashes of the generator, its sources and the generated code.

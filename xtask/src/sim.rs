@@ -7,6 +7,9 @@ use clap::Args;
 use crate::shell::{TaskResult, run as run_program};
 use crate::suite;
 
+/// Long enough for several faults, and short enough to read the trace.
+const SECONDS: u64 = 4;
+
 /// What to simulate.
 #[derive(Args)]
 pub(crate) struct Options {
@@ -17,7 +20,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 1)]
     first: u64,
     /// Simulated seconds with faults in each cluster.
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = SECONDS)]
     seconds: u64,
     /// Simulate only the cluster with this seed.
     #[arg(long)]
@@ -33,6 +36,27 @@ pub(crate) struct Options {
     planted: Option<String>,
 }
 
+/// Runs so many seeds that no earlier day has had.
+pub(crate) fn run_seeds_of_today(seeds: u64, transactions: bool) -> TaskResult {
+    let day = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 60 * 60);
+    let (first, seconds) = (day * seeds, SECONDS);
+    run(&Options { seeds, first, seconds, seed: None, trace: false, transactions, planted: None })
+}
+
+/// Checks that every planted bug is found.
+pub(crate) fn find_all_planted() -> TaskResult {
+    let (planted, seconds) = (Some("all".into()), SECONDS);
+    run(&Options {
+        seeds: 0,
+        first: 1,
+        seconds,
+        seed: None,
+        trace: false,
+        transactions: false,
+        planted,
+    })
+}
+
 /// Runs the simulation.
 pub(crate) fn run(options: &Options) -> TaskResult {
     let test = match (options.seed, &options.planted) {
@@ -43,8 +67,9 @@ pub(crate) fn run(options: &Options) -> TaskResult {
         }
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
-    let mut tests = suite::tests(&suite::SIMULATION);
-    tests.args(["--quiet", "--", "--exact", &format!("runs::{test}"), "--nocapture"]);
+    let mut tests = suite::cargo_test();
+    tests.args(["--test", "sim", "--quiet", "--", "--exact", &format!("runs::{test}")]);
+    tests.args(["--include-ignored", "--nocapture"]);
     tests.env("SIM_SEEDS", options.seeds.to_string()).env("SIM_FIRST", options.first.to_string());
     tests.env("SIM_SECONDS", options.seconds.to_string());
     tests.envs(options.seed.map(|seed| ("SIM_SEED", seed.to_string())));

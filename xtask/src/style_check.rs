@@ -2,6 +2,7 @@
 //! of the developer's machine.
 
 use crate::shell::{TaskResult, command, output, root};
+use crate::suite;
 
 /// Maximum number of lines in a file (STYLE.md rule 6), not counting `mod tests`.
 const FILE_LINES_MAX: usize = 800;
@@ -10,14 +11,8 @@ const FILE_LINES_MAX: usize = 800;
 const COMMENT_COLUMNS_MAX: usize = 120;
 
 /// Markers of unfinished work. Split in two, so that this file does not match.
-const LEFTOVER_MARKERS: [(&str, &str); 6] = [
-    ("to", "do!("),
-    ("unimple", "mented!("),
-    ("db", "g!("),
-    ("TO", "DO"),
-    ("FIX", "ME"),
-    ("#[ig", "nore"),
-];
+const LEFTOVER_MARKERS: [(&str, &str); 5] =
+    [("to", "do!("), ("unimple", "mented!("), ("db", "g!("), ("TO", "DO"), ("FIX", "ME")];
 
 /// Comparisons of a command's name. What a command does stands in its row, so that a new one needs no other line.
 const NAME_COMPARISONS: [&str; 4] =
@@ -41,6 +36,9 @@ pub(crate) fn check() -> TaskResult {
                 wrong.push(format!("{file}: {lines} lines, at most {FILE_LINES_MAX}"));
             }
         }
+        if file.ends_with(".rs") && has_doctest(&text) {
+            wrong.push(format!("{file}: doctests are not run: write a test, or fence it as text"));
+        }
         for (number, line) in text.lines().enumerate() {
             let at = format!("{file}:{}", number + 1);
             if line.contains(&here) {
@@ -58,6 +56,11 @@ pub(crate) fn check() -> TaskResult {
                 if let Some(word) = found.iter().find(|word| line.contains(word.as_str())) {
                     wrong.push(format!("{at}: contains the leftover `{word}`"));
                 }
+                if let Some(rest) = line.trim().strip_prefix("#[ignore")
+                    && !suite::is_mark(rest.trim_matches([' ', '=', '"', ']']))
+                {
+                    wrong.push(format!("{at}: an ignored test needs a mark; see CONTRIBUTING.md"));
+                }
                 let compares = NAME_COMPARISONS.iter().any(|comparison| line.contains(comparison));
                 if compares
                     && !file.starts_with("xtask")
@@ -69,6 +72,13 @@ pub(crate) fn check() -> TaskResult {
         }
     }
     if wrong.is_empty() { Ok(()) } else { Err(wrong.join("\n")) }
+}
+
+/// rustdoc would take seconds for each crate, in every run of the tests.
+fn has_doctest(code: &str) -> bool {
+    let comments = code.lines().map(str::trim).filter(|line| line.starts_with("//"));
+    let fences = comments.filter_map(|line| line.get(3..)?.trim().strip_prefix("```"));
+    fences.step_by(2).any(|language| ["", "rust"].contains(&language))
 }
 
 fn is_code(file: &str) -> bool {

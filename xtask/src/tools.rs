@@ -15,6 +15,7 @@ pub(crate) const REDIS_SERVER: Tool = Tool::new("redis-server", "redis-server");
 pub(crate) const REDIS_CLI: Tool = Tool::new("redis-cli", "redis-tools");
 pub(crate) const REDIS_BENCHMARK: Tool = Tool::new("redis-benchmark", "redis-tools");
 pub(crate) const OPENSSL: Tool = Tool::new("openssl", "openssl");
+pub(crate) const FAKETIME: Tool = Tool::new("faketime", "faketime");
 /// libFuzzer is C++.
 pub(crate) const CXX: Tool = Tool::new("c++", "g++");
 pub(crate) const ETCD: Tool = Tool::new("etcd", "etcd-server");
@@ -28,7 +29,7 @@ pub(crate) const FOR_FAULTS: [Tool; 6] = [
     Tool::new("ip", "iproute2"),
     Tool::new("nft", "nftables"),
     Tool::new("mkfs.ext4", "e2fsprogs"),
-    Tool::new("faketime", "faketime"),
+    FAKETIME,
     Tool::new("fsfreeze", "util-linux"),
     Tool::new("prlimit", "util-linux"),
 ];
@@ -53,6 +54,12 @@ pub(crate) fn ensure_python() -> TaskResult {
     if venv.is_err() { install(&["python3-venv"]) } else { Ok(()) }
 }
 
+/// Fails unless this process is root's.
+pub(crate) fn expect_root() -> TaskResult {
+    let is_root = output(command("id").arg("-u"))?.trim() == "0";
+    if is_root { Ok(()) } else { Err("this user is not root".into()) }
+}
+
 fn found(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
@@ -64,8 +71,7 @@ pub(crate) fn install(packages: &[&str]) -> TaskResult {
         return Ok(());
     }
     let wanted = packages.join(" ");
-    let root = output(command("id").arg("-u")).is_ok_and(|id| id.trim() == "0");
-    if !root || !found("apt-get") {
+    if expect_root().is_err() || !found("apt-get") {
         return Err(format!("missing, please install: apt-get install {wanted}"));
     }
     // The package lists of a new machine may be empty or outdated.

@@ -17,8 +17,6 @@ pub(crate) fn run() -> TaskResult {
     steps.run("protobuf code", protobuf::check);
     steps.run("the tracer's eBPF objects", bpf::check);
     steps.run("clippy", clippy);
-    steps.run("building the tests", suite::build);
-    steps.run("generated pages", || pages(false));
     steps.finish()
 }
 
@@ -26,7 +24,8 @@ pub(crate) fn run() -> TaskResult {
 pub(crate) fn fix() -> TaskResult {
     protobuf::write()?;
     run_program(cargo().args(["fmt", "--all"]))?;
-    pages(true)
+    // The tests of generated pages write them.
+    run_program(suite::cargo_test().args(["--quiet", "page"]).env(BLESS_VARIABLE, "1"))
 }
 
 /// Builds the programs that benchmarks and fault tests run.
@@ -40,17 +39,4 @@ fn clippy() -> TaskResult {
     let mut clippy = cargo();
     clippy.args(["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"]);
     run_program(&mut clippy)
-}
-
-/// Checks or regenerates the pages that are generated from the tables of commands and settings and
-/// from the operator's types. The crates' own tests do the work.
-fn pages(bless: bool) -> TaskResult {
-    let mut test = suite::own_tests();
-    test.args(["--", "page"]);
-    if bless {
-        test.env(BLESS_VARIABLE, "1")
-    } else {
-        test.env_remove(BLESS_VARIABLE)
-    };
-    run_program(&mut test)
 }

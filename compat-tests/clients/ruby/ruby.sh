@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the Ruby that `cargo xtask clients` has unpacked beside this file's copy, with its own C library and gems.
+# Runs the Ruby that `cargo xtask install clients` has unpacked beside this file's copy, with its own C library and gems.
 set -eu
 usr="$(dirname "$0")/root/usr"
 libraries=$(dirname "$usr"/lib/*/libc.so.6)

@@ -16,9 +16,9 @@ fn main() {
     }
     if release.has_machines() {
         if !release.file("machines.tar.gz").exists() {
-            loopback::with_own(|| machines::make(&release));
+            loopback::with_recorded_ports(|| machines::make(&release));
         }
-        loopback::with_own(|| prepared::make(&release));
+        loopback::with_recorded_ports(|| prepared::make(&release));
     }
     if !release.file("messages").exists() {
         messages::save(&release);

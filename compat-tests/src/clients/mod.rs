@@ -1,4 +1,4 @@
-//! Clients in other languages: their programs in `clients/`, and the packages that `cargo xtask test`
+//! Clients in other languages: their programs in `clients/`, and the packages that `cargo xtask`
 //! installs for them.
 
 pub mod frameworks;

@@ -32,7 +32,7 @@ const MOVE_LIMIT: Duration = Duration::from_secs(60);
 pub fn make(release: &Release) {
     std::fs::create_dir_all(release.file("")).expect("the repository is writable");
     make_standalone(release);
-    crate::loopback::with_own(|| make_cluster(release));
+    crate::loopback::with_recorded_ports(|| make_cluster(release));
 }
 
 fn make_standalone(release: &Release) {

@@ -51,7 +51,7 @@ type Seen = Arc<Mutex<BTreeMap<String, Kind>>>;
 /// Records a cluster of the release under test while it uses every service.
 pub fn save(release: &Release) {
     let seen = Seen::default();
-    loopback::with_own(|| {
+    loopback::with_recorded_ports(|| {
         let runtime = tokio::runtime::Runtime::new().expect("threads can be started");
         for index in 0..(SHARDS * REPLICAS) as u16 {
             let (known, own) =

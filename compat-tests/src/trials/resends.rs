@@ -91,7 +91,10 @@ pub fn run(clients: &[&str], shards: usize, rounds: u64, time: Duration) -> Stri
         clients.iter().map(|name| (name, COUNT)).chain(with_tokens.map(|name| (name, TOKENS)));
     let mut counters: Vec<Counter> =
         jobs.filter_map(|(name, job)| Counter::start(name, job, &cluster, &dir)).collect();
-    assert!(!counters.is_empty(), "none of these clients is installed: cargo xtask clients");
+    assert!(
+        !counters.is_empty(),
+        "none of these clients is installed: cargo xtask install clients"
+    );
     counters.iter_mut().for_each(Counter::wait_for_more);
     let mut faults = Vec::new();
     for round in 0..rounds {

@@ -77,6 +77,7 @@ fn load_into_redis(dir: &Path, file: &str) -> Redis {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_backup_made_under_writes_is_read_by_redis_and_restored_elsewhere() {
     let mut cluster = Cluster::start(2, 2, &[]);
     let mut client = ClusterClient::new(&cluster.ports(), std::time::Duration::from_secs(10));
@@ -142,6 +143,7 @@ fn a_backup_made_under_writes_is_read_by_redis_and_restored_elsewhere() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn an_rdb_file_of_redis_is_restored_into_a_cluster() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let redis = Redis::start(&["--dir", &dir.path().display().to_string()]);
@@ -183,6 +185,7 @@ fn an_rdb_file_of_redis_is_restored_into_a_cluster() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn files_go_both_ways_between_ringfort_and_newer_and_older_servers() {
     let node = Standalone::start(&["fsync=no"]);
     let dir = tempfile::tempdir().expect("a temporary folder");

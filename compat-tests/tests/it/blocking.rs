@@ -127,6 +127,7 @@ fn blocking_commands_do_not_block_inside_a_transaction() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_pop_fails_as_in_redis_if_a_key_of_another_type_hides_its_data() {
     let (redis, node) = (Redis::start_newer(&[]), Standalone::start(&["fsync=no"]));
     let cluster = Cluster::start(1, 3, &["fsync=no"]);
@@ -529,6 +530,7 @@ fn concurrent_consumers_get_each_element_once() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_killed_leader_loses_only_elements_in_flight() {
     let rounds = number_from("COMPAT_ROUNDS").unwrap_or(3);
     let mut cluster = Cluster::start(1, 3, &[]);

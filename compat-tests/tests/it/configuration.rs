@@ -160,6 +160,7 @@ fn a_wrong_line_on_standard_input_is_named_without_its_secret() {
 
 /// The file has every setting of the server, and a rule about each of its commands and categories.
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn the_files_of_redis_and_valkey_start_a_node() {
     for redis in [Redis::start_newer(&[]), Redis::start_valkey(&[])] {
         let mut source = Client::connect(redis.port).expect("it runs");

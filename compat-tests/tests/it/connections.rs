@@ -66,6 +66,7 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn a_reply_is_not_delayed_by_a_wait_command_after_it() {
     let server = Standalone::start(&[]);
     let mut client = server.client();

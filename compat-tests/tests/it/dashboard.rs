@@ -73,6 +73,7 @@ fn has_waiting_connection(port: u16) -> bool {
 }
 
 #[test]
+#[ignore = "cargo xtask test: terminal"]
 fn ctrl_c_ends_top_while_its_node_does_not_answer() {
     let node = Standalone::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -96,6 +97,7 @@ fn ctrl_c_ends_top_while_its_node_does_not_answer() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: terminal"]
 fn q_ends_top_and_restores_the_terminal() {
     let node = Standalone::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -113,6 +115,7 @@ fn q_ends_top_and_restores_the_terminal() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn large_keys_and_types_are_counted_without_a_scan() {
     let node = Standalone::start(&["fsync=no"]);
     let mut client = node.client();

@@ -39,6 +39,7 @@ fn certify(folder: &Path, cluster: &str) {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn an_encrypted_cluster_serves_tls_and_plain_clients_and_refuses_other_certificates() {
     let up = Up::start_encrypted(2, 3);
     let authorities = up.tls_dir().join("ca.crt");
@@ -65,6 +66,7 @@ fn an_encrypted_cluster_serves_tls_and_plain_clients_and_refuses_other_certifica
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn new_certificates_are_served_without_a_restart() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     certify(dir.path(), "kv");

@@ -46,6 +46,7 @@ fn number(port: u16, section: &str, field: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn used_keys_are_kept_and_memory_stays_below_the_limit() {
     let limit = format!("maxmemory={LIMIT}");
     for policy in ["allkeys-lru", "allkeys-lfu", "allkeys-random"] {
@@ -105,6 +106,7 @@ fn volatile_policies_evict_only_keys_with_an_expiry() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn replicas_evict_the_same_keys() {
     let limit = format!("maxmemory={LIMIT}");
     let cluster = Cluster::start(1, 3, &["fsync=no", &limit, "maxmemory-policy=allkeys-lru"]);
@@ -146,6 +148,7 @@ fn lazily_freed_objects_are_counted() {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn the_process_stays_near_maxmemory_when_values_grow_and_returns_freed_memory() {
     const MAXMEMORY: u64 = 128 << 20;
     let limit = format!("maxmemory={MAXMEMORY}");

@@ -59,6 +59,7 @@ impl Setup {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root, minio"]
 fn the_image_backs_up_and_restores_over_https() {
     let setup = Setup::start();
     setup.expect_round_trip(&[("AWS_CA_BUNDLE", AUTHORITY_IN_IMAGE)]);
@@ -66,6 +67,7 @@ fn the_image_backs_up_and_restores_over_https() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root, minio"]
 fn a_storage_that_is_not_trusted_is_refused_with_what_to_set() {
     let setup = Setup::start();
     let why = setup.back_up(&[]).unwrap_err();
@@ -81,6 +83,7 @@ fn a_storage_that_is_not_trusted_is_refused_with_what_to_set() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root, minio"]
 fn the_image_reaches_the_storage_through_a_proxy() {
     let setup = Setup::start();
     let (port, requests) = start_proxy(setup.minio.port);
@@ -98,6 +101,7 @@ fn the_image_reaches_the_storage_through_a_proxy() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root, minio"]
 fn plain_http_needs_no_authority_and_uses_its_own_proxy() {
     let setup = Setup::start();
     let (port, requests) = start_proxy(setup.minio.port);

@@ -14,6 +14,7 @@ const VALUE_BYTES: usize = 100 << 20;
 const WRITE_LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn a_value_of_100_mb_causes_no_election() {
     let cluster = Cluster::start(1, 3, &[]);
     let leader = cluster.leader(0);

@@ -55,6 +55,7 @@ fn a_command_under_a_token_passes_the_same_gates() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn replies_are_kept_by_the_next_leader_and_move_with_their_slots() {
     let mut cluster = Cluster::start(1, 3, &[]);
     let keys: Vec<(String, String)> =

@@ -207,6 +207,7 @@ fn setup_scripts_for_redis_run_to_their_end() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn redis_cli_copies_the_data() {
     let node = Standalone::start(&[]);
     let file = tempfile::NamedTempFile::new().expect("a temporary file");

@@ -95,6 +95,7 @@ struct Program {
 }
 
 #[test]
+#[ignore = "cargo xtask test: frameworks"]
 fn frameworks_lose_nothing_when_their_node_restarts() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut node = Standalone::start(&[]);
@@ -106,6 +107,7 @@ fn frameworks_lose_nothing_when_their_node_restarts() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: frameworks"]
 fn frameworks_lose_nothing_behind_a_forwarding_node_when_a_leader_is_killed() {
     const TAG: &str = "{jobs}";
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -126,6 +128,7 @@ fn frameworks_lose_nothing_behind_a_forwarding_node_when_a_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: frameworks, alone"]
 fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
     let started = Instant::now();
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -167,6 +170,7 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: frameworks, alone"]
 fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_its_leaders_die() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(1, 3, &["single-redis=yes", "fsync=no"]);
@@ -190,6 +194,7 @@ fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_i
 }
 
 #[test]
+#[ignore = "cargo xtask test: node"]
 fn frameworks_without_workers_run_on_a_single_redis() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let cluster = Cluster::start(1, 3, &["single-redis=yes"]);

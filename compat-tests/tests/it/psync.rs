@@ -43,6 +43,7 @@ fn wait_for(redis: &Redis, key: &str) {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn redis_and_valkey_follow_a_node_under_writes() {
     let node = Standalone::start(&["fsync=no"]);
     let mut client = node.client();
@@ -97,6 +98,7 @@ fn redis_and_valkey_follow_a_node_under_writes() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_shard_of_a_cluster_sends_its_own_keys() {
     let cluster = Cluster::start(2, 1, &[]);
     let redis = Redis::start(&[]);

@@ -86,6 +86,7 @@ fn transcript(port: u16, protocol: u8) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn messages_and_replies_are_the_same_as_from_redis() {
     let (ours, redis) = (Standalone::start(&["fsync=no"]), Redis::start_newer(&[]));
     for protocol in [2, 3] {

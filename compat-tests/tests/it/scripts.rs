@@ -160,6 +160,7 @@ const PUBLISHED_ATTACKS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn published_attacks_on_scripts_have_no_effect() {
     let mut server = Standalone::start(&["fsync=no"]);
     let mut client = server.client();

@@ -299,11 +299,13 @@ fn expect_tools_to_work(mut ringfort: Client, redis: &Redis) {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn monitoring_tools_read_a_node_as_they_read_redis() {
     expect_tools_to_work(Standalone::start(&["fsync=no"]).client(), &start_redis(&[]));
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn monitoring_tools_read_a_cluster_as_they_read_redis() {
     // Redis is ready only when it has slots, so it starts as the node of this file.
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -321,6 +323,7 @@ fn monitoring_tools_read_a_cluster_as_they_read_redis() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn monitoring_tools_read_replicas_as_they_read_those_of_redis() {
     let first = start_redis(&[]);
     let second = start_redis(&["--replicaof", "127.0.0.1", &first.port.to_string()]);

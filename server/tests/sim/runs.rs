@@ -25,9 +25,9 @@ use super::{Report, RunOptions, simulate, trace};
 /// The prefix of the line with the report.
 const REPORT_PREFIX: &str = "simulated: ";
 /// Default of `SIM_SEEDS`: few enough for every test run.
-const SEEDS: u64 = 25;
+const SEEDS: u64 = 10;
 /// The same with transactions across shards, whose clusters are larger.
-const SEEDS_ACROSS: u64 = 6;
+const SEEDS_ACROSS: u64 = 2;
 /// Default of `SIM_SECONDS`.
 pub const SECONDS: u64 = 4;
 /// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents, ONCE and locks.
@@ -51,7 +51,7 @@ const PLANTED: [&str; 14] = [
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
 /// Seconds of processor time that a seed may use for each simulated second with faults, and once more for the rest.
-/// Not time on the wall, since the simulation runs beside other tests at the lowest priority.
+/// Not time on the wall, since the simulation runs beside other tests.
 const PROCESSOR_SECONDS_MAX: u64 = 60;
 
 /// What a seed's run has beyond the usual.
@@ -248,6 +248,7 @@ fn add(total: &mut Report, one: &Report) {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_seed_gives_the_same_trace_byte_for_byte() {
     expect_same_trace(1, 2, Variant::default());
     // Not a single Redis: its events repeat, but some bytes of its messages do not.
@@ -270,6 +271,7 @@ fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn planted_bugs_are_found() {
     let wanted = env::var("SIM_PLANTED").ok();
     let is_wanted = |name: &str| match wanted.as_deref() {

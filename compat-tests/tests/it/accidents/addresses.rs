@@ -54,6 +54,7 @@ fn start(dir: &Path, first: u16, node: u16, turns: u16) -> Process {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn nodes_that_get_each_others_addresses_come_back() {
     let (dir, first) = (TempDir::new().unwrap(), ports::free_block(3));
     write_hosts(dir.path(), 0);

@@ -31,6 +31,7 @@ fn expect_the_right_time(port: u16) {
 }
 
 #[test]
+#[ignore = "cargo xtask test: faketime"]
 fn one_write_under_a_clock_that_is_ahead_does_not_stop_the_time() {
     let clocks = TempDir::new().unwrap();
     let cluster = cluster_with_clocks(&clocks);
@@ -51,6 +52,7 @@ fn one_write_under_a_clock_that_is_ahead_does_not_stop_the_time() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: faketime"]
 fn time_follows_when_all_clocks_are_corrected() {
     let clocks = TempDir::new().unwrap();
     let cluster = cluster_with_clocks(&clocks);
@@ -71,6 +73,7 @@ fn time_follows_when_all_clocks_are_corrected() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: faketime"]
 fn a_standalone_node_that_once_started_with_a_wrong_clock_follows_the_right_one() {
     let clocks = TempDir::new().unwrap();
     let through = own_clock(clocks.path(), 0);

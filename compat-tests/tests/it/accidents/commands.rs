@@ -52,6 +52,7 @@ fn restart(server: &mut Standalone) {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn no_short_command_stops_a_node_or_its_next_start() {
     let mut server = Standalone::start_through(&WITHIN_A_GIGABYTE, &["--set", "maxmemory=100mb"]);
     let cases = include_str!("multiplying.txt").lines();

@@ -47,6 +47,7 @@ fn a_copy_of_a_node_is_refused_with_the_reason() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn an_image_of_a_node_that_has_left_cannot_flush_its_cluster() {
     let (mut cluster, image) = (cluster(), tempfile::tempdir().unwrap());
     let (dir, image) = (cluster.nodes[2].data_dir.clone(), image.path().join("data"));

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use super::{LIMIT, insist, metric, try_call};
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_leader_whose_disk_hangs_hands_over_and_is_not_ready() {
     let folder = TempDir::new().unwrap();
     let disk = Disk::create(folder.path(), "disk", 256);

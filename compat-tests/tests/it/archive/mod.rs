@@ -83,6 +83,7 @@ fn admin(port: u16, variables: &[(&str, String)], words: &[&str]) -> (bool, Stri
 }
 
 #[test]
+#[ignore = "cargo xtask long: root, minio"]
 fn a_cluster_comes_back_as_it_was_at_any_moment() {
     let seed = random::seed();
     println!("COMPAT_SEED={seed}");
@@ -116,6 +117,7 @@ fn a_continuous_backup_ends_when_it_has_failed_for_as_long_as_wanted() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: node"]
 fn a_backup_in_object_storage_is_encrypted_and_restored_elsewhere() {
     let (storage, node) = (Storage::start(), Standalone::start(&[]));
     let variables = storage.variables("S3RVER");
@@ -153,6 +155,7 @@ fn a_backup_in_object_storage_is_encrypted_and_restored_elsewhere() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: node"]
 fn what_cannot_be_backed_up_or_restored_is_said_in_a_sentence() {
     let (storage, node) = (Storage::start(), Standalone::start(&["fsync=no"]));
     let variables = storage.variables("S3RVER");
@@ -179,6 +182,7 @@ fn until_ms(port: u16, variables: &[(&str, String)], address: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_backup_goes_on_when_its_storage_works_again() {
     let (storage, node) =
         (storage::Storage::start(), Standalone::start(&["checkpoint-entries=10"]));
@@ -230,6 +234,7 @@ fn a_backup_goes_on_when_its_storage_works_again() {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn a_backup_in_google_cloud_storage_is_verified_thinned_out_and_restored() {
     let (storage, node) =
         (storage::Storage::start(), Standalone::start(&["checkpoint-entries=10"]));

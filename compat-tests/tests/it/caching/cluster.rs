@@ -122,6 +122,7 @@ fn caches(ports: &[u16]) -> Vec<(String, Cache)> {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn no_cache_stays_stale_when_leaders_die_or_slots_move() {
     let mut cluster = Cluster::start(1, 3, &["fsync=no", "redirect=forward"]);
     let ports: Vec<u16> = cluster.ports();
@@ -195,6 +196,7 @@ fn stale<'a>(ports: &[u16], caches: &'a [(String, Cache)]) -> Vec<(&'a str, Vec<
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_single_redis_caches_the_keys_of_all_shards_and_none_stays_stale() {
     let mut cluster = Cluster::start(2, 3, &["single-redis=yes", "fsync=no"]);
     let mut writer = cluster.client(0);

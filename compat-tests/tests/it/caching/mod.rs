@@ -200,6 +200,7 @@ fn transcript(port: u16) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn invalidations_are_the_same_as_from_redis() {
     // Redis 8.2 answers FLUSHDB after the invalidation that it causes, and other commands before theirs.
     let (ours, redis) = (Standalone::start(&["fsync=no"]), Redis::start(&[]));

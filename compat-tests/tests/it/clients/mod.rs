@@ -62,6 +62,7 @@ struct Servers {
 }
 
 #[test]
+#[ignore = "cargo xtask long: clients, alone"]
 fn clients_of_six_languages_work_and_survive_a_killed_leader() {
     let started = Instant::now();
     let dir = tempfile::tempdir().expect("a temporary folder");

@@ -60,6 +60,7 @@ const WITHOUT_METHODS: &str = "hiredis";
 type Results = BTreeMap<String, bool>;
 
 #[test]
+#[ignore = "cargo xtask long: clients"]
 fn newer_commands_work_through_the_methods_of_client_libraries() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let servers = Servers::start(1);

@@ -30,6 +30,7 @@ struct Run {
 }
 
 #[test]
+#[ignore = "cargo xtask long: clients"]
 fn no_client_resends_a_command_with_the_documented_options() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let interceptor = Interceptor::start(dir.path());
@@ -49,6 +50,7 @@ fn no_client_resends_a_command_with_the_documented_options() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: clients"]
 fn clients_resend_by_default_as_documented() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let interceptor = Interceptor::start(dir.path());

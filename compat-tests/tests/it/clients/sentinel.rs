@@ -11,6 +11,7 @@ use super::failover::{Writer, wait_until_all_write, watch};
 const CLIENTS_OF_SENTINEL: [&str; 4] = ["redis-py", "ioredis", "go-redis", "Jedis"];
 
 #[test]
+#[ignore = "cargo xtask long: clients"]
 fn clients_of_sentinel_follow_their_master() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(3, 3, &["redirect=forward", "shutdown-timeout=1"]);

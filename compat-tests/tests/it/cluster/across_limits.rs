@@ -32,6 +32,7 @@ fn say(client: &mut Client, lines: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_pop_over_shards_loses_no_job_while_a_quorum_is_away() {
     // The long lease keeps the leader at work until the pop is in its log.
     let cluster = Cluster::start(2, 3, &["single-redis=yes", "raft-election-ms=1500"]);
@@ -63,6 +64,7 @@ fn a_pop_over_shards_loses_no_job_while_a_quorum_is_away() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_full_shard_refuses_only_its_own_transactions_and_never_half_of_one() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let [a, b, full] = &tags(&cluster)[..] else { panic!("three shards") };

@@ -263,6 +263,7 @@ fn restored_count(node: &Standalone, words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn rdb_files_have_each_transaction_whole_or_not_at_all() {
     const BACKUPS: usize = 5;
     let (cluster, node) = (Cluster::start(3, 2, FORWARD), Standalone::start(&["fsync=no"]));
@@ -283,6 +284,7 @@ fn rdb_files_have_each_transaction_whole_or_not_at_all() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_restore_to_a_moment_has_each_transaction_whole_or_not_at_all() {
     const MOMENTS: usize = 12;
     let (cluster, node) = (Cluster::start(3, 1, FORWARD), Standalone::start(&["fsync=no"]));

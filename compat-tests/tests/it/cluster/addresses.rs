@@ -65,6 +65,7 @@ fn output(command: &mut Command) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn clients_follow_redirections_to_ipv6_addresses() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let first = ports::free_block(2);
@@ -111,6 +112,7 @@ fn clients_follow_redirections_to_ipv6_addresses() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: python"]
 fn without_ipv6_a_node_listens_on_ipv4_instead() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let port = ports::free();

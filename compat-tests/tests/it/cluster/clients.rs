@@ -11,6 +11,7 @@ const REDIS_CLI_KEYS: usize = 1_000;
 const OTHER_KEYS: usize = 5_000;
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli, python, node"]
 fn cluster_clients_read_and_write_keys_that_survive_a_restart() {
     let mut up = Up::start(3, 3);
     let port = up.port.to_string();
@@ -33,6 +34,7 @@ fn cluster_clients_read_and_write_keys_that_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn redis_cli_and_redis_benchmark_accept_the_cluster() {
     let up = Up::start(3, 3);
     let port = up.port.to_string();

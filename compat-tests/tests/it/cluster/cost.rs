@@ -30,6 +30,7 @@ const PIPELINE: usize = 50;
 const PIPELINED_COMMANDS: u64 = 10_000;
 
 #[test]
+#[ignore = "cargo xtask test: root, profilers, alone"]
 fn a_replicated_write_takes_few_system_calls_and_wake_ups() {
     // On larger machines clients have threads of their own.
     let cluster = Cluster::start(1, 3, &["io-threads=1"]);
@@ -67,8 +68,9 @@ fn a_replicated_write_takes_few_system_calls_and_wake_ups() {
 
 /// A thread that waits for clients does everything else, too: it waits, receives, writes the log, and answers.
 #[test]
+#[ignore = "cargo xtask test: root, profilers, alone"]
 fn a_write_of_a_standalone_node_takes_four_system_calls_on_one_thread() {
-    let node = Standalone::start(&["fsync=no"]);
+    let node = Standalone::start(&["fsync=no", "io-threads=1"]);
     let mut client = node.client();
     send(&mut client, &["SET", "k", "v"], 1, 100);
     let process = node.process.id();
@@ -85,9 +87,11 @@ fn a_write_of_a_standalone_node_takes_four_system_calls_on_one_thread() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: profilers, alone"]
 fn a_command_takes_few_instructions() {
     let instructions = Instructions::new().expect("a temporary folder");
-    let node = Standalone::start_through(&instructions.prefix(), &["--set", "fsync=no"]);
+    let flags = ["--set", "fsync=no", "--set", "io-threads=1"];
+    let node = Standalone::start_through(&instructions.prefix(), &flags);
     let mut client = node.client();
     let count = || instructions.count(node.process.id()).expect("valgrind counts");
     for (command, max) in INSTRUCTIONS_MAX {

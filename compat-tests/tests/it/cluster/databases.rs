@@ -31,6 +31,7 @@ fn select(client: &mut Client, database: usize) {
 }
 
 #[test]
+#[ignore = "cargo xtask long: python"]
 fn databases_move_with_their_slots_and_survive_a_restart_and_a_restore() {
     let settings = ["cluster-databases=4", "checkpoint-entries=100", "fsync=no"];
     let mut cluster = Cluster::start(3, 2, &settings);

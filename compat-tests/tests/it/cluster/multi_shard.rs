@@ -90,6 +90,7 @@ fn a_pipeline_with_multi_shard_commands_is_answered_in_order() {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn commands_about_all_keys_cover_the_whole_cluster() {
     let cluster = Cluster::start(3, 1, &["redirect=forward"]);
     let mut client = cluster.client(0);
@@ -208,6 +209,7 @@ fn scan_with(client: &mut Client, name: &str, options: &[&str]) -> BTreeSet<Stri
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn scan_keys_and_dbsize_are_complete_while_slots_move() {
     let mut cluster = Cluster::start(2, 1, &["redirect=forward"]);
     let mut keys = names("k", KEYS);

@@ -23,6 +23,7 @@ fn metric(cluster: &Cluster, node: usize, name: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn replicas_stay_equal_under_scripts_expiry_and_eviction() {
     let settings = ["checkpoint-entries=50", "maxmemory=3mb", "maxmemory-policy=allkeys-lru"];
     let cluster = Cluster::start(1, 3, &settings);

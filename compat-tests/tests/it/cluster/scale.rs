@@ -75,6 +75,7 @@ fn a_removed_replica_that_has_missed_the_moves_does_not_hang_its_clients() {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn shards_can_be_added_removed_and_added_again() {
     let mut cluster = Cluster::start(1, 1, &[]);
     let key = |number: usize| format!("key:{number}");
@@ -113,6 +114,7 @@ fn shards_can_be_added_removed_and_added_again() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_migration_completes_although_meta_leaders_are_killed() {
     // Frequent checkpoints, so that a restarted node loads one of its own or gets one from a peer.
     let mut cluster = Cluster::start(2, 3, &["checkpoint-entries=50"]);

@@ -286,6 +286,7 @@ fn under_load(
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn writes_scripts_and_transactions_at_surviving_nodes_count_once_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
     for round in 0..3 {
@@ -305,6 +306,7 @@ fn writes_scripts_and_transactions_at_surviving_nodes_count_once_when_the_leader
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn writes_scripts_and_transactions_count_once_when_the_leader_of_another_shard_is_killed() {
     let mut cluster = Cluster::start(2, 3, &["single-redis=yes"]);
     let name = format!("{{{}}}", cluster.tags()[1]);
@@ -324,6 +326,7 @@ fn writes_scripts_and_transactions_count_once_when_the_leader_of_another_shard_i
 
 /// The followers stand still while the commands arrive, so that the count does not depend on the speed of the disk.
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn scripts_and_plain_writes_share_entries() {
     const CLIENTS: u64 = 60;
     let cluster = Cluster::start(1, 3, &["single-redis=yes"]);

@@ -32,6 +32,7 @@ fn save_rdb(port: u16, dir: &Path) -> Command {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn redis_cli_saves_all_shards_at_one_moment_or_fails() {
     let mut cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let (dir, mut client) = (tempfile::tempdir().unwrap(), cluster.client(0));
@@ -73,6 +74,7 @@ fn redis_cli_saves_all_shards_at_one_moment_or_fails() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn redis_cli_does_not_save_the_old_data_of_a_replica_without_a_leader() {
     let (mut cluster, dir) = (Cluster::start(1, 3, SINGLE_REDIS), tempfile::tempdir().unwrap());
     let leader = cluster.leader(0);
@@ -97,6 +99,7 @@ fn redis_cli_does_not_save_the_old_data_of_a_replica_without_a_leader() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn redis_cli_saves_all_shards_also_for_a_user_without_replconf() {
     let (cluster, dir) = (Cluster::start(2, 1, SINGLE_REDIS), tempfile::tempdir().unwrap());
     let mut client = cluster.client(0);
@@ -168,6 +171,7 @@ fn info_does_not_call_the_counts_of_shards_without_a_quorum_current() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn info_lists_the_databases_of_all_shards_also_while_one_is_down() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let (mut client, tags) = (cluster.client(0), cluster.tags());
@@ -213,6 +217,7 @@ fn nobody_follows_one_shard_of_a_single_redis_unawares() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_key_beyond_one_log_entry_is_restored_from_files_and_archives() {
     let (dir, source) = (tempfile::tempdir().unwrap(), Standalone::start(&["fsync=no"]));
     let mut client = source.client();

@@ -163,6 +163,7 @@ const LOGINS: [&[&str]; 4] =
     [&[], &["HELLO", "3"], &["AUTH", "pass"], &["HELLO", "3", "AUTH", "default", "pass"]];
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn invalid_input_is_answered_as_by_redis() {
     let open = Servers::start();
     let closed = Servers {
@@ -181,6 +182,7 @@ fn invalid_input_is_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn unauthenticated_clients_have_the_limits_of_redis() {
     let ours = Standalone::start(&["fsync=no", "requirepass=pass"]);
     let redis = Redis::start_newer(&["--requirepass", "pass"]);
@@ -209,6 +211,7 @@ fn commands_that_affect_the_host_are_refused() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn oversized_input_closes_the_connection_as_by_redis() {
     let servers = Servers {
         ours: Standalone::start(&["fsync=no", "client-query-buffer-limit=1mb"]),
@@ -234,6 +237,7 @@ fn oversized_input_closes_the_connection_as_by_redis() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_client_above_maxclients_gets_the_error_of_redis() {
     let ours = Standalone::start(&["fsync=no", "maxclients=1"]);
     let redis = Redis::start_newer(&["--maxclients", "1"]);

@@ -76,6 +76,7 @@ impl Listener {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn every_command_notifies_as_redis_does() {
     let servers = Servers::start();
     let mut listeners = [servers.ours.port, servers.redis.port].map(Listener::new);

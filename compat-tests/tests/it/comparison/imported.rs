@@ -66,16 +66,19 @@ fn last_commands(sent: &[super::Words], said: &str) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_at_redis_8_arrive_without_repairs() {
     import_random_commands(Redis::start_newer);
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_at_an_older_redis_arrive_without_repairs() {
     import_random_commands(Redis::start);
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_at_valkey_arrive_without_repairs() {
     import_random_commands(Redis::start_valkey);
 }

@@ -23,6 +23,7 @@ HELLO 3 AUTH default wrong
 PING"#;
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn monitor_shows_the_same_commands_as_redis() {
     let servers = Servers::start();
     let [ours, redis] = [servers.ours.port, servers.redis.port].map(|port| {

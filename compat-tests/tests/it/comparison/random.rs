@@ -94,6 +94,7 @@ const READERS: [&[&str]; 12] = [
 ];
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_are_answered_as_by_redis() {
     let servers = Servers::start();
     let rows = rows(&mut servers.ours.client(), &mut servers.connect(2)[1]);
@@ -103,6 +104,7 @@ fn random_commands_are_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_are_answered_as_by_redis_at_a_follower() {
     let (follower, redis) = (Follower::start(), Redis::start_newer(&[]));
     let ports = [follower.port, redis.port];
@@ -116,6 +118,7 @@ fn random_commands_are_answered_as_by_redis_at_a_follower() {
 
 /// Most commands with several keys, and most transactions, run across shards there.
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn random_commands_are_answered_as_by_redis_at_one_of_three_shards() {
     let cluster = Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
     let redis = Redis::start_newer(&[]);
@@ -129,6 +132,7 @@ fn random_commands_are_answered_as_by_redis_at_one_of_three_shards() {
 
 /// If two equal servers seem to differ, the comparison is wrong.
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn two_redis_servers_answer_random_commands_alike() {
     let servers = [Redis::start_newer(&[]), Redis::start_newer(&[])];
     let [mut one, mut other] = servers.each_ref().map(|redis| Client::connect(redis.port).unwrap());
@@ -340,7 +344,7 @@ fn limits(random: &mut Random) -> Vec<Step> {
     let some = random.index(3);
     for (name, _, values) in LIMITS {
         if some > 0 && random.once_in(2) {
-            steps.push(vec![config_set(name, random.choose::<&str>(values))]);
+            steps.push(vec![config_set(name, random.pick::<&str>(values))]);
         }
     }
     steps

@@ -65,6 +65,7 @@ impl Other {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis, alone"]
 fn scripted_commands_are_answered_as_by_redis() {
     let (servers, older, valkey) = (Servers::start(), Redis::start(&[]), Redis::start_valkey(&[]));
     let ports = [servers.ours.port, servers.redis.port, older.port, valkey.port];
@@ -122,6 +123,7 @@ fn scripted_commands_are_answered_as_by_redis() {
 
 /// A follower may differ from Redis only where a standalone node does, or `follower.txt` says so.
 #[test]
+#[ignore = "cargo xtask test: redis, alone"]
 fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
     let follower = Follower::start();
     compare_with_redis(follower.port, &Changes::of_a_follower());
@@ -130,6 +132,7 @@ fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
 
 /// The same for a node of three shards, and `shards.txt`. Most commands with several keys run across shards there.
 #[test]
+#[ignore = "cargo xtask test: redis, alone"]
 fn scripted_commands_are_answered_as_by_redis_at_one_of_three_shards() {
     let cluster = compat_tests::cluster::Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
     compare_with_redis(cluster.nodes[1].port, &Changes::of_three_shards());
@@ -167,6 +170,7 @@ fn compare_with_redis(port: u16, of_a_cluster: &Changes) {
 
 /// What only Valkey has.
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn commands_of_valkey_are_answered_as_by_valkey() {
     let (ours, valkey) = (Standalone::start(&["fsync=no"]), Redis::start_valkey(&[]));
     let mut wrong = Vec::new();
@@ -219,6 +223,7 @@ const REFUSED: [&str; 21] = [
 ];
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn every_command_occurs_in_a_story() {
     let servers = Servers::start();
     let mut covered = BTreeSet::new();

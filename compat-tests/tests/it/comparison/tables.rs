@@ -85,6 +85,7 @@ impl Comparison {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn commands_have_the_arity_keys_flags_categories_and_tips_of_redis() {
     let servers = Servers::start();
     let [mut ours, mut redis] = servers.connect(2);
@@ -133,6 +134,7 @@ fn key_specs(value: &Value) -> Vec<Vec<(Value, Value)>> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn command_docs_have_the_group_version_and_arguments_of_redis() {
     let servers = Servers::start();
     let [mut ours, mut redis] = servers.connect(2);
@@ -164,6 +166,7 @@ fn shape(args: &[table::Arg]) -> String {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn info_has_the_fields_that_clients_read() {
     let servers = Servers::start();
     let fields = [

@@ -13,6 +13,7 @@ use super::CLIENTS;
 const SMALL_CHECKPOINTS: &str = "checkpoint-entries=50";
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_killed_follower_catches_up_by_snapshot_under_writes() {
     let mut cluster = Cluster::start(1, 3, &[SMALL_CHECKPOINTS]);
     let follower = (cluster.leader(0) + 1) % 3;
@@ -46,6 +47,7 @@ fn a_follower_offline_from_the_start_catches_up_by_snapshot() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_paused_follower_catches_up_when_it_resumes() {
     let cluster = Cluster::start(1, 3, &[SMALL_CHECKPOINTS]);
     let follower = (cluster.leader(0) + 1) % 3;

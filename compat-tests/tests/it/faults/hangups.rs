@@ -15,6 +15,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn a_resumed_leader_does_not_execute_commands_of_clients_that_disconnected() {
     let cluster = Cluster::start(1, 3, &["redirect=forward"]);
     let frozen = cluster.leader(0);
@@ -64,6 +65,7 @@ fn signal_others(cluster: &Cluster, node: usize, signal: Signal) {
 }
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn commands_without_a_leader_are_answered_before_clients_repeat_them() {
     let cluster = Cluster::start(1, 3, &[]);
     let follower = (cluster.leader(0) + 1) % 3;
@@ -76,6 +78,7 @@ fn commands_without_a_leader_are_answered_before_clients_repeat_them() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn commands_without_a_quorum_are_answered_before_clients_repeat_them() {
     let cluster = Cluster::start(1, 3, &[]);
     let leader = cluster.leader(0);
@@ -100,6 +103,7 @@ fn is_error_of_outage(answer: &str) -> bool {
 }
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn commands_sent_before_an_orderly_disconnect_are_executed() {
     let cluster = Cluster::start(1, 3, &["redirect=forward"]);
     for node in 0..3 {

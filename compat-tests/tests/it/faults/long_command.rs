@@ -16,6 +16,7 @@ const MEMBERS: usize = 100_000;
 const MEMBERS_AT_ONCE: usize = 1_000;
 
 #[test]
+#[ignore = "cargo xtask test: alone"]
 fn writes_wait_for_a_long_command_and_do_not_fail() {
     let cluster = Cluster::start(1, 3, &["redirect=forward"]);
     let leader = cluster.leader(0);
@@ -38,6 +39,7 @@ fn writes_wait_for_a_long_command_and_do_not_fail() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: alone"]
 fn reads_do_not_wait_for_a_long_read() {
     // Both clients on one thread, however many processors there are.
     let cluster = Cluster::start(1, 3, &["io-threads=1"]);

@@ -9,6 +9,7 @@ use compat_tests::timing;
 const KILLS: usize = 5;
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn acknowledged_writes_survive_every_fault() {
     let seed = seed();
     println!("COMPAT_SEED={seed}");
@@ -27,6 +28,7 @@ fn acknowledged_writes_survive_every_fault() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn transactions_across_shards_survive_the_loss_of_a_leader_while_slots_move() {
     let seed = seed();
     println!("COMPAT_SEED={seed}");
@@ -38,6 +40,7 @@ fn transactions_across_shards_survive_the_loss_of_a_leader_while_slots_move() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root, alone"]
 fn a_killed_leader_is_replaced_soon() {
     let mut test = FaultTest::start(2, seed());
     let kill = Fault::named("kill-leader").expect("it is in the list");

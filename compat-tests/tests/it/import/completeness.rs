@@ -71,6 +71,7 @@ fn send(port: u16, lines: &str) -> Value {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn what_the_cluster_cannot_repeat_is_copied_while_the_import_follows() {
     let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     let _following = Importer::new(redis.port, node.port).follow(&[]);
@@ -95,6 +96,7 @@ fn what_the_cluster_cannot_repeat_is_copied_while_the_import_follows() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_switch_fails_while_a_key_is_missing_also_in_a_later_run() {
     let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     send(redis.port, "ARSET early 0 x");
@@ -120,6 +122,7 @@ fn a_switch_fails_while_a_key_is_missing_also_in_a_later_run() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_source_that_restarts_empty_does_not_wipe_the_copy() {
     let (mut redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     send(redis.port, "MSET a 1 b 1 c 1 d 1");
@@ -137,6 +140,7 @@ fn a_source_that_restarts_empty_does_not_wipe_the_copy() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn the_comparison_finds_a_key_that_only_the_cluster_has() {
     let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     let importer = Importer::new(redis.port, node.port);
@@ -151,6 +155,7 @@ fn the_comparison_finds_a_key_that_only_the_cluster_has() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_service_without_client_and_config_is_scanned_and_switched() {
     let hidden = ["--rename-command", "CLIENT", "", "--rename-command", "CONFIG", ""];
     let (redis, node) = (Redis::start_newer(&hidden), Standalone::start(&["fsync=no"]));
@@ -175,6 +180,7 @@ fn a_service_without_client_and_config_is_scanned_and_switched() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn an_import_fails_if_the_cluster_evicts_keys() {
     let redis = Redis::start_newer(&AT_ONCE);
     let node = Standalone::start(&["fsync=no", "maxmemory=3mb", "maxmemory-policy=allkeys-lru"]);
@@ -185,6 +191,7 @@ fn an_import_fails_if_the_cluster_evicts_keys() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_flush_at_the_source_leaves_the_clusters_own_keys() {
     let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     send(node.port, "SET own 1");

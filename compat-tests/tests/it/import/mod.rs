@@ -98,6 +98,7 @@ fn look(call: &mut dyn FnMut(&[&str]) -> Value, key: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_running_redis_moves_into_a_cluster_without_losing_or_doubling_a_write() {
     let redis = Redis::start(&["--repl-diskless-sync-delay", "0"]);
     let mut source = Client::connect(redis.port).expect("Redis runs");
@@ -168,6 +169,7 @@ fn a_running_redis_moves_into_a_cluster_without_losing_or_doubling_a_write() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis"]
 fn commands_over_several_slots_are_transactions_at_the_time_of_the_source() {
     let redis = Redis::start(&["--repl-diskless-sync-delay", "0"]);
     let mut source = Client::connect(redis.port).expect("Redis runs");

@@ -7,6 +7,7 @@ use super::queue::Queue;
 use super::{counts, folders};
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_new_machine_gets_its_share_and_a_machine_can_change_its_address() {
     let mut machines = Machines::create(5, 3);
     (0..3).for_each(|host| machines.start(host));
@@ -31,6 +32,7 @@ fn a_new_machine_gets_its_share_and_a_machine_can_change_its_address() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn replicas_that_were_given_up_return_without_harm() {
     let mut machines = Machines::create(3, 3);
     (0..3).for_each(|host| machines.start(host));
@@ -61,6 +63,7 @@ fn replicas_that_were_given_up_return_without_harm() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn one_of_two_machines_can_change_its_address() {
     let mut machines = Machines::create(3, 2);
     (0..2).for_each(|host| machines.start(host));
@@ -77,6 +80,7 @@ fn one_of_two_machines_can_change_its_address() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn of_two_recoveries_the_later_one_counts() {
     let mut machines = Machines::create(3, 3);
     (0..3).for_each(|host| machines.start(host));

@@ -16,6 +16,7 @@ fn cluster(hosts: usize, shards: u32) -> Machines {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_test_system_from_a_snapshot_does_not_join_production() {
     let mut machines = cluster(5, 2);
     let mut client = machines.client(0);
@@ -82,6 +83,7 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_cloned_machine_does_not_vote_as_its_original_across_a_partition() {
     let mut machines = cluster(4, 1);
     machines.clone_to(2, 3);
@@ -103,6 +105,7 @@ fn a_cloned_machine_does_not_vote_as_its_original_across_a_partition() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_volume_that_returns_is_not_erased_while_its_shard_has_no_leader() {
     let mut machines = cluster(3, 1);
     machines.client(0).call(&["SET", "key", "kept"]);
@@ -135,6 +138,7 @@ fn a_volume_that_returns_is_not_erased_while_its_shard_has_no_leader() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_replica_whose_record_is_destroyed_can_be_replaced() {
     let mut machines = cluster(3, 1);
     machines.client(0).call(&["SET", "key", "kept"]);
@@ -150,6 +154,7 @@ fn a_replica_whose_record_is_destroyed_can_be_replaced() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_machine_whose_volume_vanishes_stops_instead_of_running_empty_nodes() {
     let mut machines = Machines::create(1, 1);
     machines.start(0);

@@ -10,21 +10,25 @@ use compat_tests::wait;
 use super::counts;
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_failover_and_a_restart_need_no_dns() {
     fail_over_and_restart(Machines::lose_dns);
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_failover_and_a_restart_work_while_names_lead_nowhere() {
     fail_over_and_restart(|machines| machines.set_dns(|_| machines.ip(3)));
 }
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn a_failover_and_a_restart_work_while_names_lead_to_loopback() {
     fail_over_and_restart(|machines| machines.set_dns(|_| "127.0.0.1".into()));
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_restarted_machine_does_not_take_the_name_of_another_while_dns_confuses_them() {
     let mut machines = Machines::create(3, 3).with_names().with_common_port();
     (0..3).for_each(|host| machines.start(host));
@@ -76,6 +80,7 @@ fn jobs(program: &Process, word: &str) -> BTreeSet<u64> {
 }
 
 #[test]
+#[ignore = "cargo xtask long: root, frameworks"]
 fn sidekiq_runs_every_job_through_a_clone_a_partition_and_a_killed_leader_without_dns() {
     let (mut machines, dir) = (Machines::create(4, 3).with_names(), tempfile::tempdir().unwrap());
     let sidekiq = FRAMEWORKS.iter().find(|one| one.name == "Sidekiq").expect("it is listed");

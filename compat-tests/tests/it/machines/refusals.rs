@@ -6,6 +6,7 @@ use compat_tests::timing;
 use super::counts;
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn machines_begin_one_cluster_once_and_do_not_change_to_another() {
     let mut machines = Machines::create(3, 2);
     (0..2).for_each(|host| machines.start(host));
@@ -32,6 +33,7 @@ fn machines_begin_one_cluster_once_and_do_not_change_to_another() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_node_that_has_missed_a_setting_says_so_and_rewrites_nothing() {
     let mut machines = Machines::create(2, 2);
     (0..2).for_each(|host| machines.start(host));

@@ -8,6 +8,7 @@ use super::counts;
 use super::queue::{Queue, now_ms};
 
 #[test]
+#[ignore = "cargo xtask long: root"]
 fn from_one_node_to_many_machines_and_back_from_two_lost_disks() {
     let mut machines = Machines::create(5, 3);
     let _standalone = machines.start_standalone(0);
@@ -84,6 +85,7 @@ fn from_one_node_to_many_machines_and_back_from_two_lost_disks() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn the_standalone_node_of_every_release_grows_and_can_leave() {
     for release in Release::all() {
         let mut machines = Machines::create(2, 2);

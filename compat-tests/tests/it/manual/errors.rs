@@ -39,8 +39,7 @@ const ERRORS: [(&str, &str, &str); 23] = [
 ];
 
 /// Crates whose texts never become error replies.
-const OTHER_CRATES: [&str; 8] =
-    ["admin", "archive", "compat-tests", "ebpf", "follow", "fuzz", "operator", "xtask"];
+const OTHER_CRATES: [&str; 6] = ["admin", "archive", "compat-tests", "ebpf", "operator", "xtask"];
 /// Words that begin a text as a code would, and are neither codes nor in the reference of commands.
 const NOT_CODES: [&str; 4] = ["PRI", "PROTOCOL", "SLEEP", "TLS"];
 
@@ -56,7 +55,8 @@ fn the_error_reference_matches_the_table() {
 #[test]
 fn the_table_has_exactly_the_codes_of_the_source() {
     let mut found = BTreeSet::new();
-    for entry in std::fs::read_dir(repository("")).expect("the repository").flatten() {
+    let entries = |folder| std::fs::read_dir(repository(folder)).expect("the repository").flatten();
+    for entry in entries("").chain(entries("crates")) {
         if !OTHER_CRATES.iter().any(|name| entry.file_name() == *name) {
             collect(&entry.path().join("src"), &mut found);
         }

@@ -22,6 +22,7 @@ const PORTS_PER_MACHINE: u16 = 2;
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "cargo xtask test: node"]
 fn the_examples_run_on_the_cluster_of_the_compose_file() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let first_port = ports::free_block(1 + NODES * PORTS_PER_MACHINE) + 1;

@@ -23,11 +23,13 @@ const NODES_MAX: u16 = 9;
 const STEP_LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn the_commands_of_the_readme_work() {
     follow("README.md");
 }
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn the_commands_of_the_tutorial_work() {
     follow("docs/start.md");
 }

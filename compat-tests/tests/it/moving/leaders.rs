@@ -13,6 +13,7 @@ const ROUNDS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[test]
+#[ignore = "cargo xtask long: python, node, alone"]
 fn clients_work_undisturbed_while_leadership_is_transferred() {
     let cluster = Cluster::start(3, 3, &[]);
     let load = SteadyLoad::start(cluster.nodes[0].port, &cluster.tags());

@@ -12,6 +12,7 @@ use super::steady::SteadyLoad;
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "cargo xtask long: python, node, alone"]
 fn clients_work_undisturbed_while_replicas_are_added_replaced_and_removed() {
     let (shards, replicas) = (2, 3);
     // Room for two more replicas of each shard, twice, and for the replacements of two original ones.

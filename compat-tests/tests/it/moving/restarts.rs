@@ -14,6 +14,7 @@ use super::steady::SteadyLoad;
 const STOP_MAX: Duration = Duration::from_secs(9);
 
 #[test]
+#[ignore = "cargo xtask long: python, node, alone"]
 fn clients_work_undisturbed_during_a_rolling_restart() {
     let mut cluster = Cluster::start(3, 3, &[]);
     let load = SteadyLoad::start(cluster.nodes[0].port, &cluster.tags());

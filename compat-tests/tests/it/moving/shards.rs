@@ -23,6 +23,7 @@ const KILLS_PER_MIGRATION: u64 = 5;
 const MOVED_LIMIT: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "cargo xtask long: python, node, alone"]
 fn clients_work_undisturbed_while_shards_are_added_and_removed() {
     let mut cluster = Cluster::start(3, 3, &[]);
     let load = SteadyLoad::start(cluster.nodes[0].port, &tags_half_moving(&cluster));
@@ -45,6 +46,7 @@ fn clients_work_undisturbed_while_shards_are_added_and_removed() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn subscribers_of_a_shard_channel_are_disconnected_when_its_slot_moves() {
     let cluster = Cluster::start(2, 1, &["fsync=no"]);
     let index = cluster.nodes.iter().position(|node| node.shard == 1).expect("the second shard");
@@ -59,6 +61,7 @@ fn subscribers_of_a_shard_channel_are_disconnected_when_its_slot_moves() {
 }
 
 #[test]
+#[ignore = "cargo xtask test"]
 fn a_transaction_is_aborted_when_its_watched_key_has_moved() {
     let cluster = Cluster::start(2, 1, &["fsync=no", "redirect=forward"]);
     let key = &cluster.tags()[1];
@@ -71,6 +74,7 @@ fn a_transaction_is_aborted_when_its_watched_key_has_moved() {
 }
 
 #[test]
+#[ignore = "cargo xtask long"]
 fn a_migration_completes_although_leaders_are_killed() {
     let rounds = number_from("COMPAT_ROUNDS").unwrap_or(3);
     let mut cluster = Cluster::start(3, 3, &["checkpoint-entries=2000"]);

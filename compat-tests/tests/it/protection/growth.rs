@@ -5,6 +5,7 @@ use super::{Host, expect_ok, setting};
 const INIT: &str = "--dir m0 init --replicas 1";
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn a_node_that_required_certificates_is_not_open_after_it_has_grown() {
     let host = Host::new();
     let conf = |dir: &str| {
@@ -60,6 +61,7 @@ fn a_local_user_without_a_password_is_not_open_to_the_network_after_growth() {
 
 /// Walks the table of settings, as the reference has it.
 #[test]
+#[ignore = "cargo xtask test"]
 fn growth_a_new_node_and_a_restart_do_with_every_setting_what_its_row_says() {
     let (host, rows) = (Host::new(), rows());
     assert!(rows.len() > 40, "the reference has another form");

@@ -8,6 +8,7 @@ use super::{Host, expect_ok, setting};
 const RAISED: &str = "104857600";
 
 #[test]
+#[ignore = "cargo xtask test: redis-cli"]
 fn a_machines_restart_does_not_undo_config_rewrite() {
     let host = Host::new();
     let machine = host.start(0, "--set timeout=500");

@@ -5,21 +5,20 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use compat_tests::disk::Disk;
 use compat_tests::golden::folders::STANDALONE;
 use compat_tests::golden::{Release, answers, folders};
+use compat_tests::ports;
 use compat_tests::standalone::{Standalone, admin, program};
-use compat_tests::{ports, wait};
 
 /// Offsets in the header of a log file. The checksum covers everything after it.
 const CHECKSUM_AT: u64 = 8;
 const FORMAT_AT: u64 = 12;
 const VERSION_AT: u64 = 48;
 const HEADER_BYTES: usize = 64;
-/// Less than the 128 MiB that have to stay free when checkpoints are moved.
-const LEFT_BYTES: u64 = 100 << 20;
+/// Too little for the checkpoint of the first release.
+const LEFT_BYTES: u64 = 64 << 10;
 
 /// A stopped node with a checkpoint, and a later write in its log.
 fn written_folder() -> Standalone {
@@ -108,6 +107,7 @@ fn a_folder_that_was_copied_in_part_is_refused_and_whole_with_the_rest() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_folder_that_cannot_be_written_is_named() {
     let node = written_folder();
     let data = node.data_dir().display().to_string();
@@ -120,28 +120,21 @@ fn a_folder_that_cannot_be_written_is_named() {
 }
 
 #[test]
-fn without_room_for_new_checkpoints_a_node_goes_on_with_those_of_the_release() {
+#[ignore = "cargo xtask test: root"]
+fn without_room_to_convert_its_checkpoints_a_node_says_so_and_keeps_them() {
     let release = Release::all().into_iter().next().expect("there was a release");
     let (wanted, dir) = (release.answers(STANDALONE), tempfile::tempdir().expect("a folder"));
-    let disk = Disk::create(dir.path(), "disk", 600);
-    let home = tempfile::tempdir().expect("a temporary folder");
-    folders::unpack_standalone(&release, &disk.path().join("data"));
-    std::os::unix::fs::symlink(disk.path().join("data"), home.path().join("data")).expect("a link");
+    let (disk, data) = (Disk::create(dir.path(), "disk", 16), dir.path().join("data"));
+    folders::unpack_standalone(&release, &data);
+    std::os::unix::fs::symlink(disk.path(), data.join("packs")).expect("a link");
     let filler = disk.path().join("filler");
     leave_little(disk.path(), &filler);
-    let mut node = Standalone::start_in(home, &[], &[]);
-    wait::until_true("the node to say that it lacks room", Duration::from_secs(30), || {
-        node.process.log().contains("no room to move the checkpoints to their new format")
-    });
-    answers::expect_same(&mut node.client(), &wanted, "without room");
-    let (made, said) = admin(node.port, &["checkpoint"]);
-    assert!(!made && said.contains("no room"), "{said}");
+    let said = refusal(&[], &data);
+    assert!(said.contains("no room to convert the checkpoints"), "{said}");
     std::fs::remove_file(filler).expect("it was made");
-    assert!(node.process.terminate().success());
-    node.start_again();
-    node.wait_until_ready();
+    let home = tempfile::tempdir().expect("a temporary folder");
+    std::os::unix::fs::symlink(&data, home.path().join("data")).expect("a link");
+    let node = Standalone::start_in(home, &[], &[]);
     answers::expect_same(&mut node.client(), &wanted, "with room");
-    wait::until_true("the old checkpoints to go", Duration::from_secs(30), || {
-        !node.data_dir().join("checkpoints").exists()
-    });
+    assert!(!data.join("checkpoints").exists());
 }

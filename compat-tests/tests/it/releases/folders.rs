@@ -10,10 +10,11 @@ use compat_tests::faults::shifted_clock;
 use compat_tests::golden::folders::{CLUSTER, RESENT, STANDALONE};
 use compat_tests::golden::machines::{MACHINES, PORTS, RecordedMachines};
 use compat_tests::golden::{Release, answers, folders, prepared};
+use compat_tests::loopback::with_recorded_ports;
 use compat_tests::machines::LIMIT;
 use compat_tests::standalone::admin;
 use compat_tests::trials::upgrade::finish_upgrade;
-use compat_tests::{loopback, wait};
+use compat_tests::wait;
 
 /// Runs a test for each release.
 fn releases(test: impl Fn(&Release)) {
@@ -52,6 +53,7 @@ fn a_node_goes_on_with_the_data_of_every_release() {
 
 /// A client may resend a command during an upgrade. Replies are kept for minutes, so the node's clock is turned back.
 #[test]
+#[ignore = "cargo xtask test: faketime"]
 fn a_command_that_a_release_has_run_once_is_not_run_again() {
     for release in Release::after_the_first() {
         let (resent, dir) = (release.answers(RESENT), tempfile::tempdir().expect("a folder"));
@@ -68,7 +70,7 @@ fn a_command_that_a_release_has_run_once_is_not_run_again() {
 
 #[test]
 fn a_cluster_goes_on_with_the_data_and_the_migration_of_every_release() {
-    releases(|release| loopback::with_own(|| open_cluster(release)));
+    with_recorded_ports(|| releases(open_cluster));
 }
 
 fn open_cluster(release: &Release) {
@@ -102,8 +104,8 @@ fn open_cluster(release: &Release) {
 
 #[test]
 fn machines_go_on_with_the_folders_of_every_release() {
-    for release in Release::with_machines() {
-        loopback::with_own(|| {
+    with_recorded_ports(|| {
+        for release in Release::with_machines() {
             let expect_same = |machines: &RecordedMachines, when: &str| {
                 for (index, port) in PORTS.into_iter().enumerate() {
                     let when = format!("{}, machine {index}, {when}", release.version);
@@ -126,15 +128,15 @@ fn machines_go_on_with_the_folders_of_every_release() {
                 machines.client(0).call(&["MSET", "a", "1", "b", "2", "c", "3"]).text(),
                 "OK"
             );
-        });
-    }
+        }
+    });
 }
 
 #[test]
 fn a_transaction_that_a_release_has_prepared_ends_as_in_that_release() {
-    for release in Release::with_machines() {
-        for stage in prepared::STAGES {
-            loopback::with_own(|| {
+    with_recorded_ports(|| {
+        for release in Release::with_machines() {
+            for stage in prepared::STAGES {
                 let dir = tempfile::tempdir().expect("a temporary folder");
                 let cluster = prepared::open(&release, stage, &dir);
                 for index in 0..cluster.nodes.len() {
@@ -146,7 +148,7 @@ fn a_transaction_that_a_release_has_prepared_ends_as_in_that_release() {
                     );
                 }
                 assert_eq!(cluster.client(0).call(&["FLUSHALL"]).text(), "OK", "no key is locked");
-            });
+            }
         }
-    }
+    });
 }

@@ -9,6 +9,7 @@ use compat_tests::tracer::{Tracer, may_trace};
 use super::fake_cluster::{FakeCluster, WRITES};
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn check_reports_no_violation_while_leaders_die() {
     if !may_trace("check_reports_no_violation_while_leaders_die") {
         return;
@@ -34,6 +35,7 @@ fn check_reports_no_violation_while_leaders_die() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn check_reports_a_node_that_answers_before_the_quorum() {
     if !may_trace("check_reports_a_node_that_answers_before_the_quorum") {
         return;

@@ -50,6 +50,7 @@ fn paired(trace: &Trace) -> BTreeMap<String, usize> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_hundred_thousand_commands_are_paired_with_their_replies() {
     if !may_trace("a_hundred_thousand_commands_are_paired_with_their_replies") {
         return;
@@ -96,6 +97,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn local_callers_are_traced_with_both_ends() {
     if !may_trace("local_callers_are_traced_with_both_ends") {
         return;
@@ -111,6 +113,7 @@ fn local_callers_are_traced_with_both_ends() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn replies_are_paired_on_connections_older_than_the_tracer() {
     if !may_trace("replies_are_paired_on_connections_older_than_the_tracer") {
         return;
@@ -155,6 +158,7 @@ fn replies_are_paired_on_connections_older_than_the_tracer() {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_redirect_is_linked_to_the_command_that_follows_it() {
     if !may_trace("a_redirect_is_linked_to_the_command_that_follows_it") {
         return;

@@ -4,6 +4,7 @@ use compat_tests::cluster::Cluster;
 use compat_tests::tracer::{Tracer, may_trace};
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_forwarded_write_is_followed_through_every_replica() {
     if !may_trace("a_forwarded_write_is_followed_through_every_replica") {
         return;

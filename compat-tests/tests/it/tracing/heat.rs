@@ -20,6 +20,7 @@ const COMMANDS: [(&[&str], Option<&str>); 9] = [
 ];
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn the_kernel_counts_every_command_for_its_slot() {
     if !may_trace("the_kernel_counts_every_command_for_its_slot") {
         return;

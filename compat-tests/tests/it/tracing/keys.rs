@@ -15,6 +15,7 @@ fn first_key(row: &[Value]) -> i64 {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn the_first_key_is_at_the_position_that_the_server_reports() {
     if !may_trace("the_first_key_is_at_the_position_that_the_server_reports") {
         return;

@@ -28,6 +28,7 @@ fn messages(trace: &Trace, from_us: u64) -> Messages {
 }
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn a_late_tracer_shows_the_same_as_an_early_one() {
     if !may_trace("a_late_tracer_shows_the_same_as_an_early_one") {
         return;

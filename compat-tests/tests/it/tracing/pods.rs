@@ -6,6 +6,7 @@ use compat_tests::standalone::Standalone;
 use compat_tests::tracer::{Cgroup, Tracer, may_trace};
 
 #[test]
+#[ignore = "cargo xtask test: root"]
 fn pod_names_are_found_by_cgroup() {
     if !may_trace("pod_names_are_found_by_cgroup") {
         return;

@@ -39,6 +39,7 @@ fn run(source: &Server, words: &str) {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn a_lost_connection_loses_nothing() {
     for (program, arguments) in programs() {
         let mut source = Server::start_program(&program, &[&AT_ONCE, arguments].concat());
@@ -88,6 +89,7 @@ async fn a_lost_connection_loses_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn a_source_without_replication_is_scanned() {
     let source = Server::start(&["--rename-command", "PSYNC", ""]);
     fill(&source);
@@ -113,6 +115,7 @@ async fn a_source_without_replication_is_scanned() {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn a_slow_target_is_waited_for() {
     let source = Server::start(&AT_ONCE);
     let endpoint = source.endpoint().await;
@@ -134,6 +137,7 @@ async fn a_slow_target_is_waited_for() {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn an_encrypted_source_is_followed_if_its_certificate_is_right() {
     let dir = tempfile::tempdir().unwrap();
     let names = ["127.0.0.1".to_owned()];

@@ -7,6 +7,7 @@ use crate::server::Server;
 use crate::target::Target;
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn the_successor_of_a_master_continues() {
     let master = Server::start(&["--repl-diskless-sync-delay", "0"]);
     let port = master.port.to_string();
@@ -39,6 +40,7 @@ async fn the_successor_of_a_master_continues() {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn slots_that_move_end_the_copy() {
     let bus = test_support::ports::reserve().to_string();
     let cluster = ["--cluster-enabled", "yes", "--cluster-port", &bus];

@@ -14,6 +14,7 @@ async fn follow(source: &Server, login: &str) -> SourceError {
 }
 
 #[tokio::test]
+#[ignore = "cargo xtask test: redis"]
 async fn each_refusal_has_its_reason() {
     let mut master = Server::start(&[]);
     master.call(&["ACL", "SETUSER", "reader", "on", ">secret", "+info", "+replconf"]);

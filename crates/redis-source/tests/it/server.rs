@@ -21,7 +21,7 @@ pub(crate) struct Server {
     dir: TempDir,
 }
 
-/// Debian's redis-server, and the newer one that `cargo xtask redis` installs, which sends snapshots
+/// Debian's redis-server, and the newer one that `cargo xtask install redis` installs, which sends snapshots
 /// on a connection of their own.
 pub(crate) fn programs() -> [(PathBuf, &'static [&'static str]); 2] {
     let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).parent().unwrap().join("compat-redis");
@@ -147,5 +147,7 @@ impl Drop for Server {
 fn spawn(words: &[String]) -> Child {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().unwrap_or_else(|error| panic!("{} (cargo xtask redis): {error}", words[0]))
+    command
+        .spawn()
+        .unwrap_or_else(|error| panic!("{} (cargo xtask install redis): {error}", words[0]))
 }

@@ -1,0 +1,54 @@
+//! `cargo xtask long`: the tests that take too long for every change. A workflow runs them every night.
+
+use clap::ValueEnum;
+
+use crate::shell::{Steps, TaskResult, cargo, run as run_program};
+use crate::{faults, fuzz, kube, releases, sim, suite};
+
+/// Seeds without and with transactions across shards: about half an hour on two cores.
+const SEEDS: [u64; 2] = [600, 60];
+const FUZZ_SECONDS: u32 = 120;
+const UPGRADE_ROUNDS: u64 = 2;
+
+/// A part of the long tests.
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Part {
+    /// The tests that are marked as long.
+    Tests,
+    /// Simulated clusters, with other seeds every day, and all planted bugs.
+    Sim,
+    /// Every kind of fault on real clusters.
+    Faults,
+    /// An upgrade from the previous release and back, under load.
+    Upgrade,
+    /// The operator against a real API server.
+    Kube,
+    /// Every fuzz target.
+    Fuzz,
+    /// Packages every crate, and builds it from its package.
+    Crates,
+}
+
+/// Runs these parts, or all.
+pub(crate) fn run(parts: &[Part]) -> TaskResult {
+    let mut steps = Steps::default();
+    for part in if parts.is_empty() { Part::value_variants() } else { parts } {
+        match part {
+            Part::Tests => steps.run("long tests", suite::run_long),
+            Part::Sim => {
+                steps.run("simulation", || sim::run_seeds_of_today(SEEDS[0], false));
+                steps.run("simulation across shards", || sim::run_seeds_of_today(SEEDS[1], true));
+                steps.run("planted bugs", sim::find_all_planted);
+            }
+            Part::Faults => steps.run("faults", || faults::run(&[])),
+            Part::Upgrade => steps
+                .run("upgrade", || releases::upgrade(releases::PREVIOUS_RELEASE, UPGRADE_ROUNDS)),
+            Part::Kube => steps.run("Kubernetes", || kube::run(&[])),
+            Part::Fuzz => steps.run("fuzzing", || fuzz::run(None, FUZZ_SECONDS, false)),
+            Part::Crates => steps.run("crates", || {
+                run_program(cargo().args(["package", "--workspace", "--locked"]))
+            }),
+        }
+    }
+    steps.finish()
+}
