@@ -15,7 +15,7 @@ const UPGRADE_ROUNDS: u64 = 2;
 pub(crate) enum Part {
     /// The tests that are marked as long.
     Tests,
-    /// Simulated clusters, with other seeds every day, and all planted bugs.
+    /// Simulated clusters, with other seeds every day.
     Sim,
     /// Every kind of fault on real clusters.
     Faults,
@@ -38,7 +38,6 @@ pub(crate) fn run(parts: &[Part]) -> TaskResult {
             Part::Sim => {
                 steps.run("simulation", || sim::run_seeds_of_today(SEEDS[0], false));
                 steps.run("simulation across shards", || sim::run_seeds_of_today(SEEDS[1], true));
-                steps.run("planted bugs", sim::find_all_planted);
             }
             Part::Faults => steps.run("faults", || faults::run(&[])),
             Part::Upgrade => steps

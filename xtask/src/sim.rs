@@ -43,20 +43,6 @@ pub(crate) fn run_seeds_of_today(seeds: u64, transactions: bool) -> TaskResult {
     run(&Options { seeds, first, seconds, seed: None, trace: false, transactions, planted: None })
 }
 
-/// Checks that every planted bug is found.
-pub(crate) fn find_all_planted() -> TaskResult {
-    let (planted, seconds) = (Some("all".into()), SECONDS);
-    run(&Options {
-        seeds: 0,
-        first: 1,
-        seconds,
-        seed: None,
-        trace: false,
-        transactions: false,
-        planted,
-    })
-}
-
 /// Runs the simulation.
 pub(crate) fn run(options: &Options) -> TaskResult {
     let test = match (options.seed, &options.planted) {

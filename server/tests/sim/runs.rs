@@ -30,24 +30,6 @@ const SEEDS: u64 = 10;
 const SEEDS_ACROSS: u64 = 2;
 /// Default of `SIM_SECONDS`.
 pub const SECONDS: u64 = 4;
-/// Default of `SIM_PLANTED`: one bug each of disks, replies and replicas, and those of accidents, ONCE and locks.
-/// `--planted all` tests all.
-const PLANTED: [&str; 14] = [
-    "answer-before-fsync",
-    "unknown-is-repeated",
-    "replica-diverges",
-    "identity-is-name",
-    "time-only-rises",
-    "hang-not-noticed",
-    "addresses-kept",
-    "copy-not-noticed",
-    "addresses-forgotten",
-    "served-below-level",
-    "token-forgotten",
-    "lock-released-early",
-    "full-for-all",
-    "expiry-overlooked",
-];
 /// A planted bug must be found by one of this many seeds.
 const SEEDS_PLANTED: u64 = 400;
 /// Seconds of processor time that a seed may use for each simulated second with faults, and once more for the rest.
@@ -272,12 +254,19 @@ fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {
 
 #[test]
 #[ignore = "cargo xtask test"]
+fn a_planted_loss_of_data_is_found() {
+    expect_found("checkpoint-not-synced");
+}
+
+#[test]
+#[ignore = "cargo xtask long"]
 fn planted_bugs_are_found() {
-    let wanted = env::var("SIM_PLANTED").ok();
-    let is_wanted = |name: &str| match wanted.as_deref() {
-        None => PLANTED.contains(&name),
-        Some(wanted) => wanted == "all" || wanted == name,
-    };
+    expect_found(env::var("SIM_PLANTED").as_deref().unwrap_or("all"));
+}
+
+fn expect_found(wanted: &str) {
+    let is_wanted = |name: &str| wanted == "all" || wanted == name;
+    assert!(ALL.iter().any(|(name, ..)| is_wanted(name)), "there is no planted bug {wanted}");
     let mut missed = Vec::new();
     for (name, _, words) in ALL.iter().filter(|(name, ..)| is_wanted(name)) {
         let found = Mutex::new(None);

@@ -2,6 +2,7 @@
 //! changed.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -17,8 +18,6 @@ const CHECKSUM_AT: u64 = 8;
 const FORMAT_AT: u64 = 12;
 const VERSION_AT: u64 = 48;
 const HEADER_BYTES: usize = 64;
-/// Too little for the checkpoint of the first release.
-const LEFT_BYTES: u64 = 64 << 10;
 
 /// A stopped node with a checkpoint, and a later write in its log.
 fn written_folder() -> Standalone {
@@ -60,13 +59,10 @@ fn segments(data: &Path) -> Vec<PathBuf> {
     segments
 }
 
-/// Fills a disk except for [`LEFT_BYTES`].
-fn leave_little(disk: &Path, filler: &Path) {
-    let room = rustix::fs::statvfs(disk).expect("a mounted disk");
-    let bytes = room.f_bavail * room.f_frsize - LEFT_BYTES;
-    let taken =
-        Command::new("fallocate").arg("--length").arg(bytes.to_string()).arg(filler).status();
-    assert!(taken.expect("util-linux is everywhere").success());
+/// Writes until the disk is full.
+fn fill(filler: &Path) {
+    let mut file = File::create(filler).expect("a new file");
+    while file.write_all(&[1; 1024]).is_ok() {}
 }
 
 #[test]
@@ -128,7 +124,7 @@ fn without_room_to_convert_its_checkpoints_a_node_says_so_and_keeps_them() {
     folders::unpack_standalone(&release, &data);
     std::os::unix::fs::symlink(disk.path(), data.join("packs")).expect("a link");
     let filler = disk.path().join("filler");
-    leave_little(disk.path(), &filler);
+    fill(&filler);
     let said = refusal(&[], &data);
     assert!(said.contains("no room to convert the checkpoints"), "{said}");
     std::fs::remove_file(filler).expect("it was made");
