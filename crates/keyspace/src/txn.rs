@@ -204,8 +204,7 @@ impl<'a> Txn<'a> {
         key: &[u8],
         edit: impl FnOnce(&mut Edit<'_, T>) -> R,
     ) -> Result<Option<R>, WrongType> {
-        let context = self.access_context();
-        self.edit_by(key, |data, hashed| data.edit(hashed, context, edit))
+        call_once(edit, |edit| self.edit_collection(key, Missing::Skip, edit))
     }
 
     /// Changes the collection at `key`, or an empty one if the key does not exist. If it is empty
@@ -215,9 +214,21 @@ impl<'a> Txn<'a> {
         key: &[u8],
         edit: impl FnOnce(&mut Edit<'_, T>) -> R,
     ) -> Result<R, WrongType> {
-        let context = self.access_context();
-        let result = self.edit_by(key, |data, hashed| data.edit_or_create(hashed, context, edit));
+        let result = call_once(edit, |edit| self.edit_collection(key, Missing::Create, edit));
         result.map(|result| result.expect("created if missing"))
+    }
+
+    fn edit_collection<T: Data>(
+        &mut self,
+        key: &[u8],
+        missing: Missing,
+        edit: Editor<'_, T>,
+    ) -> Result<Option<()>, WrongType> {
+        let context = self.access_context();
+        self.edit_by(key, |data, hashed| match missing {
+            Missing::Skip => data.edit(hashed, context, edit),
+            Missing::Create => data.edit_or_create(hashed, context, edit),
+        })
     }
 
     /// Sets `key` to a non-empty collection, replacing any value (the STORE commands).
@@ -470,4 +481,25 @@ impl Keyspace {
             data.get(self.hashed(key)).is_some_and(|packed| !is_live(packed, now_ms))
         })
     }
+}
+
+/// What to do when the collection to change does not exist.
+#[derive(Clone, Copy)]
+enum Missing {
+    Skip,
+    Create,
+}
+
+/// A handler's change of a collection. It is not generic, so that the way to the collection is compiled once for each
+/// type, and not for each of seventy handlers.
+type Editor<'e, T> = &'e mut dyn FnMut(&mut Edit<'_, T>);
+
+/// Lends `edit` to `run` as an [`Editor`]. Returns its result, if it was called.
+fn call_once<T, R>(
+    edit: impl FnOnce(&mut Edit<'_, T>) -> R,
+    run: impl FnOnce(Editor<'_, T>) -> Result<Option<()>, WrongType>,
+) -> Result<Option<R>, WrongType> {
+    let (mut edit, mut result) = (Some(edit), None);
+    run(&mut |data| result = edit.take().map(|edit| edit(data)))?;
+    Ok(result)
 }
