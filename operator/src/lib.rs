@@ -15,7 +15,7 @@
 //! reverts a pod template that does not start, and `definition` keeps the CustomResourceDefinition up to date.
 //! `default_shards` fills in the one default that the definition cannot express.
 //!
-//! A round does not depend on earlier ones. Objects from the cache only tell whether there is something to do: steps are
+//! A round does not depend on earlier ones. Cached objects only tell whether there is something to do: steps are
 //! planned from fresh lists. The plan leaves members and shards to `cluster::plan`, and its tests run it in a world in
 //! which anything may fail at any step. `act` sends nodes the same requests as `ringfort admin`. A pod's node waits for
 //! its assignment to a shard, and keeps it with its data (decision 0012).

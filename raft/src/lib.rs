@@ -6,7 +6,7 @@
 //!
 //! | topic | where |
 //! |---|---|
-//! | proposing, reading, members | `group`; a standalone node does without openraft (`group::standalone`, decision 0030) |
+//! | proposing, reading, members | `group`; without openraft in `group::standalone` (decision 0030) |
 //! | may a replica vote or lead | `group::condition`: one enum with pure transitions |
 //! | the log | `log`: one queue and one thread for all groups |
 //! | replication | `network`. Followers learn of a commit with the next entry; heartbeats have their own connection |
@@ -18,7 +18,7 @@
 //! | lost or old folders | `recovery::marks` notices them, and `recovery::refill` fills them again (decision 0021) |
 //! | a group that was formed anew | `group::forming` keeps it apart (decision 0033) |
 //! | copied folders | `network::presence` and `recovery::site` (decision 0043) |
-//! | growth; a lost majority | `group::growth` hands a log to Raft; `group::takeover` leaves one member (decision 0042) |
+//! | growth; a lost majority | `group::growth` hands Raft a log, `group::takeover` one member (decision 0042) |
 //! | a disk that hangs | `log::disk_wait` notices it, and `group::withdrawal` gives up the lead |
 
 mod archive;

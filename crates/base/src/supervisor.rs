@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// tokio's code for a task is compiled anew for each type of future, which takes a quarter of a second. So all have one.
+/// tokio's code for a task is compiled anew for each type of future, in a quarter of a second. So all have one.
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// `tokio::spawn` for a task that has another owner than a [`Supervisor`].

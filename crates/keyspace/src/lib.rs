@@ -20,14 +20,14 @@
 //! `packed` stores a key and its value in one allocation: a short string or hash as bytes, another collection as an
 //! `Object`. `listpack` and `set::intset` are Redis' compact encodings, and `limits` has the sizes at which they end.
 //! `members` is for large sets, hashes and sorted sets, `zset::ranks` counts ranks, and `sketch` is for the
-//! probabilistic types. Handlers change a collection through `Txn::edit`, which counts its bytes, notifies the observer,
-//! and deletes it when empty. Large values consist of `pages` that their clones share, so drafts and pins clone a key in
-//! constant time, and another thread frees them (`discard`). Decisions 0006 and 0038 have the reasons.
+//! probabilistic types. Handlers change a collection through `Txn::edit`, which counts its bytes, notifies the
+//! observer, and deletes it when empty. Large values consist of `pages` that their clones share, so drafts and pins
+//! clone a key in constant time, and another thread frees them (`discard`). Decisions 0006 and 0038 have the reasons.
 //!
 //! | topic | where |
 //! |---|---|
 //! | scripts and functions | `script`, on a draft (decision 0011) |
-//! | commands sent twice | `once`; its replies are strings in a hidden database, which move as keys do (decision 0023) |
+//! | commands sent twice | `once`; its replies are strings in a hidden database, and move with keys (decision 0023) |
 //! | commands that cost too much | `budget` refuses them (decision 0035); `long_work` recognizes long ones |
 //! | setting the time back | `log_time` (decision 0034) |
 //! | keys of several shards | `across` splits commands, and joins their replies |

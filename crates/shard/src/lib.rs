@@ -66,8 +66,8 @@
 //!    compiler then asks whether it runs on a draft, whether other batches may be in flight, and for its message.
 //! 2. Followers see only the entry, never the `Kind`. What changes data in a new way is a new record
 //!    (`keyspace::entry`), which the `interpreter` runs.
-//! 3. An older leader ignores a new field of `crates/proto/forward.proto`, and an older replica stops at a new record. So use
-//!    neither below a new feature level. Check what a peer sends in `request::message` and `admit`.
+//! 3. An older leader ignores a new field of `crates/proto/forward.proto`, and an older replica stops at a new record.
+//!    So use neither below a new feature level. Check what a peer sends in `request::message` and `admit`.
 //! 4. In `routing`, say how it is split when slots move (`execute/split.rs`), and whether it may be sent again
 //!    ([`Request::is_repeatable`]).
 //! 5. In `server`, `dispatch` flushes before a request that must be alone, and the connection sends it at once.

@@ -2,7 +2,7 @@
 //!
 //! | what | earlier | today |
 //! |---|---|---|
-//! | checkpoints, the node's identity, vote leases | records in [`sled`] | files in `packs/`; [`conversion`] copies them at the start |
+//! | checkpoints, identity, vote leases | records in [`sled`] | files in `packs/`, by [`conversion`] at the start |
 //! | memberships and group states in the log | JSON ([`log_format`]) | protobuf; the start begins a new file |
 //! | the node's state | [`state_files`] | the node record, from feature level 4 on |
 //!

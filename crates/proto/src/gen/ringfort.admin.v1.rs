@@ -369,7 +369,7 @@ pub struct ImportRequest {
     #[prost(message, repeated, tag = "2")]
     pub for_all_shards: ::prost::alloc::vec::Vec<ImportCommand>,
 }
-/// Arguments as `keyspace/src/importing` makes them: a command of its own, whose first key has the slot.
+/// Arguments as `crates/keyspace/src/importing` makes them: a command of its own, whose first key has the slot.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportCommand {
     #[prost(uint32, tag = "1")]

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 pub use self::hold::HoldError;
 use crate::coordinator::{Member, Verdict};
-use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER};
+use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER, Refused};
 use crate::router::{LEADER_POLL, Router};
 
 const TOO_MANY_KEYS: &str = "ERR the keys are in several shards, and more than 'transaction-max-keys': nothing was \
@@ -38,21 +38,6 @@ const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 
 
 /// How long a transaction keeps trying behind working batches. A long script may hold its keys.
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
-
-/// A request that was not executed, for a reason that may not hold for each of its commands.
-pub(crate) struct Refused {
-    pub(crate) segment: Box<Segment>,
-    pub(crate) outcome: Outcome,
-    error: Reply<'static>,
-}
-
-impl Refused {
-    /// Answers all its commands with the error.
-    pub(crate) fn answer(mut self, router: &Router) -> Box<Segment> {
-        self.segment.refuse(self.outcome, &self.error, &router.metrics.errors);
-        self.segment
-    }
-}
 
 /// Starts the tasks that form batches and resolve old ones.
 pub(crate) fn start(router: &Arc<Router>, tasks: &Supervisor) {

@@ -18,6 +18,7 @@ use resp::Reply;
 use shard::{Ending, Outcome, ReplySink, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
 
+pub(crate) use self::pieces::Refused;
 use crate::local_clients::RequestGrouping;
 use crate::router::{LEADER_POLL, Router};
 

@@ -11,8 +11,22 @@ use tokio::time::Instant;
 
 use super::NO_LEADER;
 use super::split::{self, Piece};
-use crate::across::Refused;
 use crate::router::Router;
+
+/// A request that was not executed, for a reason that may not hold for each of its commands.
+pub(crate) struct Refused {
+    pub(crate) segment: Box<Segment>,
+    pub(crate) outcome: Outcome,
+    pub(crate) error: Reply<'static>,
+}
+
+impl Refused {
+    /// Answers all its commands with the error.
+    pub(crate) fn answer(mut self, router: &Router) -> Box<Segment> {
+        self.segment.refuse(self.outcome, &self.error, &router.metrics.errors);
+        self.segment
+    }
+}
 
 impl Router {
     /// Executes a request whose slots have moved.
