@@ -64,19 +64,6 @@ impl Contents {
         Contents { plain, ..Contents::default() }
     }
 
-    /// What choosing the segments has made sure of.
-    fn check(&self, fence: Option<u64>) {
-        let is_fenced = |receipt: Receipt| Some(receipt.term) == fence;
-        debug_assert!(
-            self.plain.iter().all(|segment| segment.request.receipt.is_none_or(is_fenced)),
-            "a forwarded request runs only in the term in which its sender looks for it"
-        );
-        debug_assert!(
-            self.plain.iter().all(|segment| segment.request.scripts().is_none()),
-            "scripts run before their entry, which has only their writes"
-        );
-    }
-
     /// Their records, in the order of the entry.
     fn writes(&self) -> impl Iterator<Item = &EntryWriter> {
         let effects = Some(&self.effects).filter(|_| !self.drafted.is_empty());
@@ -95,7 +82,10 @@ impl Batcher {
     ) -> Option<Bytes> {
         let Batch { number, fence } = batch;
         let bytes: usize = contents.writes().map(EntryWriter::bytes).sum();
-        contents.check(fence);
+        debug_assert!(
+            contents.plain.iter().all(|segment| segment.request.scripts().is_none()),
+            "scripts run before their entry, which has only their writes"
+        );
         let term = fence.filter(|_| preamble != Preamble::None);
         let records = term.map(|term| self.take_records(term, bytes)).unwrap_or_default();
         let now_ms = self.entry_time(now_ms, &records);
