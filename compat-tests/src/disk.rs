@@ -108,8 +108,13 @@ impl Disk {
         self.mount_point.join("filler")
     }
 
+    /// Always on a new loop device. Other tests copy all mounts into namespaces of their own, where a file system
+    /// without power lives on, and `mount -o loop` would return to it.
     fn mount(&self) {
-        run(Command::new("mount").args(["-o", "loop"]).args([&self.image, &self.mount_point]));
+        let device = run(Command::new("losetup").args(["--find", "--show"]).arg(&self.image));
+        run(Command::new("mount").arg(device.trim()).arg(&self.mount_point));
+        // Takes effect when it is unmounted.
+        run(Command::new("losetup").args(["--detach", device.trim()]));
     }
 
     fn unmount(&self) {
@@ -127,8 +132,10 @@ impl Drop for Disk {
     }
 }
 
-fn run(command: &mut Command) {
+/// Returns what it printed.
+fn run(command: &mut Command) -> String {
     let output = command.output().expect("util-linux and e2fsprogs are everywhere");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {text}; a disk of its own needs root");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }

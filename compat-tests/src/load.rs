@@ -116,14 +116,21 @@ impl Load {
     }
 
     /// Stops the clients and returns their records.
-    pub fn stop(self) -> Record {
+    pub fn stop(mut self) -> Record {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Record::default();
-        for client in self.clients {
+        for client in self.clients.drain(..) {
             all.add(client.join().expect("a client does not panic"));
         }
         all.successes.sort_by_key(|(_, at)| *at);
         all
+    }
+}
+
+impl Drop for Load {
+    /// After a failed test, its clients would go on at ports that belong to other tests by then.
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
     }
 }
 

@@ -1,7 +1,11 @@
 //! Injects each fault of `cargo xtask faults` once.
 
+use std::fs::File;
+use std::io::Read;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use compat_tests::disk::Disk;
 use compat_tests::faults::{FAULTS, Fault, FaultTest, GAP_MAX};
 use compat_tests::random::seed;
 use compat_tests::timing;
@@ -49,4 +53,23 @@ fn a_killed_leader_is_replaced_soon() {
     println!("longest gap without a successful write, by round: {gaps:.0?}");
     gaps.sort_unstable();
     timing::expect(gaps[KILLS / 2] < GAP_MAX, "the median gap is too long");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_disk_gets_its_power_back_while_another_namespace_has_its_mount() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = Disk::create(folder.path(), "disk", 16);
+    let synced = disk.path().join("synced");
+    File::create(&synced).unwrap().sync_all().unwrap();
+    let mut other = Command::new("unshare");
+    other.args(["--mount", "sh", "-c", "echo; read line"]);
+    let mut other = other.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    other.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
+    disk.cut_power();
+    disk.restore_power();
+    assert!(synced.exists());
+    std::fs::write(synced, "the disk works").unwrap();
+    other.wait().unwrap();
 }
