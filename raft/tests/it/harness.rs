@@ -55,18 +55,18 @@ pub(crate) struct Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // At a test's end; a runtime that is dropped otherwise may not be dropped in an async task.
+        // At a test's end, before its folder is removed. On a thread, since an async task may not wait for a runtime.
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            std::thread::spawn(|| runtime.shutdown_timeout(TIMEOUT)).join().unwrap();
         }
     }
 }
 
 /// Several nodes, running or not.
 pub(crate) struct TestCluster {
+    pub(crate) nodes: Vec<Option<Node>>,
     dirs: Vec<TempDir>,
     addresses: Vec<SocketAddr>,
-    pub(crate) nodes: Vec<Option<Node>>,
     /// For nodes that start from now on.
     pub(crate) settings: Settings,
 }
