@@ -89,7 +89,7 @@ impl Target {
         run.arg(format!("-artifact_prefix={}/{}-", self.build.display(), self.name));
         let ended = run.output().map_err(|error| format!("cargo fuzz: {error}"))?;
         let said = String::from_utf8_lossy(&ended.stderr);
-        // `TaskResult 12345 runs in 61 second(s)`.
+        // `Done 12345 runs in 61 second(s)`.
         let done = said.lines().rev().find_map(|line| line.strip_prefix("Done ")?.split_once(' '));
         match done.and_then(|(inputs, _)| inputs.parse().ok()) {
             Some(inputs) if ended.status.success() && inputs >= INPUTS_MIN * u64::from(seconds) => {

@@ -49,7 +49,7 @@ struct Cli {
 enum Task {
     /// Checks formatting, lints, imports, generated code, style rules and documentation; writes nothing.
     Verify,
-    /// Checks only the documentation's links and sizes, and the workflows.
+    /// Checks only the documentation's links and sizes.
     Docs,
     /// Formats the code and regenerates generated files.
     Fix,
@@ -155,7 +155,7 @@ enum Task {
 fn main() -> ExitCode {
     let done = match Cli::parse().task {
         Task::Verify => verify::run(),
-        Task::Docs => docs::check().and_then(|()| workflows::check()),
+        Task::Docs => docs::check(),
         Task::Fix => verify::fix(),
         Task::Gen => protobuf::write(),
         Task::Bpf => bpf::write(),

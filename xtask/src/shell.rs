@@ -43,7 +43,7 @@ impl Steps {
         }
         let failed = self.0.iter().filter(|(.., done)| done.is_err()).count();
         println!("steps: {} passed, {failed} failed", self.0.len() - failed);
-        if failed == 0 { Ok(()) } else { Err(format!("{failed} steps failed")) }
+        if failed == 0 { Ok(()) } else { Err(format!("{failed} of {} steps failed", self.0.len())) }
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn run(command: &mut Command) -> TaskResult {
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{shown}: {status}")),
-        Err(error) => Err(format!("{shown}: {error}")),
+        Err(error) => Err(not_started(command, &error)),
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn show(command: &Command) {
 /// Runs a command and returns its output.
 pub(crate) fn output(command: &mut Command) -> TaskResult<String> {
     let shown = shown(command);
-    let output = command.output().map_err(|error| format!("{shown}: {error}"))?;
+    let output = command.output().map_err(|error| not_started(command, &error))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         return Err(format!("{shown}: {}\n{said}", output.status));
@@ -115,6 +115,10 @@ pub(crate) fn output(command: &mut Command) -> TaskResult<String> {
 /// Reads a text file; the error names the file.
 pub(crate) fn read(path: &Path) -> TaskResult<String> {
     std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+fn not_started(command: &Command, error: &std::io::Error) -> String {
+    format!("cannot start the program {}: {error}", command.get_program().display())
 }
 
 fn shown(command: &Command) -> String {

@@ -18,6 +18,7 @@ pub(crate) const OPENSSL: Tool = Tool::new("openssl", "openssl");
 pub(crate) const FAKETIME: Tool = Tool::new("faketime", "faketime");
 /// libFuzzer is C++.
 pub(crate) const CXX: Tool = Tool::new("c++", "g++");
+pub(crate) const DPKG: Tool = Tool::new("dpkg-deb", "dpkg");
 pub(crate) const ETCD: Tool = Tool::new("etcd", "etcd-server");
 
 /// Programs that count what a server does.

@@ -6,7 +6,6 @@ use super::{PROGRAMS, VERSION, help};
 use crate::oci::empty_folder;
 use crate::programs::Architecture;
 use crate::shell::{TaskResult, command, read, root, run};
-use crate::tools::{self, Tool};
 
 /// Files of `packaging`, where they are installed, and their permissions.
 const FILES: [(&str, &str, &str); 9] = [
@@ -20,10 +19,6 @@ const FILES: [(&str, &str, &str); 9] = [
     ("deb/prerm", "DEBIAN/prerm", "755"),
     ("deb/postrm", "DEBIAN/postrm", "755"),
 ];
-
-pub(super) fn ensure_tools() -> TaskResult {
-    tools::ensure(&[Tool::new("dpkg-deb", "dpkg")])
-}
 
 pub(super) fn write(
     folder: &Path,

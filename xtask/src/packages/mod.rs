@@ -9,10 +9,10 @@ mod licenses;
 
 use std::path::{Path, PathBuf};
 
-use crate::images;
 use crate::oci::{empty_folder, tar};
 use crate::programs::{self, Architecture};
 use crate::shell::{TaskResult, command, output, run, target};
+use crate::{images, tools};
 
 /// The version of all packages.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -27,7 +27,7 @@ const PAGES: [&str; 5] = ["README.md", "LICENSE", "SECURITY.md", "CHANGELOG.md",
 pub(crate) fn build(only: Option<Architecture>, quick: bool) -> TaskResult {
     let folder = target().join("packages");
     empty_folder(&folder)?;
-    deb::ensure_tools()?;
+    tools::ensure(&[tools::DPKG])?;
     let pages = pages()?;
     // Only this machine's program can be run. If it is not packaged itself, a quick build of it is enough.
     let here = Architecture::here();
@@ -95,10 +95,11 @@ mod tests {
     use super::*;
     use crate::shell::read;
 
-    /// Packs texts instead of programs: building them takes minutes.
-    #[test]
-    fn packages_have_programs_pages_and_metadata() {
-        let folder = target().join("tests/packages");
+    /// An empty folder for a package, and those of its programs and pages. The programs are texts: building them takes
+    /// minutes.
+    fn folders(test: &str) -> [PathBuf; 3] {
+        let folder = target().join("tests/packages").join(test);
+        empty_folder(&folder).unwrap();
         let (programs, pages) = (folder.join("programs"), folder.join("pages"));
         [&programs, &pages].into_iter().for_each(|folder| empty_folder(folder).unwrap());
         PROGRAMS.iter().for_each(|name| std::fs::write(programs.join(name), "").unwrap());
@@ -107,10 +108,13 @@ mod tests {
         std::fs::create_dir_all(pages.join("man/man1")).unwrap();
         std::fs::write(pages.join("man/man1/ringfort.1"), "").unwrap();
         help::write(Path::new("true"), &pages).unwrap();
-        write_archive(&folder, &programs, &pages, Architecture::Amd64).unwrap();
-        deb::write(&folder, &programs, &pages, Architecture::Arm64).unwrap();
-        chart::write(&folder).unwrap();
+        [folder, programs, pages]
+    }
 
+    #[test]
+    fn the_archive_has_programs_and_pages() {
+        let [folder, programs, pages] = folders("archive");
+        write_archive(&folder, &programs, &pages, Architecture::Amd64).unwrap();
         let archive = folder.join(format!("ringfort-{VERSION}-linux-amd64.tar.gz"));
         let files = output(command("tar").arg("-tzf").arg(archive)).unwrap();
         for file in [
@@ -124,6 +128,13 @@ mod tests {
             let path = format!("ringfort-{VERSION}-linux-amd64/{file}");
             assert!(files.lines().any(|line| line == path), "no {path} in\n{files}");
         }
+    }
+
+    #[test]
+    #[ignore = "cargo xtask test: dpkg"]
+    fn the_debian_package_has_programs_pages_and_metadata() {
+        let [folder, programs, pages] = folders("deb");
+        deb::write(&folder, &programs, &pages, Architecture::Arm64).unwrap();
         let package = folder.join(format!("ringfort_{}_arm64.deb", VERSION.replace('-', "~")));
         let fields = output(command("dpkg-deb").arg("--field").arg(&package)).unwrap();
         assert!(fields.contains("Architecture: arm64\n"), "{fields}");
@@ -137,6 +148,13 @@ mod tests {
         ] {
             assert!(files.contains(file), "no {file} in\n{files}");
         }
+    }
+
+    #[test]
+    fn the_chart_has_the_resources_and_the_version() {
+        let folder = target().join("tests/packages/chart");
+        empty_folder(&folder).unwrap();
+        chart::write(&folder).unwrap();
         let chart = folder.join(format!("ringfort-operator-{VERSION}.tgz"));
         let crd = "ringfort-operator/crds/kvstores.yaml";
         let crd = output(command("tar").arg("-xzOf").arg(&chart).arg(crd)).unwrap();

@@ -36,11 +36,11 @@ impl Test {
     }
 }
 
-/// Builds all tests, and returns the marked ones.
-pub(super) fn list() -> TaskResult<Vec<Test>> {
+/// Builds all tests, and returns the marked ones whose names contain `part`. Fails if no name of any test does.
+pub(super) fn list(part: &str) -> TaskResult<Vec<Test>> {
     let mut build = cargo_test();
     build.args(["--no-run", "--message-format=json-render-diagnostics"]).stderr(Stdio::inherit());
-    let mut tests = Vec::new();
+    let (mut tests, mut is_any_found) = (Vec::new(), false);
     for line in output(&mut build)?.lines() {
         let built: Value = serde_json::from_str(line).unwrap_or_default();
         let path = |name: &str| built[name].as_str().map(Path::new);
@@ -48,28 +48,36 @@ pub(super) fn list() -> TaskResult<Vec<Test>> {
             && built["profile"]["test"] == true
         {
             let (program, folder) = (program.to_owned(), manifest.with_file_name(""));
-            for test in marked_in(&program)? {
+            is_any_found |= !names_in(&program, &[part])?.is_empty();
+            for test in marked_in(&program, part)? {
                 tests.push(Test { program: program.clone(), folder: folder.clone(), ..test });
             }
         }
+    }
+    if !is_any_found {
+        return Err(format!("no test's name contains `{part}`: `cargo test -- --list` shows them"));
     }
     tests.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(tests)
 }
 
-fn marked_in(program: &Path) -> TaskResult<Vec<Test>> {
-    let listed = output(command(program).args(["--list", "--ignored"]))?;
-    let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+fn names_in(program: &Path, choice: &[&str]) -> TaskResult<Vec<String>> {
+    let listed = output(command(program).arg("--list").args(choice))?;
+    Ok(listed.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
+}
+
+fn marked_in(program: &Path, part: &str) -> TaskResult<Vec<Test>> {
+    let names = names_in(program, &["--ignored", part])?;
     if names.is_empty() {
         return Ok(Vec::new());
     }
     // A list has no reasons. A run prints them, and runs none of these.
     let printed = output(command(program).arg("--exact").args(&names))?;
-    let marked = |name: &str| {
+    let marked = |name: String| {
         let start = format!("test {name} ... ignored, ");
         let mark = printed.lines().find_map(|line| line.strip_prefix(&start));
         let test = mark.and_then(parse).ok_or(format!("{name} is ignored without a valid mark"))?;
-        Ok(Test { name: name.to_owned(), ..test })
+        Ok(Test { name, ..test })
     };
     names.into_iter().map(marked).collect()
 }
@@ -95,6 +103,15 @@ fn parse(mark: &str) -> Option<Test> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_are_found_by_a_part() {
+        let program = std::env::current_exe().unwrap();
+        let found = names_in(&program, &["by_a_part"]).unwrap();
+        assert_eq!(found, ["suite::marked::tests::names_are_found_by_a_part"]);
+        assert!(names_in(&program, &[""]).unwrap().contains(&found[0]));
+        assert!(names_in(&program, &["no such test"]).unwrap().is_empty());
+    }
 
     #[test]
     fn a_mark_names_a_task_and_known_needs() {

@@ -39,8 +39,9 @@ pub(crate) struct Options {
 /// Runs the tests. Continues after a failure, so that one run shows all of them.
 pub(crate) fn run(Options { filter, rest, strict }: &Options) -> TaskResult {
     let (mut steps, mut machine, mut results) = Default::default();
-    let mut tests = Steps::run_required(&mut steps, "building", marked::list)?;
-    tests.retain(|test| filter.as_ref().map_or(!test.is_long, |part| test.name.contains(part)));
+    let part = filter.as_deref().unwrap_or_default();
+    let mut tests = Steps::run_required(&mut steps, "building", || marked::list(part))?;
+    tests.retain(|test| filter.is_some() || !test.is_long);
     if *rest {
         Results::add_times(&mut results, &read(&target().join(TIMES_FILE)).unwrap_or_default());
     } else {
@@ -61,7 +62,7 @@ pub(crate) fn run(Options { filter, rest, strict }: &Options) -> TaskResult {
 /// Runs the tests that are marked as long.
 pub(crate) fn run_long() -> TaskResult {
     let mut steps = Steps::default();
-    let mut tests = steps.run_required("building", marked::list)?;
+    let mut tests = steps.run_required("building", || marked::list(""))?;
     tests.retain(|test| test.is_long);
     run_marked(tests, true, steps, Machine::default(), Results::default())
 }
@@ -88,7 +89,11 @@ fn run_marked(
     if is_strict {
         steps.run("all tests have run", || results.expect_all_run());
     }
-    steps.finish()
+    let finished = steps.finish();
+    if let count @ 1.. = results.count_not_run() {
+        println!("tests that this machine cannot run, named above: {count}");
+    }
+    finished
 }
 
 /// Installs what the tests need, apart from the long ones.

@@ -7,16 +7,17 @@ use crate::tools::{self, Tool};
 use crate::{clients, minio, redis};
 
 /// What `cargo xtask test` needs. Only long tests need the other clients, which take minutes to compile.
-pub(super) const USUAL: [&str; 8] =
-    ["root", "faketime", "profilers", "terminal", "redis", "minio", "node", "frameworks"];
+pub(super) const USUAL: [&str; 9] =
+    ["root", "faketime", "profilers", "terminal", "dpkg", "redis", "minio", "node", "frameworks"];
 
 type Provide = fn() -> TaskResult;
 
-const NEEDS: [(&str, Provide); 11] = [
+const NEEDS: [(&str, Provide); 12] = [
     ("root", || tools::expect_root().and_then(|()| tools::ensure(&tools::FOR_FAULTS))),
     ("faketime", || tools::ensure(&[tools::FAKETIME])),
     ("profilers", || tools::ensure(&tools::PROFILERS)),
     ("terminal", || tools::ensure(&[Tool::new("script", "bsdutils"), Tool::new("ss", "iproute2")])),
+    ("dpkg", || tools::ensure(&[tools::DPKG])),
     ("redis-cli", || tools::ensure(&[tools::REDIS_CLI, tools::REDIS_BENCHMARK])),
     ("redis", || {
         tools::ensure(&[tools::REDIS_SERVER, tools::REDIS_CLI, tools::REDIS_BENCHMARK])?;

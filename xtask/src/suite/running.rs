@@ -105,7 +105,10 @@ impl Results {
 
     pub(super) fn summary(&mut self) -> String {
         self.times.sort_by(|one, other| other.0.total_cmp(&one.0));
-        let mut text = format!("the slowest of {} tests:\n", self.times.len());
+        let mut text = match self.times.len() {
+            0 => String::new(),
+            tests => format!("the slowest of {tests} tests:\n"),
+        };
         for (seconds, name) in self.times.iter().take(SLOWEST_SHOWN) {
             writeln!(text, "{seconds:>5.0} s  {name}").expect("writing to a String");
         }
@@ -114,6 +117,10 @@ impl Results {
                 .expect("writing to a String");
         }
         text + &self.flaky
+    }
+
+    pub(super) fn count_not_run(&self) -> usize {
+        self.not_run.values().map(Vec::len).sum()
     }
 
     pub(super) fn expect_all_run(&self) -> TaskResult {
@@ -206,6 +213,7 @@ mod tests {
         assert_eq!(results.expect_all_run(), Ok(()));
         judge(&mut results, true, "NOT RUN: go-redis, which is not installed\n").unwrap();
         assert!(results.summary().contains("NOT RUN: go-redis"));
+        assert_eq!(results.count_not_run(), 1);
         assert!(results.expect_all_run().is_err());
     }
 
