@@ -162,7 +162,7 @@ async fn replace_and_update(store: &Store<'_>) {
         condition(store, "Degraded") == ("True".into(), "ImagePullBackOff".into())
     };
     store.until("reports that the image cannot be pulled", unknown).await;
-    assert_eq!(health_in_argocd(&store.now().await), "Degraded");
+    assert_eq!(health_in_argocd(&store.now().await), "Progressing", "the next pull may succeed");
     store.until_rolled_back("has its previous image again", UNKNOWN_IMAGE).await;
     assert_eq!(health_in_argocd(&store.now().await), "Degraded");
     assert!(!kubectl(&["wait", "kvs/shop", "--for=condition=Reconciled", "--timeout=1s"]));
