@@ -267,3 +267,47 @@ fn acl_load_disconnects_only_clients_who_lose_their_user_or_a_channel() {
     assert_eq!(al.reply().unwrap().items()[2].text(), "today");
     assert!(bo.reply().is_err() && cy.try_call(&["PING"]).is_err());
 }
+
+/// The node is still writing to these clients when their user is deleted, so it has not closed them yet.
+#[test]
+fn a_slow_reader_gets_no_message_from_after_it_has_lost_its_user() {
+    let server = Standalone::start(&["client-output-buffer-limit=pubsub 0 0 0"]);
+    let mut admin = server.client();
+    admin.call(&["ACL", "SETUSER", "al", "on", "nopass", "+@all", "&*"]);
+    let readers = [&["SUBSCRIBE", "news"][..], &["PSUBSCRIBE", "n*"], &["MONITOR"]].map(|listen| {
+        let mut client = server.client();
+        assert_eq!(client.call(&["AUTH", "al", ""]).text(), "OK");
+        client.call(listen);
+        client
+    });
+    let more_than_sockets_hold = "x".repeat(16 << 20);
+    assert_eq!(admin.call(&["PUBLISH", "news", &more_than_sockets_hold]), Value::Integer(2));
+    assert_eq!(admin.call(&["PUBLISH", "news", "before"]), Value::Integer(2));
+    assert_eq!(admin.call(&["ACL", "DELUSER", "al"]), Value::Integer(1));
+    let receivers = admin.call(&["PUBLISH", "news", SECRET]);
+    for mut reader in readers {
+        let read = String::from_utf8(reader.read_to_close().unwrap()).unwrap();
+        assert!(!read.contains(SECRET), "a deleted user has read a later message");
+        assert!(read.contains("before"), "an earlier message was lost");
+    }
+    assert_eq!(receivers, Value::Integer(0));
+}
+
+/// Each subscription is allowed, or refused, at about the moment at which its channel is taken away.
+#[test]
+fn a_subscription_that_meets_the_loss_of_its_channel_does_not_last() {
+    let server = Standalone::start(&["io-threads=3"]);
+    let mut admin = server.client();
+    // Many channels, so that checking them takes a while.
+    let channels: String = (0..5000).map(|number| format!(" c{number}")).collect();
+    for round in 0..100 {
+        admin.call(&["ACL", "SETUSER", "al", "on", "nopass", "+@all", "~*", "&c*"]);
+        let mut client = server.client();
+        assert_eq!(client.call(&["AUTH", "al", ""]).text(), "OK");
+        client.send(format!("SET k v\r\nSUBSCRIBE{channels}\r\n").as_bytes()).unwrap();
+        assert_eq!(admin.call(&["ACL", "SETUSER", "al", "resetchannels"]).text(), "OK");
+        // After the answer to SUBSCRIBE, if there is one.
+        let _ = (client.reply(), client.reply());
+        assert_eq!(admin.call(&["PUBLISH", "c0", SECRET]), Value::Integer(0), "round {round}");
+    }
+}

@@ -188,8 +188,23 @@ impl Acl {
             return;
         }
         let now = Arc::new(Users::of(self.catalog, list.clone(), Some(&before)));
-        *self.users.write() = now.clone();
+        *self.users.write() = now;
         self.generation.fetch_add(1, Ordering::AcqRel);
+        self.close_forbidden(clients, pubsub);
+    }
+
+    /// Call after a client began to subscribe or monitor, with the generation that allowed it: a change of the users
+    /// since then may have looked for such clients too early.
+    pub fn recheck_listener(&self, allowed_in: u64, clients: &Clients, pubsub: &PubSub) {
+        // A change that comes later reads this write, and so sees the new listener.
+        if self.generation.fetch_add(0, Ordering::AcqRel) != allowed_in {
+            self.close_forbidden(clients, pubsub);
+        }
+    }
+
+    /// Closes the clients whose user is gone, or may not read what they listen to.
+    fn close_forbidden(&self, clients: &Clients, pubsub: &PubSub) {
+        let now = self.users();
         let close = |client: &Client| {
             client.close_after_replies();
             clients.remove(client.id);

@@ -133,9 +133,15 @@ impl Mailbox {
         self.client.upgrade()
     }
 
-    /// Adds a message. Closes the client if too many are waiting.
-    pub fn put(&self, message: &Message) {
-        let Some(client) = self.client.upgrade() else { return };
+    /// Adds a message, and returns whether the client counts as its receiver. One that was closed does not: it may
+    /// have lost the permission to read it.
+    pub fn put(&self, message: &Message) -> bool {
+        let client = self.client().filter(|client| !client.is_closed.load(Ordering::Acquire));
+        client.inspect(|client| self.push(client, message)).is_some()
+    }
+
+    /// Closes the client if too many messages are waiting.
+    fn push(&self, client: &Client, message: &Message) {
         let resp3 = client.resp.load(Ordering::Relaxed) == 3;
         let bytes = message.encoded(if resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
         let limit = self.settings.output_limit(OutputClass::Pubsub);

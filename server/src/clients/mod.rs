@@ -110,6 +110,8 @@ pub struct Client {
     pub monitors: AtomicBool,
     /// Its queue of messages, once it may receive any.
     mailbox: OnceLock<Arc<Mailbox>>,
+    /// Whether this node has closed it. Its task may notice that much later, if it waits to write.
+    is_closed: AtomicBool,
     /// Wakes its connection's task.
     waker: OnceLock<Waker>,
     /// Whether it sent READONLY.
@@ -348,14 +350,17 @@ impl Client {
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_write_closed()))
     }
 
-    /// Stops reading from the client. The connection closes after the pending replies are written.
+    /// Stops reading from the client, and gives it no new messages. The connection closes after the pending replies
+    /// and messages are written.
     pub fn close_after_replies(&self) {
+        self.is_closed.store(true, Ordering::Release);
         // An error means that the socket is gone already.
         let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Read);
     }
 
     /// Closes the connection from any thread: its task sees the end of the stream.
     pub fn kill(&self) {
+        self.is_closed.store(true, Ordering::Release);
         // An error means that the socket is gone already.
         let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Both);
     }
@@ -395,6 +400,7 @@ impl Clients {
             tracking: AtomicU8::new(0),
             redirect: AtomicU64::new(0),
             paused: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             monitors: AtomicBool::new(false),
             mailbox: OnceLock::new(),
             waker: OnceLock::new(),

@@ -249,7 +249,9 @@ fn subscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'st
         subscriptions.add(kind, name);
         confirmation(word, bulk(name), subscriptions.count(kind))
     };
-    args[1..].iter().map(add).collect()
+    let confirmations = args[1..].iter().map(add).collect();
+    node.acl.recheck_listener(scope.session.users_seen, &node.clients, &node.pubsub);
+    confirmations
 }
 
 fn unsubscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'static>> {

@@ -201,9 +201,10 @@ fn time(node: &crate::node::Node) -> Reply<'static> {
 
 /// MONITOR
 fn monitor(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    let client = &scope.session.client;
-    client.mailbox(&scope.node.config.settings);
-    scope.node.monitors.add(client);
+    let (node, client) = (scope.node, &scope.session.client);
+    client.mailbox(&node.config.settings);
+    node.monitors.add(client);
+    node.acl.recheck_listener(scope.session.users_seen, &node.clients, &node.pubsub);
     Reply::OK
 }
 

@@ -92,7 +92,7 @@ impl PubSub {
     ) -> usize {
         let send = |listeners: &Listeners, message: Message| {
             let receivers = listeners.values().filter(|mailbox| is_receiver(mailbox));
-            receivers.map(|mailbox| mailbox.put(&message)).count()
+            receivers.filter(|mailbox| mailbox.put(&message)).count()
         };
         let lists = self.lists.read();
         let mut receivers = 0;
