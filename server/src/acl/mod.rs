@@ -196,7 +196,8 @@ impl Acl {
     /// Call after a client began to subscribe or monitor, with the generation that allowed it: a change of the users
     /// since then may have looked for such clients too early.
     pub fn recheck_listener(&self, allowed_in: u64, clients: &Clients, pubsub: &PubSub) {
-        // A change that comes later reads this write, and so sees the new listener.
+        // Adds 0 instead of loading, to synchronise with `apply`: either this sees its new generation, or its search
+        // for forbidden clients sees this one.
         if self.generation.fetch_add(0, Ordering::AcqRel) != allowed_in {
             self.close_forbidden(clients, pubsub);
         }
