@@ -2,14 +2,18 @@
 
 pub mod atomic_file;
 mod backoff;
+mod burst;
 mod clock;
 pub mod level;
 pub mod long_work;
 mod memory;
 pub mod random;
 mod supervisor;
+mod tick;
 
 pub use backoff::Backoff;
+pub use burst::wake_after_burst;
 pub use clock::unix_ms;
 pub use memory::{release_memory, release_memory_by, resident_bytes};
 pub use supervisor::{Supervisor, spawn};
+pub use tick::tick;

@@ -173,15 +173,8 @@ impl Credentials {
 
     /// A warning if the certificate expires soon.
     fn expiry_warning(&self, now_s: u64) -> Option<String> {
-        let left_s = self.ends_at_s()?.saturating_sub(now_s);
-        let days = left_s / DAY.as_secs();
-        let path = &self.files.certificate;
-        (left_s < WARN_BEFORE.as_secs()).then(|| {
-            format!(
-                "{} expires in {days} days: replace it, or connections will fail",
-                path.display()
-            )
-        })
+        let warning = expiry_warning(self.ends_at_s()?, now_s)?;
+        Some(format!("{} {warning}", self.files.certificate.display()))
     }
 
     /// Reloads the files every [`CHECK_INTERVAL`] until nobody else uses these credentials; warns
@@ -227,6 +220,19 @@ impl Credentials {
     pub(crate) fn client(&self) -> Arc<ClientConfig> {
         self.current.read().client.clone()
     }
+}
+
+/// What to say of a certificate that has expired or soon will, as the rest of a sentence. Times are Unix seconds.
+pub fn expiry_warning(ends_at_s: u64, now_s: u64) -> Option<String> {
+    let Some(left) = ends_at_s.checked_sub(now_s).map(Duration::from_secs) else {
+        return Some("has expired: replace it, since new connections fail".into());
+    };
+    let when = match left.as_secs() / DAY.as_secs() {
+        0 => "within a day".into(),
+        1 => "within two days".into(),
+        days => format!("in {days} days"),
+    };
+    (left < WARN_BEFORE).then(|| format!("expires {when}: replace it, or connections will fail"))
 }
 
 impl Contents {

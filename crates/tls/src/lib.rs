@@ -14,6 +14,7 @@
 //!
 //! Leaves out: authorization. Callers check what a [`Certificate`] names.
 
+mod coalescer;
 mod credentials;
 mod issue;
 pub mod names;
@@ -23,7 +24,7 @@ mod socket;
 mod stream;
 mod wire;
 
-pub use credentials::{ClientAuth, CredentialFiles, Credentials};
+pub use credentials::{ClientAuth, CredentialFiles, Credentials, expiry_warning};
 pub use issue::{Authority, Issued};
 pub use names::Certificate;
 pub use outside::OutsideTrust;

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -11,13 +11,18 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
+use crate::coalescer::Coalescer;
 use crate::{Certificate, Peer};
 
 /// Time for the answer that says why a connection ends.
 const HANGUP_DELAY: Duration = Duration::from_millis(100);
 
 /// A connection between nodes. Requests over it have a [`Peer`] among their extensions.
-pub struct PeerStream(Inner, Hangup);
+pub struct PeerStream {
+    inner: Inner,
+    hangup: Hangup,
+    coalescer: Option<Coalescer>,
+}
 
 /// Ends the connection over which a request came.
 #[derive(Clone, Debug, Default)]
@@ -43,20 +48,27 @@ enum Inner {
 
 impl From<TcpStream> for PeerStream {
     fn from(stream: TcpStream) -> PeerStream {
-        PeerStream(Inner::Plain(stream), Hangup::default())
+        PeerStream { inner: Inner::Plain(stream), hangup: Hangup::default(), coalescer: None }
     }
 }
 
 impl From<TlsStream<TcpStream>> for PeerStream {
     fn from(stream: TlsStream<TcpStream>) -> PeerStream {
-        PeerStream(Inner::Tls(Box::new(stream)), Hangup::default())
+        let inner = Inner::Tls(Box::new(stream));
+        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
     }
 }
 
 impl PeerStream {
+    /// For a connection that many streams share: it writes once for each burst of work. Its task must keep reading.
+    #[must_use]
+    pub fn coalescing(self) -> PeerStream {
+        PeerStream { coalescer: Some(Coalescer::default()), ..self }
+    }
+
     /// The peer's certificate; `None`: the connection does not use TLS.
     pub fn certificate(&self) -> Option<Certificate> {
-        match &self.0 {
+        match &self.inner {
             Inner::Plain(_) => None,
             Inner::Tls(stream) => {
                 let shown = stream.get_ref().1.peer_certificates();
@@ -70,14 +82,78 @@ impl Connected for PeerStream {
     type ConnectInfo = Peer;
 
     fn connect_info(&self) -> Peer {
-        Peer { certificate: self.certificate(), hangup: self.1.clone() }
+        Peer { certificate: self.certificate(), hangup: self.hangup.clone() }
+    }
+}
+
+impl AsyncRead for PeerStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let PeerStream { inner, hangup, coalescer } = self.get_mut();
+        if hangup.is_due() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        if let Some(coalescer) = coalescer {
+            // A full socket must not keep this side from reading.
+            let _: Poll<()> = coalescer.poll_due(inner, cx)?;
+        }
+        match inner {
+            Inner::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Inner::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for PeerStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.coalescer {
+            Some(_) => self.poll_write_vectored(cx, &[IoSlice::new(bytes)]),
+            None => Pin::new(&mut self.get_mut().inner).poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            PeerStream { inner, coalescer: Some(it), .. } => it.poll_write(inner, cx, slices),
+            PeerStream { inner, .. } => Pin::new(inner).poll_write_vectored(cx, slices),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            PeerStream { inner, coalescer: Some(it), .. } => it.poll_due(inner, cx),
+            PeerStream { inner, .. } => Pin::new(inner).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let PeerStream { inner, coalescer, .. } = self.get_mut();
+        if let Some(coalescer) = coalescer {
+            ready!(coalescer.poll_drain(inner, cx))?;
+        }
+        Pin::new(inner).poll_shutdown(cx)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
     }
 }
 
 /// Forwards a call to the inner stream.
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
-        match &mut $self.get_mut().0 {
+        match $self.get_mut() {
             Inner::Plain($stream) => {
                 let $stream = Pin::new($stream);
                 $call
@@ -90,20 +166,7 @@ macro_rules! either {
     };
 }
 
-impl AsyncRead for PeerStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.1.is_due() {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        either!(self, stream => stream.poll_read(cx, buffer))
-    }
-}
-
-impl AsyncWrite for PeerStream {
+impl AsyncWrite for Inner {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -126,12 +189,5 @@ impl AsyncWrite for PeerStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         either!(self, stream => stream.poll_write_vectored(cx, slices))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match &self.0 {
-            Inner::Plain(stream) => stream.is_write_vectored(),
-            Inner::Tls(stream) => stream.is_write_vectored(),
-        }
     }
 }

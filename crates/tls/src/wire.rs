@@ -56,6 +56,8 @@ pub enum ExpectedPeer {
         /// The node's id.
         id: u64,
     },
+    /// A machine of this cluster, which may run any node. The connection is [`PeerStream::coalescing`].
+    Machine(String),
 }
 
 /// The sender of a request, among the request's extensions.
@@ -200,6 +202,8 @@ impl Wire {
         let is_expected = |certificate: Certificate| match whom {
             ExpectedPeer::Anyone => true,
             ExpectedPeer::Node { cluster, id } => certificate.is_node(cluster, *id),
+            // No node has this id, so only the name for all nodes matches.
+            ExpectedPeer::Machine(cluster) => certificate.is_node(cluster, 0),
         };
         match stream.certificate().is_some_and(is_expected) {
             true => Ok(stream),
@@ -244,7 +248,11 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let connecting = self.wire.clone().connect_stream(uri, self.whom.clone(), self.tcp_timeout);
-        Box::pin(async { connecting.await.map(TokioIo::new) })
+        let is_shared = matches!(self.whom, ExpectedPeer::Machine(_));
+        Box::pin(async move {
+            let stream = connecting.await?;
+            Ok(TokioIo::new(if is_shared { stream.coalescing() } else { stream }))
+        })
     }
 }
 
