@@ -5,10 +5,11 @@
 use std::error::Error;
 use std::time::Duration;
 
-use tls::{ExpectedPeer, Wire};
-use tonic::transport::{Channel, Endpoint};
+use tls::Wire;
+use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
+use crate::connections::Connection;
 use crate::fleet::Fleet;
 use crate::topology::Topology;
 use crate::{Address, plan};
@@ -16,9 +17,6 @@ use proto::admin_client::AdminClient;
 use proto::unplaced_client::UnplacedClient;
 
 pub use ::proto::admin as proto;
-
-/// A node that does not accept a connection within this time counts as down.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A status comes from memory; the rest is a margin for busy machines.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for two elections.
@@ -34,12 +32,15 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A first checkpoint writes every key.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Asks for a status without the topology, which is most of it.
+pub const WITHOUT_TOPOLOGY: proto::StatusRequest = proto::StatusRequest { known_epoch: u64::MAX };
+
 /// A connection to one node.
 #[derive(Clone, Debug)]
 pub struct Admin {
     client: AdminClient<Channel>,
     unplaced: UnplacedClient<Channel>,
-    address: Address,
+    connection: Connection,
 }
 
 /// A node's answer to [`Admin::greet`].
@@ -76,14 +77,38 @@ pub enum AdminError {
 impl Admin {
     /// Connects to a node's peer address.
     pub async fn connect(address: &Address, wire: &Wire) -> Result<Admin, AdminError> {
-        let channel = connect(address, wire).await?;
+        Connection::open(address, wire).await.map(Admin::over)
+    }
+
+    pub(crate) fn over(connection: Connection) -> Admin {
+        let channel = connection.channel.clone();
         let client = AdminClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-        Ok(Admin { client, unplaced: UnplacedClient::new(channel), address: address.clone() })
+        Admin { client, unplaced: UnplacedClient::new(channel), connection }
+    }
+
+    /// Refuses an answer from another node than the one that was meant.
+    pub fn expect_node(
+        &self,
+        id: u64,
+        answer: proto::StatusResponse,
+    ) -> Result<proto::StatusResponse, AdminError> {
+        if answer.node_id == id {
+            return Ok(answer);
+        }
+        self.connection.give_up();
+        let why = format!("node {} answers at this address", answer.node_id);
+        Err(AdminError::Refused { address: self.connection.address.clone(), why })
     }
 
     /// Asks for the node's status, whether it is a member of a cluster or waits for its assignment.
     pub async fn greet(&mut self) -> Result<Greeting, AdminError> {
-        let asked = self.client.status(with_timeout(proto::StatusRequest {}, STATUS_TIMEOUT)).await;
+        self.greet_since(0).await
+    }
+
+    /// The same, but the status may lack the topology unless that has a higher epoch.
+    pub async fn greet_since(&mut self, known_epoch: u64) -> Result<Greeting, AdminError> {
+        let request = with_timeout(proto::StatusRequest { known_epoch }, STATUS_TIMEOUT);
+        let asked = self.client.status(request).await;
         if !asked.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
             return self.answer(asked).map(|status| Greeting::Placed(Box::new(status)));
         }
@@ -100,7 +125,16 @@ impl Admin {
 
     /// The status of the node and its Raft group, and the topology that it knows.
     pub async fn status(&mut self) -> Result<proto::StatusResponse, AdminError> {
-        let asked = self.client.status(with_timeout(proto::StatusRequest {}, STATUS_TIMEOUT)).await;
+        self.status_since(0).await
+    }
+
+    /// The same, but it may lack the topology unless that has a higher epoch.
+    pub async fn status_since(
+        &mut self,
+        known_epoch: u64,
+    ) -> Result<proto::StatusResponse, AdminError> {
+        let request = with_timeout(proto::StatusRequest { known_epoch }, STATUS_TIMEOUT);
+        let asked = self.client.status(request).await;
         // Every version has this call, once it is assigned.
         self.answer(asked.map_err(|status| match status.code() {
             Code::Unimplemented => Status::failed_precondition(
@@ -310,7 +344,7 @@ impl Admin {
         let request = with_timeout(proto::GetTopologyRequest {}, STATUS_TIMEOUT);
         let asked = self.client.get_topology(request).await;
         Topology::decode(&self.answer(asked)?.topology).map_err(|bad| AdminError::Refused {
-            address: self.address.clone(),
+            address: self.connection.address.clone(),
             why: format!("its topology is unusable: {bad}"),
         })
     }
@@ -341,17 +375,8 @@ impl Admin {
     }
 
     fn answer<T>(&self, asked: Result<tonic::Response<T>, Status>) -> Result<T, AdminError> {
-        answer(&self.address, asked)
+        self.connection.answer(asked)
     }
-}
-
-pub(crate) async fn connect(address: &Address, wire: &Wire) -> Result<Channel, AdminError> {
-    let unreachable = |error: tonic::transport::Error| AdminError::Unreachable {
-        address: address.clone(),
-        why: innermost_cause(&error),
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(unreachable)?;
-    wire.connect(&endpoint, ExpectedPeer::Anyone, CONNECT_TIMEOUT).await.map_err(unreachable)
 }
 
 pub(crate) fn answer<T>(
@@ -388,7 +413,7 @@ pub(crate) fn with_timeout<T>(message: T, timeout: Duration) -> Request<T> {
 }
 
 /// tonic's own message is only "transport error"; the cause is the innermost source.
-fn innermost_cause(error: &dyn Error) -> String {
+pub(crate) fn innermost_cause(error: &dyn Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;

@@ -13,6 +13,7 @@
 mod address;
 pub mod admin;
 pub mod balance;
+mod connections;
 pub mod fleet;
 pub mod load;
 pub mod machine;
@@ -26,6 +27,7 @@ pub mod survey;
 pub mod topology;
 
 pub use address::{Address, BadAddress, HTTP_PORT_OFFSET, PEER_PORT_OFFSET};
+pub use connections::Connections;
 
 /// The cluster id of a node without peers.
 pub const STANDALONE_CLUSTER_ID: &str = "standalone";

@@ -6,9 +6,8 @@ use tls::Wire;
 use tonic::transport::Channel;
 
 use crate::admin::proto::machine_service_client::MachineServiceClient;
-use crate::admin::{
-    ANSWER_BYTES_MAX, AdminError, STATUS_TIMEOUT, answer, connect, proto, with_timeout,
-};
+use crate::admin::{ANSWER_BYTES_MAX, AdminError, STATUS_TIMEOUT, proto, with_timeout};
+use crate::connections::Connection;
 use crate::{Address, BadAddress, PEER_PORT_OFFSET};
 
 /// A machine's first port for clients, unless it names another.
@@ -30,15 +29,18 @@ pub fn address(text: &str) -> Result<Address, BadAddress> {
 #[derive(Clone, Debug)]
 pub struct MachineClient {
     client: MachineServiceClient<Channel>,
-    address: Address,
+    connection: Connection,
 }
 
 impl MachineClient {
     /// Connects to the machine with this first address for clients.
     pub async fn connect(machine: &Address, wire: &Wire) -> Result<MachineClient, AdminError> {
-        let address = machine.higher(MACHINE_PORT_OFFSET);
-        let client = MachineServiceClient::new(connect(&address, wire).await?);
-        Ok(MachineClient { client: client.max_decoding_message_size(ANSWER_BYTES_MAX), address })
+        Connection::open(&machine.higher(MACHINE_PORT_OFFSET), wire).await.map(MachineClient::over)
+    }
+
+    pub(crate) fn over(connection: Connection) -> MachineClient {
+        let client = MachineServiceClient::new(connection.channel.clone());
+        MachineClient { client: client.max_decoding_message_size(ANSWER_BYTES_MAX), connection }
     }
 
     /// Asks a machine who it is, and for its topology if that is newer than `known_epoch`.
@@ -47,9 +49,18 @@ impl MachineClient {
         wire: &Wire,
         known_epoch: u64,
     ) -> Result<proto::DescribeResponse, AdminError> {
-        let MachineClient { mut client, address } = MachineClient::connect(machine, wire).await?;
+        MachineClient::connect(machine, wire).await?.ask(known_epoch).await
+    }
+
+    /// The same on this connection.
+    pub async fn ask(&mut self, known_epoch: u64) -> Result<proto::DescribeResponse, AdminError> {
         let request = with_timeout(proto::DescribeRequest { known_epoch }, STATUS_TIMEOUT);
-        answer(&address, client.describe(request).await)
+        self.connection.answer(self.client.describe(request).await)
+    }
+
+    /// Another machine has answered than was meant, so its name has to be resolved again.
+    pub fn give_up(&self) {
+        self.connection.give_up();
     }
 
     /// Whether the machine with this id answers at an address, and takes that for its own.
@@ -62,13 +73,13 @@ impl MachineClient {
     /// Reserves the machine for a new cluster, or releases it.
     pub async fn claim(&mut self, request: proto::ClaimRequest) -> Result<(), AdminError> {
         let asked = self.client.claim(with_timeout(request, STATUS_TIMEOUT)).await;
-        answer(&self.address, asked).map(drop)
+        self.connection.answer(asked).map(drop)
     }
 
     /// Begins a cluster on the machine.
     pub async fn found(&mut self, request: proto::FoundRequest) -> Result<(), AdminError> {
         let asked = self.client.found(with_timeout(request, FOUND_TIMEOUT)).await;
-        answer(&self.address, asked).map(drop)
+        self.connection.answer(asked).map(drop)
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use crate::admin::proto::{self, StatusResponse};
 use crate::admin::{Admin, AdminError};
-use crate::{Address, plan};
+use crate::{Address, Connections, plan};
 use futures::StreamExt;
 use tls::Wire;
 
@@ -19,6 +19,8 @@ pub struct Survey {
     pub nodes: Vec<Surveyed>,
     /// How they were reached.
     pub wire: Wire,
+    /// The connections to them, for what follows.
+    pub connections: Connections,
 }
 
 /// A node and its answer.
@@ -47,6 +49,37 @@ impl Survey {
 
     /// Asks every node in this topology. `None`: an address in it is invalid.
     pub async fn of(topology: proto::Topology, wire: &Wire) -> Option<Survey> {
+        Survey::since(0, topology, wire, &Connections::default()).await
+    }
+
+    /// Asks the nodes of the newest topology that this survey has seen.
+    pub async fn again(&self) -> Survey {
+        self.repeat(|_| 0).await
+    }
+
+    /// The same, but their answers are brief unless they have a newer topology still.
+    pub async fn again_briefly(&self) -> Survey {
+        self.repeat(|newest| newest.epoch).await
+    }
+
+    async fn repeat(&self, known_epoch: fn(&proto::Topology) -> u64) -> Survey {
+        let answers =
+            self.nodes.iter().filter_map(|node| node.answer.as_ref().ok()?.topology.as_ref());
+        let ours = answers.filter(|topology| topology.cluster_id == self.topology.cluster_id);
+        let newest = ours.chain([&self.topology]).max_by_key(|topology| topology.epoch);
+        let newest = newest.expect("there is the survey's own").clone();
+        let again =
+            Survey::since(known_epoch(&newest), newest, &self.wire, &self.connections).await;
+        again.expect("nodes send valid addresses")
+    }
+
+    /// [`Survey::of`] over connections that are kept. Answers may lack the topology unless it has a higher epoch.
+    pub async fn since(
+        known_epoch: u64,
+        topology: proto::Topology,
+        wire: &Wire,
+        connections: &Connections,
+    ) -> Option<Survey> {
         let mut targets = Vec::new();
         for shard in &topology.shards {
             for replica in &shard.replicas {
@@ -55,23 +88,21 @@ impl Survey {
             }
         }
         let asked = futures::stream::iter(targets).map(|(shard, node_id, peer)| async move {
-            let answer = async { Admin::connect(&peer, wire).await?.status().await }.await;
-            let answer = answer.and_then(|answer| {
-                if answer.node_id == node_id {
-                    return Ok(answer);
-                }
-                let why = format!("node {} answers at this address", answer.node_id);
-                Err(AdminError::Refused { address: peer.clone(), why })
-            });
+            let answer = async {
+                let mut node = connections.node(&peer, wire).await?;
+                let status = node.status_since(known_epoch).await?;
+                node.expect_node(node_id, status)
+            };
+            let answer = answer.await;
             Surveyed { shard, node_id, peer, answer }
         });
         let nodes = asked.buffered(ASKED_MAX).collect().await;
-        Some(Survey { topology, nodes, wire: wire.clone() })
+        Some(Survey { topology, nodes, wire: wire.clone(), connections: connections.clone() })
     }
 
     /// Connects to one of the nodes.
     pub async fn connect(&self, node: &Surveyed) -> Result<Admin, AdminError> {
-        Admin::connect(&node.peer, &self.wire).await
+        self.connections.node(&node.peer, &self.wire).await
     }
 
     /// Sends a request to the nodes that have answered, ready ones first, until one is reached. The node `except` is

@@ -17,6 +17,8 @@ pub struct Replica {
     pub client: Vec<SocketAddr>,
     /// Where nodes connect.
     pub peer: Vec<SocketAddr>,
+    /// The port of its machine, which carries the calls for it too.
+    pub machine: Vec<SocketAddr>,
 }
 
 /// Addresses of pods and containers that are remembered: as many as connections are traced.
@@ -27,6 +29,8 @@ const POD_ADDRESSES_MAX: usize = 65_536;
 pub struct Names {
     by_node: HashMap<u64, NamedNode>,
     by_address: HashMap<SocketAddr, u64>,
+    /// By the port of a machine: its nodes, each with its peer address.
+    carried: HashMap<SocketAddr, Vec<(u64, SocketAddr)>>,
     /// Pods that are not in the topology: clients, and nodes if there is no topology.
     pods: HashMap<SocketAddr, Rc<str>>,
     /// The addresses in `pods`, oldest first.
@@ -49,6 +53,7 @@ impl Names {
     pub fn set_replicas(&mut self, replicas: &[Replica]) {
         self.by_node.clear();
         self.by_address.clear();
+        self.carried.clear();
         for replica in replicas {
             let name = match replica.host.parse::<IpAddr>() {
                 Ok(_) => format!("s{}/n{}", replica.shard, replica.node),
@@ -62,6 +67,9 @@ impl Names {
             self.by_node.insert(replica.node, named);
             for address in replica.client.iter().chain(&replica.peer) {
                 self.by_address.insert(*address, replica.node);
+            }
+            for (machine, peer) in replica.machine.iter().zip(&replica.peer) {
+                self.carried.entry(*machine).or_default().push((replica.node, *peer));
             }
         }
     }
@@ -88,6 +96,19 @@ impl Names {
         self.by_address.get(&address).and_then(|node| self.by_node.get(node))
     }
 
+    /// The peer address of the node that a call to a machine's port is for, by that node's id or else its shard.
+    pub fn carried(
+        &self,
+        machine: SocketAddr,
+        to: Option<u64>,
+        shard: Option<u32>,
+    ) -> Option<SocketAddr> {
+        let is_meant = |node: u64| {
+            to.map_or_else(|| self.node(node).map(|it| it.shard) == shard, |to| to == node)
+        };
+        self.carried.get(&machine)?.iter().find(|(node, _)| is_meant(*node)).map(|(_, peer)| *peer)
+    }
+
     /// The name of the node or pod with this address, else the address.
     pub fn of(&self, address: SocketAddr) -> Rc<str> {
         let pod = || self.pods.get(&address).cloned();
@@ -108,7 +129,14 @@ mod tests {
     fn replica(node: u64, host: &str, port: u16) -> Replica {
         let at = |port| vec![SocketAddr::from(([10, 0, 0, node as u8], port))];
         let client = at(port);
-        Replica { node, shard: 1, host: host.into(), client, peer: at(port + 10_000) }
+        Replica {
+            node,
+            shard: 1,
+            host: host.into(),
+            client,
+            peer: at(port + 10_000),
+            machine: Vec::new(),
+        }
     }
 
     #[test]

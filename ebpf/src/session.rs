@@ -14,6 +14,7 @@ use crate::cli::{Cli, View};
 use crate::error::TraceError;
 use crate::filter::Filter;
 use crate::follow::{Follow, tree};
+use crate::grpc::PeerEvent;
 use crate::names::{Names, Replica};
 use crate::otlp::Exporter;
 use crate::output::{duration, json, text};
@@ -115,6 +116,16 @@ pub fn cluster(cli: &Cli) -> Result<(Vec<Replica>, Option<TopologyUpdates>), Tra
     Ok((replicas, Some(updates)))
 }
 
+/// Shows a call to a machine's port as one to the node that it is for.
+fn at_its_node(mut event: Event, names: &Names) -> Event {
+    if let What::Peer(PeerEvent::Message { call, .. } | PeerEvent::End { call, .. }) = &event.what
+        && let Some(peer) = names.carried(event.ends.server, call.to, call.group)
+    {
+        event.ends.server = peer;
+    }
+    event
+}
+
 /// The cgroup that the command line selects; `None` stands for all.
 pub fn traced_cgroup(cli: &Cli) -> Result<Option<PathBuf>, TraceError> {
     let Some(uid) = &cli.pod else { return Ok(cli.cgroup.clone()) };
@@ -174,7 +185,7 @@ impl Session {
             for address in &replica.client {
                 self.capture.set_role(address.port(), Role::Client)?;
             }
-            for address in &replica.peer {
+            for address in replica.peer.iter().chain(&replica.machine) {
                 self.capture.set_role(address.port(), Role::Peer)?;
             }
         }
@@ -191,7 +202,7 @@ impl Session {
                 return sink.note_file(written);
             }
             let connections = wire.tally().connections;
-            wire.segment(segment, &mut |event| sink.event(&event, names));
+            wire.segment(segment, &mut |event| sink.event(&at_its_node(event, names), names));
             if wire.tally().connections > connections
                 && let Some(pod) = pods.name(segment.cgroup)
             {
@@ -207,7 +218,7 @@ impl Session {
         }
         self.report_losses(now_ns);
         let Session { wire, names, sink, .. } = self;
-        wire.settle(now_ns, &mut |event| sink.event(&event, names));
+        wire.settle(now_ns, &mut |event| sink.event(&at_its_node(event, names), names));
         sink.do_periodic_work(now_ns, false, names);
         Ok(())
     }
@@ -235,7 +246,9 @@ impl Session {
         while self.read() == SEGMENTS_AT_ONCE {}
         let now_ns = Capture::now_ns();
         let Session { wire, names, sink, .. } = &mut self;
-        wire.settle(now_ns + HELD_BACK_NS, &mut |event| sink.event(&event, names));
+        wire.settle(now_ns + HELD_BACK_NS, &mut |event| {
+            sink.event(&at_its_node(event, names), names)
+        });
         self.report_losses(now_ns);
         let Session { wire, names, sink, .. } = &mut self;
         sink.do_periodic_work(now_ns, true, names);

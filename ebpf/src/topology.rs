@@ -12,12 +12,15 @@ use tonic::{Request, Status};
 use tonic_prost::ProstCodec;
 
 use crate::names::Replica;
-use proto::admin::{StatusRequest, StatusResponse};
+use proto::admin::{FleetMachine, StatusRequest, StatusResponse};
 
 use crate::error::TraceError;
 
 /// Default peer addresses of nodes started by `ringfort up` and by `ringfort serve`.
 const DEFAULT_NODES: [&str; 2] = ["127.0.0.1:17000", "127.0.0.1:16379"];
+
+/// From a machine's first port for clients to its own.
+const MACHINE_PORT_OFFSET: u32 = 9_999;
 
 /// How long to wait for a node's answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,13 +81,15 @@ async fn request_status(node: &str) -> Result<StatusResponse, Status> {
     grpc.ready().await.map_err(unavailable)?;
     let codec = ProstCodec::<StatusRequest, StatusResponse>::default();
     let path = PathAndQuery::from_static("/ringfort.admin.v1.Admin/Status");
-    let answer = grpc.unary(Request::new(StatusRequest {}), path, codec).await;
+    let answer = grpc.unary(Request::new(StatusRequest::default()), path, codec).await;
     answer.map(tonic::Response::into_inner)
 }
 
 async fn replicas(status: StatusResponse) -> Vec<Replica> {
     let mut replicas = Vec::new();
-    for shard in status.topology.unwrap_or_default().shards {
+    let topology = status.topology.unwrap_or_default();
+    let machines = topology.fleet.unwrap_or_default().machines;
+    for shard in topology.shards {
         for replica in shard.replicas {
             let host = replica.client.rsplit_once(':').map_or("", |(host, _)| host);
             replicas.push(Replica {
@@ -93,10 +98,26 @@ async fn replicas(status: StatusResponse) -> Vec<Replica> {
                 host: host.trim_matches(['[', ']']).to_owned(),
                 client: addresses(&replica.client).await,
                 peer: addresses(&replica.peer).await,
+                machine: machine_of(&machines, shard.id, &replica.client).await,
             });
         }
     }
     replicas
+}
+
+/// The own port of the machine that has a shard's replica at this address for clients.
+async fn machine_of(machines: &[FleetMachine], shard: u32, client: &str) -> Vec<SocketAddr> {
+    let own_port = |machine: &FleetMachine| {
+        let (host, port) = machine.address.rsplit_once(':')?;
+        let (port, seat) =
+            (port.parse::<u32>().ok()?, machine.seats.iter().find(|seat| seat.shard == shard)?);
+        (format!("{host}:{}", port + seat.offset) == client)
+            .then(|| format!("{host}:{}", port + MACHINE_PORT_OFFSET))
+    };
+    match machines.iter().find_map(own_port) {
+        Some(address) => addresses(&address).await,
+        None => Vec::new(),
+    }
 }
 
 /// A host name may have several addresses, or none while its pod is not running.

@@ -25,6 +25,9 @@ const COMMANDS_MAX: usize = 1 << 20;
 /// A group, and the index of an entry in its log.
 pub type EntryId = (u32, u64);
 
+/// The caller, its stream, and the id of a request on that.
+type ForwardId = (SocketAddr, u32, u64);
+
 /// A log entry, as far as it was captured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
@@ -71,8 +74,8 @@ pub struct Writes {
     /// Entries that hold a command, oldest first, and when they were first captured.
     by_command: HashMap<Fingerprint, VecDeque<(EntryId, u64)>>,
     commands: usize,
-    forwards: HashMap<(SocketAddr, u64), (Forward, Vec<Fingerprint>)>,
-    forwards_by_command: HashMap<Fingerprint, VecDeque<(SocketAddr, u64)>>,
+    forwards: HashMap<ForwardId, (Forward, Vec<Fingerprint>)>,
+    forwards_by_command: HashMap<Fingerprint, VecDeque<ForwardId>>,
     /// Entries and forwarded commands with their times, in the order in which they expire.
     expiring: VecDeque<(u64, Expiring)>,
     /// Term and index of each group's last entry, to recognise entries that are sent again.
@@ -84,7 +87,7 @@ pub struct Writes {
 #[derive(Debug)]
 enum Expiring {
     Entry(EntryId, Vec<Fingerprint>),
-    Forward((SocketAddr, u64)),
+    Forward(ForwardId),
 }
 
 impl Writes {
@@ -110,7 +113,7 @@ impl Writes {
                 if found.is_empty() {
                     return Vec::new();
                 }
-                let id = (event.ends.caller, execute.id);
+                let id = (event.ends.caller, call.stream, execute.id);
                 for command in &found {
                     self.forwards_by_command.entry(*command).or_default().push_back(id);
                 }
@@ -121,7 +124,7 @@ impl Writes {
                 self.expiring.push_back((now_ns, Expiring::Forward(id)));
             }
             PeerMessage::Executed(executed) => {
-                let id = (event.ends.caller, executed.id);
+                let id = (event.ends.caller, call.stream, executed.id);
                 if let Some((forward, _)) = self.forwards.get_mut(&id) {
                     forward.answered = Some((now_ns, executed.index));
                 }

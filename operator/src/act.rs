@@ -364,7 +364,7 @@ impl StepExecutor<'_> {
         let address = self.snapshot.pods.get(&pod_id).and_then(address);
         let address = address
             .ok_or_else(|| OperatorError::Cluster(format!("pod {pod_id} has no IP address yet")))?;
-        Ok(Admin::connect(&address, &self.snapshot.wire).await?)
+        Ok(self.snapshot.connections.node(&address, &self.snapshot.wire).await?)
     }
 
     fn shard(&self, id: u32, replicas: Vec<proto::Replica>) -> proto::Shard {

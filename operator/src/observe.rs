@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::Address;
 use cluster::admin::{Admin, AdminError, Greeting, proto};
 use cluster::ring::SLOTS;
+use cluster::{Address, Connections};
 use futures::StreamExt;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, PersistentVolumeClaim, Pod, Service};
@@ -59,6 +59,8 @@ pub struct ClusterSnapshot {
     pub load: Option<Vec<f32>>,
     /// The transport to the nodes, with its credentials.
     pub wire: Wire,
+    /// The connections to them, which outlive the snapshot.
+    pub connections: Connections,
     /// Why there are no credentials to connect to the nodes with.
     pub certificate_error: Option<String>,
     /// Why the nodes cannot be given the password for clients.
@@ -75,6 +77,7 @@ pub async fn take_snapshot(
     client: &Client,
     store: &KVStore,
     cache: Option<&ObjectCache>,
+    connections: &Connections,
 ) -> Result<ClusterSnapshot, OperatorError> {
     let (name, namespace) = (store.name_any(), store.namespace().unwrap_or_default());
     let cached = cache.and_then(|cache| cache.objects(&namespace, &name));
@@ -99,6 +102,7 @@ pub async fn take_snapshot(
         names,
         budgets,
         policies,
+        connections: connections.clone(),
         ..ClusterSnapshot::default()
     };
     if store.metadata.deletion_timestamp.is_some() {
@@ -108,7 +112,7 @@ pub async fn take_snapshot(
     }
     match certificates::wire(client, store, &snapshot.certificate_names(store)).await {
         Ok(wire) => {
-            snapshot.nodes = query_nodes(&snapshot.pods, &wire).await;
+            snapshot.nodes = query_nodes(&snapshot.pods, &wire, connections).await;
             snapshot.wire = wire;
             if store.spec.balance == BalanceBy::Load {
                 snapshot.load = snapshot.measure_load().await;
@@ -166,11 +170,15 @@ pub fn creation_error(events: Vec<Event>, set: &StatefulSet) -> Option<String> {
     Some(why.to_owned())
 }
 
-async fn query_nodes(pods: &BTreeMap<PodId, Pod>, wire: &Wire) -> BTreeMap<PodId, Greeting> {
+async fn query_nodes(
+    pods: &BTreeMap<PodId, Pod>,
+    wire: &Wire,
+    connections: &Connections,
+) -> BTreeMap<PodId, Greeting> {
     let addresses: Vec<(PodId, Address)> =
         pods.iter().filter_map(|(pod_id, pod)| Some((*pod_id, address(pod)?))).collect();
     let requests = addresses.into_iter().map(|(pod_id, address)| async move {
-        let greeting = async { Admin::connect(&address, wire).await?.greet().await };
+        let greeting = async { connections.node(&address, wire).await?.greet().await };
         match tokio::time::timeout(ANSWER_TIMEOUT, greeting).await {
             Ok(Ok(greeting)) => Some((pod_id, greeting)),
             Ok(Err(error)) => {
@@ -210,8 +218,9 @@ impl ClusterSnapshot {
         let addresses: Option<Vec<Address>> =
             self.statuses().map(|(pod_id, _)| address(self.pods.get(&pod_id)?)).collect();
         let requests = addresses?.into_iter().map(|address| async move {
-            let measured =
-                async { Admin::connect(&address, &self.wire).await?.measurements(true).await };
+            let measured = async {
+                self.connections.node(&address, &self.wire).await?.measurements(true).await
+            };
             tokio::time::timeout(ANSWER_TIMEOUT, measured).await.ok()?.ok()
         });
         let answers: Vec<_> = futures::stream::iter(requests)
@@ -286,7 +295,7 @@ impl ClusterSnapshot {
         let mut last = "no node of the cluster answers".to_owned();
         for (pod_id, _) in nodes {
             let Some(address) = self.pods.get(&pod_id).and_then(address) else { continue };
-            let answer = match Admin::connect(&address, &self.wire).await {
+            let answer = match self.connections.node(&address, &self.wire).await {
                 Ok(admin) => ask(admin).await,
                 Err(error) => Err(error),
             };

@@ -77,6 +77,7 @@ pub async fn reconcile(
     let uid = reference.uid.clone().unwrap_or_default();
     let stores: Api<KVStore> = Api::namespaced(context.client.clone(), &namespace);
     let (mut delays, mut found, mut idle) = (RequeueDelays::default(), None, false);
+    let connections = &cluster::Connections::default();
     loop {
         // Read the store again: the watch may lag behind our own changes.
         let result = match stores.get_opt(&name).await {
@@ -85,7 +86,7 @@ pub async fn reconcile(
                 let version = (store.uid(), store.metadata.generation);
                 let is_changed = *found.get_or_insert_with(|| version.clone()) != version;
                 let (context, stores, store) = (&context, &stores, &store);
-                Round { context, stores, store, is_changed }.run(idle).await
+                Round { context, stores, store, connections, is_changed }.run(idle).await
             }
             Err(error) => {
                 if matches!(error, kube::Error::SerdeError(_)) {
@@ -182,6 +183,7 @@ struct Round<'a> {
     context: &'a ReconcileContext,
     stores: &'a Api<KVStore>,
     store: &'a KVStore,
+    connections: &'a cluster::Connections,
     /// The spec has changed since this operator found the store, so its pods restart without a permit.
     is_changed: bool,
 }
@@ -254,7 +256,8 @@ impl Round<'_> {
     /// Observes the store and plans its next steps. With a `cache` they may be outdated.
     async fn observe(&self, cache: Option<&ObjectCache>) -> Result<Observation, OperatorError> {
         let Round { context, store, .. } = *self;
-        let mut snapshot = observe::take_snapshot(&context.client, store, cache).await?;
+        let mut snapshot =
+            observe::take_snapshot(&context.client, store, cache, self.connections).await?;
         let desired = observed_state::desired(store);
         let mut errors = Vec::new();
         if !desired.deleted && !desired.paused {

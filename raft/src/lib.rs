@@ -8,7 +8,7 @@
 //! |---|---|
 //! | proposing, reading, members | `group`; without openraft in `group::standalone` (decision 0030) |
 //! | may a replica vote or lead | `group::condition`: one enum with pure transitions |
-//! | the log | `log`: one queue and one thread for all groups |
+//! | the log | `log`: one queue for a node's groups. A machine's nodes share threads and syncs (`log::journal`) |
 //! | replication | `network`. Followers learn of a commit with the next entry; heartbeats have their own connection |
 //! | apply | `state_machine`; `large` moves work that grows with a payload to other threads |
 //! | checkpoints | `checkpoint` writes the units that changed, and `group::purging` then purges the log |
@@ -60,9 +60,12 @@ pub use group::{
     ProposeError, ReadError, Timing, TransferError, uptime,
 };
 pub use level::{LEVEL_MAX, Level};
-pub use log::Fsync;
+pub use log::{Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
-pub use network::{Caller, Groups, Identity, Peers, peer_server, service};
+pub use network::{
+    Caller, Channel, Groups, Hub, Identity, MachineName, MachinePort, Peers, Port, PortService,
+    peer_server, service,
+};
 pub use record::{Encoded, Life, NodeRecord, NodeState};
 pub use recovery::refill::starts_over;
 pub use recovery::site::Site;

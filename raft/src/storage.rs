@@ -10,7 +10,7 @@ use crate::checkpoint::Stores;
 use crate::disk::{Disk, RealDisk, files};
 use crate::legacy::{SLED_DIR, conversion};
 use crate::level::NodeLevel;
-use crate::log::{GroupLog, Log, LogEnd, LogOptions, PersistentState};
+use crate::log::{GroupLog, Log, LogEnd, LogOptions, LogThreads, PersistentState};
 use crate::recovery::folder::Folder;
 use crate::recovery::refill::Refill;
 use crate::{Fsync, GroupId, Life, NodeId, NodeRecord, Site, StorageError, StorageResult};
@@ -51,6 +51,11 @@ impl Storage {
     /// Opens or makes the storage; blocks on the disk. Refuses the directory of another cluster
     /// or node, and one it cannot read.
     pub fn open(options: &StorageOptions) -> StorageResult<Storage> {
+        Storage::open_shared(options, &LogThreads::default())
+    }
+
+    /// The same for one of several nodes in a process.
+    pub fn open_shared(options: &StorageOptions, threads: &LogThreads) -> StorageResult<Storage> {
         let made = fs::create_dir_all(&options.dir);
         made.map_err(|error| StorageError::Io {
             what: "make the data directory",
@@ -61,7 +66,11 @@ impl Storage {
         let open_log = || {
             let end_min = NodeRecord::open(&options.dir)?.get().own.log_end;
             let log_options = LogOptions { fsync: options.fsync, end_min, ..LogOptions::default() };
-            StorageResult::Ok(Log::open_dir(&options.dir.join(LOG_DIR), log_options)?)
+            StorageResult::Ok(Log::open_shared(
+                &options.dir.join(LOG_DIR),
+                log_options,
+                threads.clone(),
+            )?)
         };
         let mut log = open_log()?;
         let record = NodeRecord::open_locked(&options.dir)?;
@@ -94,6 +103,7 @@ impl Storage {
     ) -> StorageResult<Storage> {
         let began_empty = log.groups().is_empty();
         let stores = Stores::open(packs, cluster, node, began_empty)?;
+        log.follow_level(stores.level());
         Ok(Storage {
             log: Arc::new(log),
             stores: Arc::new(stores),
@@ -146,6 +156,24 @@ impl Storage {
     pub async fn record_log_end(&self) -> StorageResult<()> {
         let end = self.log.durable_end();
         self.record().save(move |state| state.own.log_end = state.own.log_end.max(end)).await
+    }
+
+    /// [`Storage::is_in_place`] on one of the log's threads, since the disk may be slow.
+    pub(crate) async fn check_in_place(&self) -> Option<bool> {
+        let own = self.clone();
+        self.log.check(move || own.is_in_place()).await
+    }
+
+    /// Syncs the log, and ends its use of the machine's journal. Nothing is written to it afterwards. Blocks on the disk.
+    pub fn close(&self) {
+        self.log.close();
+    }
+
+    /// Returns a check whether anything may still use the folder, for after the last handle is dropped.
+    pub fn is_used_check(&self) -> impl Fn() -> bool + Send + use<> {
+        let (log, stores) = (Arc::downgrade(&self.log), Arc::downgrade(&self.stores));
+        let record = Arc::downgrade(self.record());
+        move || log.strong_count() + stores.strong_count() + record.strong_count() > 0
     }
 
     /// The node's state.

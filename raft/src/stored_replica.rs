@@ -10,7 +10,7 @@ use crate::archive::{archived, position};
 use crate::checkpoint::{Checkpoints, Stores};
 use crate::disk::RealDisk;
 use crate::disk::files::cannot;
-use crate::log::{Log, LogOptions, is_cut_short};
+use crate::log::{Log, LogOptions, is_cut_short, read_beside, replay};
 use crate::storage::{LOG_DIR, PACKS_DIR};
 use crate::{
     ArchivedCheckpoint, ArchivedEntry, GroupId, NodeState, Position, Storage, StorageError,
@@ -49,6 +49,16 @@ impl StoredReplica {
         let open = |part| {
             RealDisk::open(&scratch.join(part)).map_err(|error| cannot("open", scratch, error))
         };
+        replay(&open(LOG_DIR)?, |id| {
+            let journal = read_beside(dir, id)?;
+            if journal.is_none() {
+                tracing::warn!(
+                    "{} lacks its machine's folder `journal`: if the machine lost power, its last writes are only there",
+                    dir.display()
+                );
+            }
+            Ok(journal.or(Some(Vec::new())))
+        })?;
         let is_cut_short = is_cut_short(&open(LOG_DIR)?, state.own.log_end)?;
         let log = Log::open_dir(&scratch.join(LOG_DIR), LogOptions::default())?;
         let packs = open(PACKS_DIR)?;

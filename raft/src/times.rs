@@ -1,4 +1,4 @@
-//! How long this process' log syncs and commits took: a slow disk or network shows here first.
+//! How long this process' log syncs and a group's commits took: a slow disk or network shows here first.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,11 +16,9 @@ pub(crate) struct Recorder {
 
 /// Syncs of the log.
 pub(crate) static SYNCS: Recorder = Recorder::new();
-/// Entries proposed on this node, from the proposal until they were applied here.
-pub(crate) static COMMITS: Recorder = Recorder::new();
 
 impl Recorder {
-    const fn new() -> Recorder {
+    pub(crate) const fn new() -> Recorder {
         Recorder { counts: [const { AtomicU64::new(0) }; BUCKETS], total_us: AtomicU64::new(0) }
     }
 
@@ -32,7 +30,7 @@ impl Recorder {
         self.total_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    fn snapshot(&self) -> Times {
+    pub(crate) fn snapshot(&self) -> Times {
         let counts = self.counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
         Times { counts, total: Duration::from_micros(self.total_us.load(Ordering::Relaxed)) }
     }
@@ -50,11 +48,6 @@ impl Times {
     /// How long each sync of the log took.
     pub fn of_syncs() -> Times {
         SYNCS.snapshot()
-    }
-
-    /// How long entries that were proposed on this node took until they were committed and applied here.
-    pub fn of_commits() -> Times {
-        COMMITS.snapshot()
     }
 
     /// How many there were.

@@ -39,8 +39,8 @@ pub(crate) enum Command {
     Serve(ServeArgs),
     /// Run this machine's share of a cluster; the same command on every machine.
     ///
-    /// The machines wait until `ringfort admin init` has run once. Each then runs its replicas as child processes, and
-    /// restarts them. A machine that is started later joins by itself, and gets its share. Clients connect to --port on
+    /// The machines wait until `ringfort admin init` has run once. Each then runs its replicas in one process, and
+    /// restarts those that fail. A machine that is started later joins by itself, and gets its share. Clients connect to --port on
     /// any machine that has a replica. Other machines need the ports from --port + 9999 upwards: one for the machine,
     /// and one for each replica.
     Start(StartArgs),
@@ -209,7 +209,7 @@ pub(crate) fn run_admin(args: &AdminArgs) -> Result<(), CliError> {
         (None, Some(dir)) => {
             Location::Named(machine::contacts(dir)?.map_or_else(|| up::contacts(dir), Ok)?)
         }
-        (None, None) => match this_machine().filter(|_| !args.names_node()) {
+        (None, None) => match if args.names_node() { None } else { this_machine()? } {
             Some(contacts) => Location::Named(contacts),
             None => up::contacts(Path::new(UP_DIR)).map_or(Location::Unknown, Location::Nearby),
         },
@@ -218,10 +218,21 @@ pub(crate) fn run_admin(args: &AdminArgs) -> Result<(), CliError> {
 }
 
 /// The machine in the default data folder, here or in the working folder of the package's unit.
-fn this_machine() -> Option<Contacts> {
+fn this_machine() -> Result<Option<Contacts>, CliError> {
     let dirs = [".", "/var/lib/ringfort/machine", "/var/lib/ringfort"]
         .map(|dir| Path::new(dir).join(DEFAULT_DATA_DIR));
-    dirs.iter().find_map(|dir| machine::contacts(dir).ok()?)
+    // The package's folder is private also where no machine runs.
+    let machine_runs = || {
+        let port = cluster::machine::DEFAULT_PORT + cluster::machine::MACHINE_PORT_OFFSET;
+        std::net::TcpStream::connect((std::net::Ipv4Addr::LOCALHOST, port)).is_ok()
+    };
+    let found = dirs.map(|dir| machine::contacts(&dir));
+    let is_private = |found: &Result<_, machine::MachineError>| matches!(found, Err(machine::MachineError::System(_, error)) if error.kind() == io::ErrorKind::PermissionDenied);
+    let is_any_private = found.iter().any(is_private);
+    match found.into_iter().find_map(|found| found.ok()?) {
+        None if is_any_private && machine_runs() => Err(CliError::PrivateMachine),
+        found => Ok(found),
+    }
 }
 
 /// The node of a configuration file, followed by the other nodes that the file lists.
@@ -264,6 +275,11 @@ fn cluster_id(config: &Config) -> String {
 /// Why one of this module's commands failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
+    #[error(
+        "this user may not read the data folder of the machine that runs here: use sudo, or name a node with --node \
+         and --tls-dir"
+    )]
+    PrivateMachine,
     #[error("--config and --dir both name a cluster: leave out one of them")]
     TwoLocations,
     #[error("the node of {} has no peer port, which `ringfort admin` needs: set peer-listen", .0.display())]

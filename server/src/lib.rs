@@ -13,7 +13,7 @@
 //! | `commands`, `dispatch` | decide what a request does |
 //! | `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel` | need the whole node |
 //! | `data_copy`, `protection` | the same |
-//! | `node` | holds the state |
+//! | `node` | holds the state of a node, and `node::host` what those of a process share |
 //! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
 //! | `process`, `catalog`, `redis_conf` | import no other module |
 //!
@@ -26,9 +26,9 @@
 //! | configuration | `config` reads TOML, or lines as Redis does; `shared_config` has the cluster's (decision 0036) |
 //! | users and protection | `acl` (decision 0013); `protection` reports what is in force; `process::private` |
 //! | Pub/Sub, caching | `pubsub`, without the log and at most once; `tracking` (decision 0014) |
-//! | starting and stopping | `serve`; `serve::unready` answers probes meanwhile; `serve::drain` moves clients away |
+//! | starting and stopping | `serve::life`; `serve::unready` answers probes meanwhile; `serve::drain` moves clients away |
 //! | growth, recovery | `serve::growth`; `recovery` (decision 0042) |
-//! | machines | `machine` runs their nodes (decision 0041), and `machine::copies` refuses a clone |
+//! | machines | `machine` hosts their nodes (decisions 0041 and 0045), and `machine::copies` refuses a clone |
 //! | metrics, dashboard | `http`; `node::history` keeps two weeks of measurements |
 
 // In the other modules, `pub` only means that the rest of the crate uses an item.
@@ -103,7 +103,10 @@ fn run(command: Command) -> Result<(), Box<dyn Error>> {
     }
     match command {
         Command::Serve(args) => serve(&args)?,
-        Command::Start(args) => machine::run(&args)?,
+        Command::Start(args) => {
+            process::resident::keep_small()?;
+            machine::run(&args)?;
+        }
         Command::Up(args) => up::run(&args)?,
         Command::Admin(args) => cli::run_admin(&args)?,
         Command::Completions { shell } => cli::print_completions(shell)?,
@@ -134,5 +137,6 @@ fn serve(args: &ServeArgs) -> Result<(), Box<dyn Error>> {
             tracing::warn!("{notice}");
         }
     }
-    Ok(serve::run(config)?)
+    let reload = || Config::load(args, commands::catalog());
+    Ok(serve::run(config, &reload)?)
 }

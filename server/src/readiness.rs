@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use raft::Group;
 
-use crate::node::Node;
+use crate::node::host::{Hosted, Phase};
+use crate::node::{Host, Node};
 
 /// Committed entries that a ready follower may still have to apply: a few milliseconds' worth at
 /// full load.
@@ -83,6 +84,29 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
         };
     }
     check_follower(is_led, node.shard.group().lag())
+}
+
+/// Why a machine is not ready, as a line for each reason: none if every replica that the cluster relies on is.
+pub(crate) async fn of_machine(host: &Host) -> Vec<String> {
+    let nodes = host.nodes().into_iter().filter(|(_, hosted)| !hosted.is_new);
+    let checks = nodes.map(|(shard, hosted)| async move {
+        Some(format!("its replica of shard {shard} {}", of_hosted(&hosted).await?))
+    });
+    let lines = futures::future::join_all(checks).await.into_iter().flatten();
+    host.obstacle.lock().map(str::to_owned).into_iter().chain(lines).collect()
+}
+
+async fn of_hosted(hosted: &Hosted) -> Option<String> {
+    match (&hosted.phase, hosted.node()) {
+        (_, Some(node)) => check(&node)
+            .await
+            .err()
+            .filter(|why| *why != NotReady::Removed)
+            .map(|why| why.to_string()),
+        (Phase::Starting(starting), _) if starting.is_loading() => Some(starting.state()),
+        (Phase::Stopped(why), _) => Some(format!("has stopped: {why}")),
+        (Phase::Starting(_) | Phase::Running(_), _) => Some(NotReady::Starting.to_string()),
+    }
 }
 
 /// Whether the group has a working leader: this node with a valid lease, or another node whose

@@ -5,6 +5,7 @@
 //!
 //! Invariant: a machine has at most one seat for a shard, and no two seats have the same address.
 
+mod birth;
 mod observe;
 mod placement;
 mod wire;
@@ -12,7 +13,7 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use self::observe::Observation;
+pub use self::observe::{Breakdown, Observation};
 pub use self::placement::Health;
 use crate::Address;
 use crate::plan::{self, Cluster, Occupant, Situation};
@@ -82,6 +83,16 @@ pub struct Seat {
 pub type SeatId = (u32, Address);
 
 impl Machine {
+    /// `up`, `down`, `draining` or `replaced`.
+    pub fn state_in_words(&self, is_alive: bool) -> &'static str {
+        match self.state {
+            State::Active if is_alive => "up",
+            State::Active => "down",
+            State::Draining => "draining",
+            State::Replaced => "replaced",
+        }
+    }
+
     /// Its seats.
     pub fn seat_ids(&self) -> impl Iterator<Item = (SeatId, Seat)> {
         self.seats.iter().map(|(shard, seat)| ((*shard, self.address.higher(seat.offset)), *seat))

@@ -6,8 +6,8 @@ use futures::StreamExt;
 
 use super::{Fleet, Machine, SeatId};
 use crate::PEER_PORT_OFFSET;
-use crate::admin::{Admin, Greeting};
-use crate::machine::MachineClient;
+use crate::admin::Greeting;
+use crate::admin::proto::DescribeResponse;
 use crate::plan::{Cluster, Occupant, Situation};
 use crate::survey::Survey;
 
@@ -22,6 +22,21 @@ pub struct Observation {
     pub situation: Situation<SeatId>,
     /// The ids of the machines that have answered, or one of whose replicas has.
     pub alive: BTreeSet<String>,
+    /// The ids of the machines whose disks were full lately.
+    pub lacking_space: BTreeSet<String>,
+    /// The ids of the machines at whose address one answers that belongs to no cluster.
+    pub emptied: BTreeSet<String>,
+    /// The seats whose replicas do not run, for a reason that another place would cure.
+    pub broken: BTreeMap<SeatId, Breakdown>,
+}
+
+/// Why a replica does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Breakdown {
+    /// Its data are damaged.
+    Damaged,
+    /// Its disk is full.
+    NoSpace,
 }
 
 impl Observation {
@@ -40,17 +55,44 @@ impl Observation {
         let machines = futures::stream::iter(&fleet.machines);
         let asked = machines.map(|machine| ask(machine, survey, &occupants));
         let answers: Vec<_> = asked.buffered(ASKED_MAX).collect().await;
-        let mut alive = BTreeSet::new();
-        for (machine, answer) in fleet.machines.iter().zip(answers) {
+        let (mut alive, mut lacking_space, mut broken) =
+            (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+        let mut emptied = BTreeSet::new();
+        for (machine, mut answer) in fleet.machines.iter().zip(answers) {
+            let is_other = |(described, _): &mut (DescribeResponse, _)| !is_own(described, machine);
+            if answer.take_if(is_other).is_some_and(|(described, _)| described.fleet_id.is_empty())
+            {
+                emptied.insert(machine.id.clone());
+            }
             if answer.is_some() || machine.seat_ids().any(|(seat, _)| occupants.contains_key(&seat))
             {
                 alive.insert(machine.id.clone());
             }
-            occupants.extend(answer.into_iter().flatten());
+            let Some((described, found)) = answer else { continue };
+            occupants.extend(found);
+            lacking_space.extend(described.lacks_space.then(|| machine.id.clone()));
+            for (shards, why) in [
+                (described.damaged_shards, Breakdown::Damaged),
+                (described.shards_without_space, Breakdown::NoSpace),
+            ] {
+                broken.extend(
+                    shards.into_iter().filter_map(|shard| Some((machine.seat_id(shard)?, why))),
+                );
+            }
         }
         let occupant = |seat: &SeatId| occupants.get(seat).cloned().unwrap_or(Occupant::Silent);
-        Some(Observation { situation: fleet.situation(cluster, occupant), fleet, alive })
+        let situation = fleet.situation(cluster, occupant);
+        Some(Observation { situation, fleet, alive, lacking_space, emptied, broken })
     }
+
+    /// Whether a machine can take more replicas.
+    pub fn is_up(&self, machine: &Machine) -> bool {
+        self.alive.contains(&machine.id) && !self.lacking_space.contains(&machine.id)
+    }
+}
+
+fn is_own(described: &DescribeResponse, machine: &Machine) -> bool {
+    described.machine.as_ref().is_some_and(|described| described.id == machine.id)
 }
 
 /// What runs on a machine's seats, apart from the `known` replicas; `None`: the machine does not answer.
@@ -58,18 +100,23 @@ async fn ask(
     machine: &Machine,
     survey: &Survey,
     known: &BTreeMap<SeatId, Occupant>,
-) -> Option<Vec<(SeatId, Occupant)>> {
-    let described = MachineClient::describe(&machine.address, &survey.wire, u64::MAX).await.ok()?;
-    (described.machine?.id == machine.id).then_some(())?;
+) -> Option<(DescribeResponse, Vec<(SeatId, Occupant)>)> {
+    let Survey { connections, wire, .. } = survey;
+    let mut client = connections.machine(&machine.address, wire).await.ok()?;
+    let described = client.ask(u64::MAX).await.ok()?;
+    if !is_own(&described, machine) {
+        client.give_up();
+        return Some((described, Vec::new()));
+    }
     let mut found = Vec::new();
     for (seat, _) in machine.seat_ids().filter(|(seat, _)| !known.contains_key(seat)) {
         let peer = seat.1.higher(PEER_PORT_OFFSET);
-        match async { Admin::connect(&peer, &survey.wire).await?.greet().await }.await {
+        match async { connections.node(&peer, wire).await?.greet_since(u64::MAX).await }.await {
             // The node of an earlier seat on this port, which is about to stop.
             Ok(Greeting::Placed(status)) if status.shard != seat.0 => {}
             Ok(greeting) => found.push((seat, Occupant::of(&greeting))),
             Err(_) => {}
         }
     }
-    Some(found)
+    Some((described, found))
 }

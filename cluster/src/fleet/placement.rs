@@ -16,7 +16,7 @@ use crate::plan::Situation;
 pub enum Health {
     /// It does.
     Up,
-    /// It does not, but may return.
+    /// It does not, but may return. Or its disk is full.
     Down,
     /// It has not for [`Fleet::rebuild_after`].
     Gone,
@@ -30,11 +30,23 @@ impl Fleet {
         situation: &Situation<SeatId>,
         health: &dyn Fn(&Machine) -> Health,
     ) -> Fleet {
+        self.placed_without(&BTreeSet::new(), situation, health)
+    }
+
+    /// The same, if the replicas on the seats `broken` are to be rebuilt on other machines.
+    #[must_use]
+    pub fn placed_without(
+        &self,
+        broken: &BTreeSet<SeatId>,
+        situation: &Situation<SeatId>,
+        health: &dyn Fn(&Machine) -> Health,
+    ) -> Fleet {
         let shards = &situation.cluster.shards;
         let replicas = shards.iter().flat_map(|shard| &shard.replicas);
         let mut placement = Placement {
             fleet: self.clone(),
             occupied: replicas.filter_map(|replica| replica.seat.clone()).collect(),
+            broken,
             health,
         };
         placement.drop_vacated_seats(shards.len() as u32);
@@ -51,6 +63,7 @@ struct Placement<'a> {
     fleet: Fleet,
     /// The seats that have a replica in the topology.
     occupied: BTreeSet<SeatId>,
+    broken: &'a BTreeSet<SeatId>,
     health: &'a dyn Fn(&Machine) -> Health,
 }
 
@@ -147,7 +160,9 @@ impl Placement<'_> {
     fn must_leave(&self, index: usize, shard: u32) -> bool {
         let machine = &self.fleet.machines[index];
         let has_replica = machine.seat_id(shard).is_some_and(|seat| self.occupied.contains(&seat));
+        let is_broken = machine.seat_id(shard).is_some_and(|seat| self.broken.contains(&seat));
         match (machine.state, (self.health)(machine)) {
+            (State::Active, _) if is_broken => true,
             (State::Draining, _) | (State::Active, Health::Gone) => true,
             (State::Active, Health::Down) => !has_replica,
             // The seat of a replaced machine goes to its successor.

@@ -4,13 +4,11 @@ pub mod in_doubt;
 pub mod keys;
 pub mod progress;
 
-use std::collections::HashMap;
-
-use crate::Address;
+use crate::admin::AdminError;
 use crate::admin::proto::{Group, MeasurementsResponse, StatusResponse, Topology};
-use crate::admin::{Admin, AdminError};
+use crate::fleet::{Fleet, Machine};
+use crate::{Address, Connections};
 use futures::StreamExt;
-use parking_lot::Mutex;
 use tls::Wire;
 
 /// Nodes asked at the same time.
@@ -24,6 +22,18 @@ pub struct ClusterView {
     pub topology: Topology,
     /// In the topology's order.
     pub nodes: Vec<SeenNode>,
+    /// Empty unless `ringfort start` runs the cluster.
+    pub machines: Vec<SeenMachine>,
+}
+
+/// A machine, and whether it answers.
+pub struct SeenMachine {
+    /// As the topology has it.
+    pub machine: Machine,
+    /// Its first address for clients.
+    pub address: String,
+    /// It or one of its nodes has answered.
+    pub is_alive: bool,
 }
 
 /// A node and its answer.
@@ -69,34 +79,6 @@ impl SeenNode {
     }
 }
 
-/// Connections to the other nodes, kept between two views.
-#[derive(Default)]
-pub struct Connections(Mutex<HashMap<String, Admin>>);
-
-impl Connections {
-    /// A connection to this peer address.
-    pub async fn get(&self, peer: &str, wire: &Wire) -> Result<Admin, AdminError> {
-        let known = self.0.lock().get(peer).cloned();
-        if let Some(known) = known {
-            return Ok(known);
-        }
-        let address: Address = peer.parse().expect("the topology has valid addresses");
-        let admin = Admin::connect(&address, wire).await?;
-        self.0.lock().insert(peer.to_owned(), admin.clone());
-        Ok(admin)
-    }
-
-    /// Drops a connection that failed.
-    fn forget(&self, peer: &str) {
-        self.0.lock().remove(peer);
-    }
-
-    /// Drops the connections to nodes that left.
-    fn keep(&self, nodes: &[SeenNode]) {
-        self.0.lock().retain(|peer, _| nodes.iter().any(|node| node.peer == *peer));
-    }
-}
-
 impl ClusterView {
     /// Asks every node in this topology. `own` is the answer of the node that asks, if one does.
     pub async fn of(
@@ -123,8 +105,11 @@ impl ClusterView {
             SeenNode { shard, node_id, address: replica.client, peer, status, measured }
         });
         let nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
-        connections.keep(&nodes);
-        ClusterView { at_ms: unix_ms(), topology, nodes }
+        let fleet = topology.fleet.as_ref().and_then(|fleet| Fleet::of_message(fleet).ok());
+        let machines = futures::stream::iter(fleet.map(|fleet| fleet.machines).unwrap_or_default());
+        let machines = machines.map(|machine| see(machine, &nodes, connections, wire));
+        let machines = machines.buffered(ASKED_MAX).collect().await;
+        ClusterView { at_ms: unix_ms(), topology, nodes, machines }
     }
 
     /// The status of every node that answered.
@@ -152,22 +137,39 @@ impl ClusterView {
     }
 }
 
+async fn see(
+    machine: Machine,
+    nodes: &[SeenNode],
+    connections: &Connections,
+    wire: &Wire,
+) -> SeenMachine {
+    let seats: Vec<String> =
+        machine.seat_ids().map(|((_, client), _)| client.to_string()).collect();
+    let answers = async || {
+        let described =
+            connections.machine(&machine.address, wire).await.ok()?.ask(u64::MAX).await.ok()?;
+        Some(described.machine?.id == machine.id)
+    };
+    let is_alive = nodes.iter().any(|node| node.status.is_ok() && seats.contains(&node.address))
+        || answers().await == Some(true);
+    SeenMachine { address: machine.address.to_string(), machine, is_alive }
+}
+
 async fn ask(
     connections: &Connections,
     peer: &str,
     wire: &Wire,
     node_id: u64,
 ) -> Result<(StatusResponse, MeasurementsResponse), AdminError> {
-    let mut admin = connections.get(peer, wire).await?;
+    let address = peer.parse::<Address>().map_err(|why| AdminError::Unreachable {
+        address: Address { host: peer.to_owned(), port: 0 },
+        why: why.to_string(),
+    })?;
+    let mut admin = connections.node(&address, wire).await?;
     let mut other = admin.clone();
-    let (status, measured) = futures::join!(admin.status(), other.measurements(false));
-    let status = status.inspect_err(|_| connections.forget(peer))?;
-    if status.node_id != node_id {
-        connections.forget(peer);
-        let address = peer.parse().expect("it was connected to");
-        let why = format!("node {} answers at this address", status.node_id);
-        return Err(AdminError::Refused { address, why });
-    }
+    let (status, measured) =
+        futures::join!(admin.status_since(u64::MAX), other.measurements(false));
+    let status = admin.expect_node(node_id, status?)?;
     // Version 0.1.0 does not measure.
     Ok((status, measured.unwrap_or_default()))
 }

@@ -192,12 +192,15 @@ pub(crate) enum AdminCommand {
     Certs {
         /// Folder to write to.
         folder: PathBuf,
-        /// The cluster's id, as in the nodes' configuration [default with --machine: main].
-        #[arg(long, value_name = "ID", required_unless_present = "machine")]
+        /// The cluster's id, as in the nodes' configuration [default with --machine or --client: main].
+        #[arg(long, value_name = "ID", required_unless_present_any = ["machine", "client"])]
         cluster: Option<String>,
         /// Create the certificate for `ringfort start` on the machine with this name or address.
         #[arg(long, value_name = "HOST", conflicts_with = "nodes")]
         machine: Option<String>,
+        /// Create only FOLDER/client-NAME, for a client of `tls-auth-clients`; it opens no peer port.
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "machine"])]
+        client: Option<String>,
         /// Ids of the nodes [default: one certificate for any node, in FOLDER/nodes].
         #[arg(long = "nodes", value_name = "ID,...", value_delimiter = ',')]
         nodes: Vec<u64>,
@@ -428,7 +431,7 @@ pub(crate) fn node_address(text: &str) -> Result<cluster::Address> {
     if let Ok(port @ 1..) = text.parse::<u16>() {
         return Ok(crate::discovery::local(port));
     }
-    text.parse().map_err(|_| {
+    cluster::machine::address(text).map_err(|_| {
         let text = text.escape_debug();
         Error::Usage(format!("'{text}' is not an address: write host:port, such as 10.0.0.1:6379"))
     })

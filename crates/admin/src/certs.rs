@@ -27,6 +27,8 @@ pub(super) enum Holders<'a> {
     Nodes(&'a [u64]),
     /// That of the machine with this host.
     Machine(&'a str),
+    /// That of the client with this name.
+    Client(&'a str),
 }
 
 /// Writes a folder with a certificate for each holder, and one for administrators.
@@ -44,6 +46,12 @@ pub(super) fn make(
     {
         return Err(Error::Usage("--machine takes one name or IP address, without a port".into()));
     }
+    if let Holders::Client(name) = holders
+        && (name.is_empty()
+            || !name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-'))
+    {
+        return Err(Error::Usage("--client takes a name of letters, digits and hyphens".into()));
+    }
     let authority = Authority::of_folder(folder, cluster)?;
     let write = |name: &str, mut known_as: Vec<String>, hosts: &[String]| {
         known_as.push(names::member(cluster));
@@ -54,6 +62,14 @@ pub(super) fn make(
         Ok::<_, Error>(())
     };
     match holders {
+        Holders::Client(name) => {
+            // Without the cluster's name, which opens the peer port.
+            let name = format!("client-{name}");
+            let dir = folder.join(&name);
+            authority.issue_to_folder(&dir, &name, &[], DAY * days)?;
+            println!("{}", dir.display());
+            return Ok(());
+        }
         Holders::Machine(host) => {
             write(host, vec![names::any_node(cluster), host.to_owned()], hosts)?
         }

@@ -144,7 +144,15 @@ async fn peer_address(given: &Address, wire: &Wire) -> Address {
             return peer;
         }
     }
-    node_known_to_machine(given, wire).await.unwrap_or_else(|| given.clone())
+    // It may also be one of the two ports of a machine itself.
+    let firsts = [0, PEER_PORT_OFFSET - 1, HTTP_PORT_OFFSET - 1]
+        .map(|offset| given.port.checked_sub(offset));
+    for port in firsts.into_iter().flatten() {
+        if let Some(peer) = node_known_to_machine(&Address { port, ..given.clone() }, wire).await {
+            return peer;
+        }
+    }
+    given.clone()
 }
 
 /// A node that answers, in the cluster of a machine that has no replica on its first port.
@@ -290,8 +298,8 @@ mod tests {
     #[test]
     fn an_empty_variable_is_unset_and_an_invalid_one_is_named() {
         assert_eq!(chosen("", &Location::Unknown, "").unwrap().0, "");
-        let error = chosen("", &Location::Unknown, "kv-1").unwrap_err().to_string();
-        assert!(error.starts_with("RINGFORT_NODE: 'kv-1' is not an address"), "{error}");
+        let error = chosen("", &Location::Unknown, "kv-1:x").unwrap_err().to_string();
+        assert!(error.starts_with("RINGFORT_NODE: 'kv-1:x' is not an address"), "{error}");
     }
 
     #[test]

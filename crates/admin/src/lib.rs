@@ -127,12 +127,14 @@ async fn execute(args: &AdminArgs) -> Result<()> {
             ref folder,
             ref cluster,
             ref machine,
+            ref client,
             ref nodes,
             ref hosts,
             days,
         } => {
             let holders =
                 machine.as_deref().map_or(certs::Holders::Nodes(nodes), certs::Holders::Machine);
+            let holders = client.as_deref().map_or(holders, certs::Holders::Client);
             certs::make(
                 folder,
                 cluster.as_deref().unwrap_or(certs::MACHINES_CLUSTER_ID),
@@ -334,6 +336,9 @@ async fn first_answer<T>(
     }
     other_cluster.map_or(Ok(()), Err)?;
     let hint = match args.machine {
+        _ if errors.iter().any(|error| error.to_lowercase().contains("expired")) => {
+            "; renew the certificates with `ringfort admin certs`"
+        }
         Some(_) => {
             "; start a machine that has a replica or, if all their data are lost, restore a backup"
         }

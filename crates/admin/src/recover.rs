@@ -10,7 +10,6 @@ use cluster::survey::Survey;
 
 use crate::args::AdminArgs;
 use crate::error::{Error, Result};
-use crate::machines::survey_again;
 use crate::{moment, question};
 
 /// Interval at which the survivor is asked while it restarts.
@@ -58,7 +57,7 @@ pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool)
             None => return Err(unconfirmed()),
         }
         // Nodes may have returned while the user was thinking.
-        survey = survey_again(&survey).await;
+        survey = survey.again().await;
         if self::plans(&survey, shard)? != plans {
             return Err(Error::Unavailable(
                 "the replicas have changed meanwhile, so nothing was changed: repeat the command"
@@ -84,7 +83,7 @@ pub(crate) async fn run(args: &AdminArgs, shard: Option<u32>, lose_writes: bool)
 async fn settled(mut survey: Survey) -> Survey {
     let begun = Instant::now();
     loop {
-        survey = survey_again(&survey).await;
+        survey = survey.again().await;
         let is_doubtful = |shard: &Shard| {
             let answering = shard.replicas.iter().filter_map(|one| answer(&survey, one.node_id));
             answering.count() * 2 <= shard.replicas.len()
@@ -238,7 +237,7 @@ async fn carry_out(mut survey: Survey, plan: &Plan) -> Result<Survey> {
     let mut waiting = plan.kept.clone();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        survey = survey_again(&survey).await;
+        survey = survey.again().await;
         let serves = survey.leader(shard).is_some_and(|leader| leader.is_ready())
             && plan.given_up.iter().all(|node| survey.node(*node).is_none());
         // One that has died meanwhile is an ordinary dead replica.

@@ -283,6 +283,9 @@ fn health(node: &Surveyed, survey: &Survey) -> String {
     if !answer.ready {
         return answer.not_ready.clone();
     }
+    if !answer.certificate_warning.is_empty() {
+        return format!("its certificate {}", answer.certificate_warning);
+    }
     if !answer.needs_login
         && !answer.settings.is_empty()
         && answers(survey).any(|other| other.needs_login)
@@ -427,7 +430,12 @@ mod tests {
             node(1, 5, None, 7),
             other,
         ];
-        Survey { topology: topology(), nodes, wire: tls::Wire::Plain }
+        Survey {
+            topology: topology(),
+            nodes,
+            wire: tls::Wire::Plain,
+            connections: Default::default(),
+        }
     }
 
     #[test]

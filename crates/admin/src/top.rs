@@ -9,10 +9,11 @@ use std::time::Duration;
 use base::unix_ms;
 use bytesize::ByteSize;
 use cluster::Address;
+use cluster::Connections;
 use cluster::admin::Admin;
 use cluster::admin::proto::StatusResponse;
+use cluster::overview::ClusterView;
 use cluster::overview::keys::{biggest, hottest, slowest};
-use cluster::overview::{ClusterView, Connections};
 use settings::Id;
 
 use super::table::aligned;
@@ -240,6 +241,7 @@ mod tests {
         dead.status = Err(AdminError::Unreachable { address, why: "connection refused".into() });
         dead.measured = MeasurementsResponse::default();
         let view = ClusterView {
+            machines: Vec::new(),
             at_ms: 100_000,
             topology: Topology { shards: vec![shard(0), shard(1)], ..Topology::default() },
             nodes: vec![node(1, 0, 1), node(2, 0, 1), dead],

@@ -1,5 +1,5 @@
 //! Tracks who leads the other shards, which nodes are reachable, and in which zones they run. Every other node
-//! streams the leader of its shard and its own zone to this one: first as they are, then every change.
+//! streams the leader of its shard and its own zone to this process: first as they are, then every change.
 //!
 //! If a shard's replicas disagree, the newest term wins: a partitioned replica keeps naming the last leader
 //! that it knew. These leaders only route clients and requests. The node that receives a request checks
@@ -10,8 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::topology::Topology;
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
 use raft::{Group, Identity, NodeId, Peers};
+use settings::Settings;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -25,9 +28,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Longest wait for a replica's first answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Interval at which a starting node checks whether all leaders are known.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A node that is unreachable for longer counts as lost until it answers again. A healthy node restarts
 /// faster.
@@ -45,6 +45,7 @@ struct Inner {
     /// The last known leaders, after their terms.
     leaders: RwLock<BTreeMap<u32, (u64, NodeId)>>,
     reports: Mutex<BTreeMap<Replica, ReplicaReport>>,
+    changed: watch::Sender<()>,
 }
 
 /// Whether this node can reach another.
@@ -72,9 +73,15 @@ struct ReplicaReport {
 impl Leaders {
     /// Waits until the leaders of all these shards are known.
     pub async fn all_known(&self, shards: &[u32]) {
-        while shards.iter().any(|shard| self.of(*shard).is_none()) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        // The sender lives as long as this.
+        let _ = self
+            .changes()
+            .wait_for(|()| shards.iter().all(|shard| self.of(*shard).is_some()))
+            .await;
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.0.changed.subscribe()
     }
 
     /// The last known leader of a shard.
@@ -112,28 +119,30 @@ impl Leaders {
         report.map(|(_, report)| report.zone.clone()).unwrap_or_default()
     }
 
-    /// Follows every node but `own`, including nodes that join later. Ends when the topology's sender is
-    /// dropped.
-    pub async fn follow(
+    /// Follows every node, including those that join later, as the node of the group `own`. Ends when the topology's
+    /// sender is dropped.
+    pub(crate) async fn follow(
         self,
         mut changes: watch::Receiver<Arc<Topology>>,
-        own: NodeId,
-        identity: Identity,
-        peers: Peers,
+        own: Group,
+        settings: Arc<Settings>,
     ) {
         let mut followers: BTreeMap<Replica, AbortOnDropHandle<()>> = BTreeMap::new();
         loop {
             let topology = changes.borrow_and_update().clone();
             let replicas = topology.replicas().map(|(shard, replica)| (shard.id, replica.node_id));
-            let replicas: BTreeSet<Replica> = replicas.filter(|(_, node)| *node != own).collect();
+            let replicas: BTreeSet<Replica> = replicas.collect();
             followers.retain(|replica, _| replicas.contains(replica));
             self.keep_only(&replicas);
             for replica in replicas {
                 followers.entry(replica).or_insert_with(|| {
-                    let (identity, peers) = (identity.clone(), peers.clone());
-                    let follower =
-                        ReplicaFollower { leaders: self.clone(), replica, identity, peers };
-                    AbortOnDropHandle::new(base::spawn(follower.run()))
+                    let (leaders, peers) = (self.clone(), own.peers().clone());
+                    let identity = peers.identity().clone();
+                    let follower = ReplicaFollower { leaders, replica, identity, peers };
+                    AbortOnDropHandle::new(match replica.1 == own.node() {
+                        true => base::spawn(follower.run_here(reports(&own, &settings))),
+                        false => base::spawn(follower.run()),
+                    })
                 });
             }
             if changes.changed().await.is_err() {
@@ -168,13 +177,18 @@ impl Leaders {
         // While there is no leader (0), the last one stays the best guess.
         if leader != 0 {
             report.named = Some((term, leader));
-            self.update_leaders(&reports);
+            let of_shard = reports.range((replica.0, 0)..=(replica.0, NodeId::MAX));
+            let newest = of_shard.filter_map(|(_, report)| report.named).max();
+            self.0.leaders.write().extend(newest.map(|newest| (replica.0, newest)));
         }
+        self.0.changed.send_replace(());
     }
 
     fn record_failure(&self, replica: Replica) {
-        if let Some(report) = self.0.reports.lock().get_mut(&replica) {
-            report.silent_since.get_or_insert_with(Instant::now);
+        let mut reports = self.0.reports.lock();
+        if let Some(report) = reports.get_mut(&replica).filter(|it| it.silent_since.is_none()) {
+            report.silent_since = Some(Instant::now());
+            self.0.changed.send_replace(());
         }
     }
 
@@ -190,6 +204,24 @@ impl Leaders {
     }
 }
 
+/// What a node says of its shard's leader and its own zone: now, and after every change.
+pub(crate) fn reports(group: &Group, settings: &Settings) -> BoxStream<'static, Leader> {
+    let (mut leaders, zone) = (group.watch_leader(), settings.availability_zone());
+    leaders.mark_changed();
+    let reports = futures::stream::unfold((leaders, zone), |(mut leaders, mut zone)| async {
+        tokio::select! {
+            changed = leaders.changed() => changed.ok()?,
+            changed = zone.changed() => changed.ok()?,
+        }
+        let (known, availability_zone) =
+            (*leaders.borrow_and_update(), zone.borrow_and_update().clone());
+        let report =
+            Leader { term: known.term, node: known.leader.unwrap_or(0), availability_zone };
+        Some((report, (leaders, zone)))
+    });
+    reports.boxed()
+}
+
 /// Follows one replica.
 struct ReplicaFollower {
     leaders: Leaders,
@@ -199,6 +231,12 @@ struct ReplicaFollower {
 }
 
 impl ReplicaFollower {
+    async fn run_here(self, mut reports: BoxStream<'static, Leader>) {
+        while let Some(report) = reports.next().await {
+            self.leaders.record(self.replica, report);
+        }
+    }
+
     async fn run(self) {
         loop {
             if let Err(why) = self.listen().await {

@@ -30,6 +30,7 @@
 //! |---|---|
 //! | who leads, and the nodes' zones | `leaders` |
 //! | the topology | `meta`: the meta group replicates it, every node follows it, and any may request a change |
+//! | several nodes in one process | `siblings` share both |
 //! | WATCH | `watch` places keys at the leader, which keeps them with the stream (`forward_service::sessions`) |
 //! | keys of any slots | `any_slots` (decision 0031); blocking commands wait in `across::blocking` |
 //! | SCAN, RANDOMKEY, SCRIPT LOAD; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
@@ -61,6 +62,7 @@ mod peer_error;
 pub mod recovery;
 pub mod replicas;
 mod router;
+mod siblings;
 mod start;
 mod topology_tasks;
 pub mod upgrade;
@@ -76,8 +78,9 @@ pub use self::limits::set_limits;
 pub use self::local_clients::{LocalClients, RequestGrouping};
 pub use self::meta::{
     ChangeError, META_GROUP, META_SHARD, Meta, MetaHost, MetaMachine, TopologyCache,
-    UPGRADE_UNFINISHED,
+    UPGRADE_UNFINISHED, register_machines,
 };
 pub use self::peer_error::PeerError;
 pub use self::router::Router;
+pub use self::siblings::Siblings;
 pub use self::start::RouterOptions;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use base::Supervisor;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::{Group, Identity, NodeId, Peers, uptime};
@@ -65,8 +66,8 @@ pub(crate) struct Links {
     peers: Peers,
     /// The leaders of the other shards, and this shard's group.
     leaders: (Leaders, Group),
-    /// The runtime for the links; callers are on I/O threads.
-    runtime: Handle,
+    /// The runtime for the links; callers are on I/O threads. And their owner.
+    runner: (Handle, Supervisor),
     next_id: AtomicU64,
     /// Streams that have ended.
     breaks: Arc<AtomicU64>,
@@ -116,15 +117,15 @@ enum LinkRequest {
 }
 
 impl Links {
-    /// Links from the node `identity` to `peers`, run on `runtime`.
+    /// Links from the node `identity` to `peers`, whose tasks `runner` runs.
     pub(crate) fn new(
         identity: Identity,
         peers: Peers,
         leaders: (Leaders, Group),
-        runtime: Handle,
+        runner: (Handle, Supervisor),
     ) -> Links {
         let (next_id, by_node) = (AtomicU64::new(1), Mutex::default());
-        Links { identity, peers, leaders, runtime, next_id, breaks: Arc::default(), by_node }
+        Links { identity, peers, leaders, runner, next_id, breaks: Arc::default(), by_node }
     }
 
     /// Sends a segment. It always comes back to its receiver.
@@ -251,7 +252,8 @@ impl Links {
                     breaks: self.breaks.clone(),
                     to,
                 };
-                self.runtime.spawn(run(context, link_requests));
+                let _entered = self.runner.0.enter();
+                self.runner.1.spawn(run(context, link_requests));
                 sender
             }
         };
@@ -389,7 +391,7 @@ async fn run_stream(
                     }
                 }
             }
-            _ = sweep.tick() => in_flight.sweep(context),
+            _ = sweep.tick(), if in_flight.needs_sweep() => in_flight.sweep(context),
             room = requests.reserve(), if !in_flight.given_up.is_empty() => {
                 let Ok(room) = room else { return Ok(()) };
                 let id = in_flight.given_up.pop().expect("the branch requires one");
@@ -525,6 +527,11 @@ impl InFlight {
     /// has not.
     fn is_unresponsive(&self) -> bool {
         self.sends_keepalives && self.unresponsive_sweeps >= UNRESPONSIVE_SWEEPS
+    }
+
+    fn needs_sweep(&self) -> bool {
+        !(self.link_requests.is_empty() && self.led_elsewhere.is_empty())
+            || self.unresponsive_sweeps > 0
     }
 
     /// Returns requests that are given up, and notes which clients have disconnected.

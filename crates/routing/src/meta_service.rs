@@ -29,16 +29,24 @@ impl MetaApi for MetaService {
         let known = router.meta.topology.clone();
         let mut changes = known.changes();
         changes.mark_changed();
-        let stream = futures::stream::unfold((known, changes), |(known, mut changes)| async move {
-            loop {
-                changes.changed().await.ok()?;
-                // Send nothing before the meta group's topology is known: until then it is only configuration.
-                if known.is_confirmed() {
-                    let topology = changes.borrow_and_update().to_message();
-                    return Some((Ok(topology), (known, changes)));
+        let is_brief = request.get_ref().is_brief;
+        let stream =
+            futures::stream::unfold((known, changes), move |(known, mut changes)| async move {
+                loop {
+                    changes.changed().await.ok()?;
+                    // Send nothing before the meta group's topology is known: until then it is only configuration.
+                    if known.is_confirmed() {
+                        let topology = changes.borrow_and_update().clone();
+                        let (cluster_id, epoch) =
+                            (topology.cluster_id().to_owned(), topology.epoch());
+                        let message = match is_brief {
+                            true => proto::Topology { cluster_id, epoch, ..Default::default() },
+                            false => topology.to_message(),
+                        };
+                        return Some((Ok(message), (known, changes)));
+                    }
                 }
-            }
-        });
+            });
         Ok(Response::new(Box::pin(stream)))
     }
 

@@ -41,6 +41,7 @@ pub struct Router {
     pub(crate) meta: Arc<Meta>,
     pub(crate) any_slots: Arc<AnySlots>,
     pub(crate) leaders: Leaders,
+    pub(crate) siblings: crate::Siblings,
     pub(crate) links: Links,
     pub(crate) lanes: Lanes,
     pub(crate) last_counts: LastCounts,

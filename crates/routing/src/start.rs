@@ -20,13 +20,14 @@ use crate::coordinator::Coordinator;
 use crate::forward_service::ForwardService;
 use crate::lanes::Lanes;
 use crate::last_counts::LastCounts;
-use crate::leaders::Leaders;
 use crate::links::Links;
 use crate::local_clients::LocalClients;
 use crate::meta::{Meta, TOPOLOGY_BYTES_MAX};
 use crate::meta_service::MetaService;
 use crate::router::Router;
-use crate::{across, databases, limits, moves, recovery, replicas, topology_tasks, upgrade};
+use crate::{
+    Siblings, across, databases, limits, moves, recovery, replicas, topology_tasks, upgrade,
+};
 
 /// How long a starting node refuses clients until it knows every shard's leader: an election and a margin.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,6 +44,8 @@ pub struct RouterOptions {
     pub metrics: Arc<Metrics>,
     /// The node's clients.
     pub clients: Weak<dyn LocalClients>,
+    /// What it shares with the other routers of its process.
+    pub siblings: Siblings,
     /// See [`Router::awaits_restore`].
     pub awaits_restore: bool,
 }
@@ -50,16 +53,24 @@ pub struct RouterOptions {
 impl Router {
     /// A router that follows the leaders of all shards.
     pub fn start(options: RouterOptions, tasks: &Supervisor) -> Arc<Router> {
-        let RouterOptions { shard, meta, settings, metrics, clients, awaits_restore } = options;
-        let (group, leaders) = (shard.group().clone(), Leaders::default());
+        let RouterOptions { shard, meta, settings, metrics, clients, siblings, awaits_restore } =
+            options;
+        let (group, leaders) = (shard.group().clone(), siblings.leaders.clone());
         let (node_id, peers) = (group.node(), group.peers().clone());
         let identity = peers.identity().clone();
         let changes = meta.topology.changes();
-        tasks.spawn(leaders.clone().follow(changes, node_id, identity.clone(), peers.clone()));
+        let following = leaders.clone().follow(changes, group.clone(), settings.clone());
+        let turn = siblings.following.clone();
+        tasks.spawn(async move {
+            let _turn = turn.lock().await;
+            following.await;
+        });
+        let runner = (Handle::current(), tasks.clone());
         let any_slots =
             AnySlots::new(settings.clone(), shard.keyspace().clone(), meta.topology.clone());
         Arc::new(Router {
-            links: Links::new(identity, peers.clone(), (leaders.clone(), group), Handle::current()),
+            links: Links::new(identity, peers.clone(), (leaders.clone(), group), runner),
+            siblings,
             shard,
             node_id,
             given_up_by: tokio::sync::SetOnce::new(),
@@ -118,6 +129,7 @@ impl Router {
             }
             tasks.spawn(topology_tasks::form(self.clone(), configured));
         }
+        tasks.spawn(topology_tasks::share(self.clone()));
         tasks.spawn(topology_tasks::follow(self.clone(), contacts));
     }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::{Backoff, level};
+use cluster::admin::proto::StatusResponse;
 use cluster::admin::proto::admin_client::AdminClient;
-use cluster::admin::proto::{StatusRequest, StatusResponse};
 use cluster::topology::Shard;
 use futures::future::join_all;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
@@ -141,7 +141,7 @@ pub enum UpgradeError {
 }
 
 /// Why another node's status is unknown.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum StatusError {
     /// The topology lacks it.
     #[error("node {0} has no address")]
@@ -285,15 +285,22 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
 async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), StatusError> {
     match id == router.node_id {
         true => Ok((id, UpgradeStatus::of(router))),
-        false => Ok((id, ask_status(router, id).await?.into())),
+        false => Ok((id, recent_status(router, id).await?.into())),
     }
 }
 
-/// The status of another node.
+/// [`ask_status`] for a question that every node asks every other. The answer may be half a second old.
+pub async fn recent_status(router: &Router, id: NodeId) -> Result<StatusResponse, StatusError> {
+    let shared = router.siblings.status((router.node_id, id), ask_status(router, id));
+    tokio::time::timeout(STATUS_TIMEOUT, shared).await.map_err(|_| StatusError::NoAnswer(id))?
+}
+
+/// The status of another node, without its topology.
 pub async fn ask_status(router: &Router, id: NodeId) -> Result<StatusResponse, StatusError> {
     let channel = router.peers.channel(id).ok_or(StatusError::NoAddress(id))?;
     let mut admin = AdminClient::new(channel);
-    let answer = tokio::time::timeout(STATUS_TIMEOUT, admin.status(StatusRequest {})).await;
+    let answer =
+        tokio::time::timeout(STATUS_TIMEOUT, admin.status(cluster::admin::WITHOUT_TOPOLOGY)).await;
     let answer = answer.map_err(|_| StatusError::NoAnswer(id))?;
     let answer = answer.map_err(|status| StatusError::Failed(id, status.message().into()))?;
     let status = answer.into_inner();

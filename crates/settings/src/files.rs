@@ -30,6 +30,17 @@ pub fn adjust_open_files_limit(settings: &Settings) {
     }
 }
 
+/// How many clients all `nodes` of a process can serve together, after raising the limit of open files for them.
+pub fn clients_of_all(nodes: usize) -> usize {
+    /// Listeners, the log, checkpoints, and the connections of `ringfort admin`.
+    const RESERVED_BY_NODE: u64 = 32;
+    /// Linux' usual ceiling.
+    const FILES_MAX: u64 = 1 << 20;
+    let files =
+        raise_limit(FILES_MAX).saturating_sub(RESERVED_BY_NODE * nodes.saturating_sub(1) as u64);
+    usize::try_from(clients_within(files, FILES_MAX)).unwrap_or(usize::MAX)
+}
+
 /// Checks a new value of CONFIG SET: fails with Redis' error if the system's limit of open files is
 /// too low for that many clients.
 pub(super) fn check_open_files(id: Id, value: Value) -> Result<Value, InvalidValue> {

@@ -5,14 +5,14 @@
 //! same read. `base::long_work` is not enough, since one task serves all requests of another node.
 //! On a separate I/O thread, and in a simulation, all reads run in place.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use keyspace::command::Flags;
 use keyspace::{Call, Keyspace};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
-use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use crate::interpreter::{self, OnReply, ReadStore};
@@ -31,8 +31,7 @@ pub(crate) struct Reader {
     keyspace: Arc<Keyspace>,
     slots: Arc<Slots>,
     metrics: Arc<Metrics>,
-    /// The threads for long reads; nothing else runs on this runtime.
-    threads: OnceLock<Runtime>,
+    long_reads: Arc<Semaphore>,
 }
 
 /// What became of a request's reads. Only the first leaves replies.
@@ -50,7 +49,7 @@ pub(crate) enum ReadResult {
 
 impl Reader {
     pub(crate) fn new(keyspace: Arc<Keyspace>, slots: Arc<Slots>, metrics: Arc<Metrics>) -> Reader {
-        Reader { keyspace, slots, metrics, threads: OnceLock::new() }
+        Reader { keyspace, slots, metrics, long_reads: Arc::new(Semaphore::new(LONG_READS_MAX)) }
     }
 
     /// Runs a segment's reads, on another thread if they may take long.
@@ -65,8 +64,10 @@ impl Reader {
             return (segment, result);
         }
         let reader = self.clone();
-        let mut reading = LongRead(self.threads.get_or_init(threads).spawn_blocking(move || {
+        let permit = self.long_reads.clone().acquire_owned().await.expect("it is never closed");
+        let mut reading = LongRead(tokio::task::spawn_blocking(move || {
             let result = reader.read_here(&mut segment, now_ms);
+            drop(permit);
             (segment, result)
         }));
         (&mut reading.0).await.expect("the threads never end, and a panic stops the node")
@@ -94,24 +95,6 @@ impl Reader {
         response.clear_replies();
         result
     }
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        // Dropping a runtime blocks, which a task must not.
-        if let Some(threads) = self.threads.take() {
-            threads.shutdown_background();
-        }
-    }
-}
-
-fn threads() -> Runtime {
-    Builder::new_current_thread()
-        .max_blocking_threads(LONG_READS_MAX)
-        .thread_keep_alive(Duration::MAX)
-        .thread_name("reads")
-        .build()
-        .expect("without sockets and timers there is nothing to fail")
 }
 
 /// The keyspace, with keys expired as of one time.

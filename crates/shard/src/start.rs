@@ -40,6 +40,8 @@ pub struct ShardOptions {
     pub tracking: Arc<TrackingProgress>,
     /// Tells the node's clients what has changed.
     pub notifier: Arc<dyn ClientNotifier>,
+    /// Whether the process may have replicas of other shards.
+    pub shares_process: bool,
 }
 
 /// Why a replica did not start.
@@ -64,7 +66,8 @@ impl Shard {
         peers: &Peers,
         tasks: &Supervisor,
     ) -> Result<Arc<Shard>, StartError> {
-        let ShardOptions { group, data_dir, settings, metrics, tracking, notifier } = options;
+        let ShardOptions { group, data_dir, settings, metrics, tracking, notifier, shares_process } =
+            options;
         // In a cluster the number of databases may change, so every replica has room for all.
         let data = match group.standalone {
             true => (settings.databases(), Slots::standalone()),
@@ -82,6 +85,7 @@ impl Shard {
             &data_dir,
             storage.record(),
             settings.skip_entry(),
+            shares_process,
         );
         let skipping = skipping.map_err(|error| StartError::File(data_dir, error))?;
         let group = Group::start(group, storage, Arc::new(skipping), peers).await?;

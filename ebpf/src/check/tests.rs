@@ -33,6 +33,7 @@ impl Fixture {
             host: format!("10.0.0.{node}"),
             client: vec![address(node, 6379)],
             peer: vec![address(node, 16379)],
+            machine: Vec::new(),
         };
         let mut names = Names::default();
         names.set_replicas(&[replica(1), replica(2), replica(3)]);
@@ -54,7 +55,7 @@ impl Fixture {
 
     fn peer(&mut self, leader: u64, to: u64, message: PeerMessage) {
         let (from, group) = (Some(leader), Some(self.group));
-        let call = Rc::new(Call { method: Method::Append, from, to: Some(to), group });
+        let call = Rc::new(Call { method: Method::Append, from, to: Some(to), group, stream: 1 });
         let seen = PeerEvent::Message { call, message, bytes: 0, latency_ns: None, idle: false };
         self.note(address(to, 16379), What::Peer(seen));
     }

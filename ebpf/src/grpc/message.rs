@@ -70,7 +70,7 @@ impl PeerMessage {
             (Method::Watch, false) => PeerMessage::Topology(decode(message)?),
             (Method::FollowLeader | Method::Watch, true)
             | (Method::Publish, false)
-            | (Method::Other(_), _) => PeerMessage::Opaque,
+            | (Method::Heartbeats | Method::Other(_), _) => PeerMessage::Opaque,
         })
     }
 }

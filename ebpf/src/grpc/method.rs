@@ -13,6 +13,8 @@ pub enum Method {
     Append,
     /// Raft/Heartbeat
     Heartbeat,
+    /// Hub/Heartbeats, whose messages are reported as those of Raft/Heartbeat that they hold.
+    Heartbeats,
     /// Raft/Vote
     Vote,
     /// Raft/PreVote
@@ -36,7 +38,8 @@ pub enum Method {
 }
 
 /// The methods that are decoded, with their paths.
-const PATHS: [(&str, Method); 11] = [
+const PATHS: [(&str, Method); 12] = [
+    ("/ringfort.raft.v1.Hub/Heartbeats", Method::Heartbeats),
     ("/ringfort.raft.v1.Raft/Append", Method::Append),
     ("/ringfort.raft.v1.Raft/Heartbeat", Method::Heartbeat),
     ("/ringfort.raft.v1.Raft/Vote", Method::Vote),
@@ -73,8 +76,9 @@ impl Method {
         sole_match([
             (is_append(&shape, message), Method::Append),
             (is_snapshot(&shape, message), Method::Snapshot),
+            (is_heartbeats(message), Method::Heartbeats),
             (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),
-            (shape.fits("1s 2s 3v", "1s"), Method::Publish),
+            (shape.fits("1s 2s 3v", "1s") && !is_heartbeats(message), Method::Publish),
             (shape.fits("1v 2s", "2s") && !is_snapshot(&shape, message), Method::Steps),
         ])
     }
@@ -85,6 +89,7 @@ impl Method {
         sole_match([
             (is_append_reply(&shape, message), Method::Append),
             (is_executed(&shape, message), Method::Execute),
+            (is_heartbeat_answers(message), Method::Heartbeats),
             (shape.fits("1v 2v 9s", "1v"), Method::FollowLeader),
             (is_topology(&shape, message), Method::Watch),
             (is_step_answer(&shape, message), Method::Steps),
@@ -110,6 +115,24 @@ fn is_append(shape: &Shape, message: &Bytes) -> bool {
                     _ => entry.id.is_some(),
                 })
         })
+}
+
+fn is_heartbeats(message: &Bytes) -> bool {
+    let is_whole =
+        |one: &raft::GroupHeartbeat| one.port > 0 && one.stamp.is_some() && one.request.is_some();
+    is_exactly::<raft::HeartbeatBatch>(message)
+        && raft::HeartbeatBatch::decode(message.clone()).is_ok_and(|batch| {
+            !batch.heartbeats.is_empty() && batch.heartbeats.iter().all(is_whole)
+        })
+}
+
+fn is_heartbeat_answers(message: &Bytes) -> bool {
+    let has_outcome = |one: &raft::HeartbeatAnswer| {
+        one.reply.as_ref().is_some_and(|reply| reply.outcome.is_some())
+    };
+    is_exactly::<raft::HeartbeatAnswers>(message)
+        && raft::HeartbeatAnswers::decode(message.clone())
+            .is_ok_and(|all| all.answers.iter().any(has_outcome))
 }
 
 fn is_snapshot(shape: &Shape, message: &Bytes) -> bool {

@@ -1,10 +1,11 @@
-//! Reads the gRPC calls on a node's peer port, and their messages.
+//! Reads the gRPC calls on a node's peer port or a machine's own, and their messages.
 //!
 //! Streams of log entries last as long as their nodes, so a tracer usually starts after their headers were sent.
 //! It derives what the headers said: the method from the form of the messages (`method`), the group from the
 //! messages' fields, and the nodes from those, too, or from other calls on the same connection.
 
 mod entry;
+mod heartbeats;
 mod message;
 mod method;
 mod stream;
@@ -22,6 +23,7 @@ pub use method::Method;
 
 use crate::http2::{Frame, FrameReader, Header};
 use crate::tcp::Piece;
+use heartbeats::Heartbeats;
 use stream::Messages;
 
 /// Open calls of a connection. Nodes allow 1,024 at once, but the end of a call may be missed.
@@ -42,6 +44,8 @@ pub struct Call {
     pub to: Option<u64>,
     /// The Raft group.
     pub group: Option<u32>,
+    /// Tells it from the other calls of its connection.
+    pub stream: u32,
 }
 
 /// An event between nodes.
@@ -138,7 +142,7 @@ struct Calls {
     missed: bool,
     /// The streams of the latest cancelled calls, whose data in flight must not be taken for a missed call.
     cancelled: VecDeque<u32>,
-    /// The calling and the called node, from the last headers that named them; all calls of a connection
+    /// The calling and the called node, from the last headers that named them; all calls to a node's own port
     /// share them.
     nodes: (Option<u64>, Option<u64>),
     unread: Unread,
@@ -153,6 +157,7 @@ struct OpenCall {
     responses: Messages,
     /// Unanswered messages, oldest first.
     awaited: VecDeque<Awaited>,
+    heartbeats: Heartbeats,
 }
 
 #[derive(Debug)]
@@ -209,7 +214,7 @@ impl Calls {
         let number = |name| text(headers, name).and_then(|value| value.parse().ok());
         let from: Option<u64> = number("ringfort-from");
         let to: Option<u64> = number("ringfort-to");
-        if from.is_some() {
+        if from.is_some() && text(headers, "ringfort-port").is_none() {
             self.nodes = (from, to);
         }
         let call = Call {
@@ -217,6 +222,7 @@ impl Calls {
             from,
             to,
             group: number("ringfort-group").and_then(|group| group.try_into().ok()),
+            stream,
         };
         self.make_room();
         let open = OpenCall {
@@ -225,6 +231,7 @@ impl Calls {
             requests: Messages::default(),
             responses: Messages::default(),
             awaited: VecDeque::new(),
+            heartbeats: Heartbeats::default(),
         };
         self.open.insert(stream, open);
     }
@@ -257,7 +264,11 @@ impl Calls {
         let mut messages = Vec::new();
         self.unread.messages += open.messages(request).read(begins, bytes, &mut messages);
         for encoded in messages {
-            match open.decode(self.nodes, request, &encoded) {
+            match open.decode((self.nodes, stream), request, &encoded) {
+                Some((call, _)) if call.method == Method::Heartbeats => {
+                    let read = open.heartbeats.read(request, encoded, time_ns, emit);
+                    self.unread.messages += u64::from(read.is_none());
+                }
                 Some((call, message)) => {
                     let (latency_ns, idle) = open.pair(&message, request, time_ns);
                     emit(PeerEvent::Message {
@@ -305,6 +316,7 @@ impl OpenCall {
             requests: Messages::mid_stream(),
             responses: Messages::mid_stream(),
             awaited: VecDeque::new(),
+            heartbeats: Heartbeats::default(),
         }
     }
 
@@ -315,7 +327,7 @@ impl OpenCall {
     /// Decodes a message. If the call's headers were missed, derives from it what they said.
     fn decode(
         &mut self,
-        nodes: (Option<u64>, Option<u64>),
+        (nodes, stream): ((Option<u64>, Option<u64>), u32),
         request: bool,
         encoded: &Bytes,
     ) -> Option<(Rc<Call>, PeerMessage)> {
@@ -337,12 +349,13 @@ impl OpenCall {
                 (Some(append.group), (leader, Some(append.to)))
             }
             PeerMessage::Append(append) => (Some(append.group), nodes),
+            PeerMessage::Execute(execute) if nodes.1.is_none() => (Some(execute.shard), nodes),
             _ => match known {
                 Some(call) => (call.group, (nodes.0.or(call.from), nodes.1.or(call.to))),
                 None => (None, nodes),
             },
         };
-        let call = Call { method, from, to, group };
+        let call = Call { method, from, to, group, stream };
         let call = match known {
             Some(known) if **known == call => Rc::clone(known),
             _ => Rc::new(call),

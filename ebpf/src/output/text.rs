@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn control_characters_from_a_node_are_replaced() {
         let method = Method::of_path("/x\x1b[2J");
-        let call = Rc::new(Call { method, from: None, to: None, group: None });
+        let call = Rc::new(Call { method, from: None, to: None, group: None, stream: 1 });
         let message = "a\nb".to_owned();
         let seen = PeerEvent::End { call, status: Some(2), message, latency_ns: None };
         let (server, caller) = ("10.0.0.1:1".parse().unwrap(), "10.0.0.2:2".parse().unwrap());

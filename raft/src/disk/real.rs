@@ -78,12 +78,12 @@ impl Disk for RealDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.create(true).truncate(true).read(true).write(true);
-        Ok(Arc::new(RealFile(options.open(self.path(name))?, self.syncs)))
+        Ok(Arc::new(RealFile(options.open(self.path(name))?, self.syncs, Mutex::default())))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(name))?;
-        Ok(Arc::new(RealFile(file, self.syncs)))
+        Ok(Arc::new(RealFile(file, self.syncs, Mutex::default())))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -147,8 +147,9 @@ pub(super) fn sync_directory(_path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The last part says whether a sync has failed. The kernel tells only one of two threads that sync at once.
 #[derive(Debug)]
-struct RealFile(fs::File, Option<&'static Recorder>);
+struct RealFile(fs::File, Option<&'static Recorder>, Mutex<bool>);
 
 impl File for RealFile {
     #[cfg(unix)]
@@ -188,13 +189,17 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let begun = Instant::now();
+        let (begun, mut has_failed) = (Instant::now(), self.2.lock());
+        if std::mem::replace(&mut *has_failed, true) {
+            return Err(io::Error::other("an earlier sync of this file has failed"));
+        }
         // Not `std`: its `sync_data` starts again after EINTR, and a sync that was interrupted
         // after an error would report success the second time.
         #[cfg(target_os = "linux")]
         rustix::fs::fdatasync(&self.0)?;
         #[cfg(not(target_os = "linux"))]
         self.0.sync_data()?;
+        *has_failed = false;
         if let Some(syncs) = self.1 {
             syncs.record(begun.elapsed());
         }

@@ -90,11 +90,12 @@ fn decide(others: &[Formation], has_waited: bool) -> Decision {
 pub(super) async fn form_unless_formed(group: Group) {
     let (inner, begun) = (&group.inner, Instant::now());
     let Ok(raft) = group.raft() else { return };
+    tokio::time::sleep(inner.options.bootstrap_delay).await;
     let is_member = |node: &NodeId| inner.options.members.iter().any(|(id, _)| id == node);
     let (mut backoff, mut has_warned) = (Backoff::new(ASK_DELAY_MIN, ASK_DELAY_MAX), false);
     while raft.is_initialized().await.is_ok_and(|is_initialized| !is_initialized) {
         let mut nodes = inner.peers.nodes();
-        nodes.retain(|node| *node != group.node());
+        nodes.retain(|node| *node != group.node() && !inner.peers.is_distant(*node));
         let folder = || Arc::downgrade(inner.storage.folder());
         let ask = |node: &NodeId| ask_formation(*node, group.id(), folder(), &inner.peers);
         let answers = nodes.iter().copied().zip(join_all(nodes.iter().map(ask)).await);

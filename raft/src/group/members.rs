@@ -238,7 +238,7 @@ async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
 /// group would survive fewer failures than its voters suggest.
 pub(super) async fn complete_abandoned_changes(group: Weak<Inner>) {
     loop {
-        tokio::time::sleep(PENDING_CHECK_INTERVAL).await;
+        base::tick(PENDING_CHECK_INTERVAL).await;
         let Some(group) = group.upgrade().map(|inner| Group { inner }) else { return };
         if group.leads() && is_joint(&group.inner.metrics().borrow_watched()) {
             // The next check repeats a failed attempt.

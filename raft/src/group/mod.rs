@@ -54,7 +54,7 @@ use crate::clocks::Clocks;
 use crate::level::{self, GroupLevel};
 use crate::network::Distances;
 use crate::network::SnapshotTransfers;
-use crate::times::COMMITS;
+use crate::times::{Recorder, Times};
 use crate::types::{LogId, Payload, TypeConfig};
 use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError, StorageResult};
 
@@ -95,6 +95,8 @@ pub struct GroupOptions {
     pub members: Vec<(NodeId, String)>,
     /// Whether this node may form the group when its disk is empty, and no other node knows of the group.
     pub bootstrap: bool,
+    /// How long it leaves that to another member, which is to lead first.
+    pub bootstrap_delay: Duration,
     /// Whether this is a standalone node, whose group has no other member before [`Group::grow`].
     pub standalone: bool,
     /// Timing.
@@ -242,6 +244,7 @@ struct Inner {
     /// The wall clocks of the other replicas.
     clocks: Arc<Clocks>,
     distances: Arc<Distances>,
+    commits: Arc<Recorder>,
     /// Shared with the network. Read through [`Inner::condition`], which takes the data folder into account.
     condition: Arc<Mutex<Condition>>,
     /// The last node that contacted this replica as its leader while the data folder was lost.
@@ -307,7 +310,13 @@ impl Group {
         self.wait_for_room_unless_withdrawn().await?;
         let begun = Instant::now();
         let outcome = self.inner.sequencer.submit(Payload(payload)).await?;
-        Ok(async move { outcome.await.inspect(|()| COMMITS.record(begun.elapsed())) })
+        let commits = Arc::clone(&self.inner.commits);
+        Ok(async move { outcome.await.inspect(|()| commits.record(begun.elapsed())) })
+    }
+
+    /// How long the entries that were proposed here took until they were committed and applied.
+    pub fn commit_times(&self) -> Times {
+        self.inner.commits.snapshot()
     }
 
     /// The group's feature level, as of the last entry applied here.

@@ -170,8 +170,10 @@ pub(super) async fn build_raft(
 ) -> StorageResult<GroupRaft> {
     let built = Raft::build(options.node, Arc::new(config(options)?), network, log, machine).await;
     let raft = built.map_err(|fatal| StorageError::Stopped(stop_reason(failure, &fatal)))?;
-    // `run_election_timer` triggers elections.
+    // `run_election_timer` triggers elections, and `send_heartbeats` heartbeats. openraft's own timer would wake every
+    // replica five times for each heartbeat.
     raft.runtime_config().elect(false);
+    raft.runtime_config().tick(false);
     raft.run();
     Ok(raft)
 }
@@ -209,6 +211,7 @@ fn assemble(
         runtime: tokio::runtime::Handle::current(),
         clocks: Arc::clone(&network.clocks),
         distances: Arc::clone(&network.distances),
+        commits: Arc::new(crate::times::Recorder::new()),
         level: Arc::clone(checkpoints.level()),
         checkpoints,
         sequencer,
@@ -259,6 +262,7 @@ fn spawn_tasks(
 
 pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<OnceLock<String>>) {
     base::spawn(publish_leadership(group.clone(), failure));
+    base::spawn(send_heartbeats(group.clone(), raft.clone()));
     base::spawn(run_election_timer(group.clone(), raft));
     base::spawn(keep_founding(group.clone()));
     base::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
@@ -368,15 +372,29 @@ async fn publish_leadership(group: Group, failure: Arc<OnceLock<String>>) {
     group.fail(&ended);
 }
 
+/// Has openraft send heartbeats while it leads: at the same instants as all other groups, so that one message can carry
+/// them. Ends with the group.
+async fn send_heartbeats(group: Group, raft: GroupRaft) {
+    let interval = Duration::from_millis(group.inner.options.timing.heartbeat_ms);
+    let mut server = raft.server_metrics();
+    loop {
+        // Not `Group::leads`: a withdrawn leader has to go on when its disk answers.
+        if !server.borrow_watched().state.is_leader() {
+            let Ok(()) = server.changed().await else { return };
+            continue;
+        }
+        let Ok(()) = raft.trigger().heartbeat().await else { return };
+        base::tick(interval).await;
+    }
+}
+
 /// Stops the replica when its files are deleted, or hidden by another mount: it would acknowledge writes
 /// that the next start does not find.
 async fn watch_data_folder(group: Weak<Inner>) {
-    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     loop {
-        checks.tick().await;
+        base::tick(CHECK_INTERVAL).await;
         let Some(storage) = group.upgrade().map(|inner| inner.storage.clone()) else { return };
-        // On a blocking thread, since the disk may be slow.
-        let is_in_place = checkpoint::blocking(move || Ok(storage.is_in_place())).await;
+        let is_in_place = storage.check_in_place().await;
         if !is_in_place.unwrap_or(true)
             && let Some(group) = group.upgrade().map(|inner| Group { inner })
             && !group.condition().is_stopped()

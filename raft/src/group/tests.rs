@@ -94,6 +94,7 @@ fn options(checkpoint_log_bytes: u64, standalone: bool) -> GroupOptions {
         node: 1,
         members: vec![(1, "127.0.0.1:1".to_string())],
         bootstrap: true,
+        bootstrap_delay: std::time::Duration::ZERO,
         standalone,
         timing: Timing { heartbeat_ms: 20, election_ms: 100 },
         checkpoint_entries: 10,

@@ -81,7 +81,7 @@ pub(super) async fn withdraw_while_disk_hangs(group: Weak<Inner>) {
     let (mut hung_before, mut was_sure) = (false, false);
     let (mut sure_since, mut others_slow_at) = (Instant::now(), None::<Instant>);
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        base::tick(CHECK_INTERVAL).await;
         let Some(inner) = group.upgrade() else { return };
         let group = Group { inner };
         let (inner, hangs) = (&group.inner, group.disk_hangs());

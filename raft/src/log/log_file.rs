@@ -225,7 +225,7 @@ fn is_torn(data: &[u8], end: usize, header: &FileHeader) -> Result<bool, &'stati
     Ok(torn)
 }
 
-fn read_all(disk: &dyn Disk, name: &str, last: bool) -> io::Result<Vec<u8>> {
+pub(super) fn read_all(disk: &dyn Disk, name: &str, last: bool) -> io::Result<Vec<u8>> {
     let file = disk.open(name)?;
     if last {
         // What was found must be durable before anything is built on it: a process may have died

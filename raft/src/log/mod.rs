@@ -2,10 +2,12 @@
 //! all groups of a node.
 //!
 //! ```text
-//! GroupLog --submit--> queue --one thread: write, fdatasync--> files
+//! GroupLog --submit--> queue --a thread: write, fdatasync--> files
 //!    |                   |
 //!    +--- state: tail in memory, locations on disk ---- GroupReader
 //! ```
+//!
+//! The logs of one process share their `threads` and, on a machine, their syncs (`journal`).
 //!
 //! Invariants:
 //! - A later write is never on the disk without an earlier one (one file at a time, and a file
@@ -38,6 +40,7 @@
 mod disk_wait;
 mod file_gc;
 mod group_log;
+mod journal;
 mod log_file;
 mod queue;
 mod record;
@@ -45,6 +48,7 @@ mod recovery;
 mod state;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -56,9 +60,11 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 
 pub(crate) use self::group_log::{GroupLog, GroupReader};
+pub(crate) use self::journal::{read_beside, replay};
 use self::queue::Shared;
 pub(crate) use self::recovery::is_cut_short;
 use self::state::{GroupState, Inner};
+pub use self::threads::LogThreads;
 use self::writer::{Sizes, Writer};
 use crate::GroupId;
 use crate::disk::{Disk, File, RealDisk};
@@ -208,34 +214,58 @@ type Groups = Arc<Mutex<BTreeMap<GroupId, Arc<GroupState>>>>;
 /// A node's log. Dropping it writes and syncs what is queued, and stops it.
 pub(crate) struct Log {
     shared: Arc<Shared>,
-    thread: Option<std::thread::JoinHandle<()>>,
 }
 
 impl Log {
     /// Opens the log in a directory, which is created if it is missing and locked.
     pub(crate) fn open_dir(directory: &Path, options: LogOptions) -> Result<Self, LogError> {
-        let disk = RealDisk::open(directory)
-            .map_err(|source| LogError::Io { path: directory.to_path_buf(), source })?;
-        Self::open(Arc::new(disk), options)
+        Self::open_shared(directory, options, LogThreads::default())
     }
 
-    /// Opens the log on a disk: reads everything back, and begins to accept requests.
+    /// The same for a replica's log, which shares the threads of its process.
+    pub(crate) fn open_shared(
+        directory: &Path,
+        options: LogOptions,
+        threads: LogThreads,
+    ) -> Result<Self, LogError> {
+        let disk = RealDisk::open(directory)
+            .map_err(|source| LogError::Io { path: directory.to_path_buf(), source })?;
+        replay(&disk, |id| read_beside(&directory.join(".."), id))?;
+        Self::open_with(Arc::new(disk), options, threads)
+    }
+
+    /// Opens the log on a disk.
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Self, LogError> {
-        let shared = Self::recover(Arc::clone(&disk), options)?;
-        let thread = options.thread.then(|| queue::spawn(&shared)).transpose();
-        let thread = thread.map_err(|source| LogError::Io { path: disk.path(""), source })?;
-        Ok(Self { shared, thread })
+        Self::open_with(disk, options, LogThreads::default())
+    }
+
+    /// Reads everything back, and begins to accept requests.
+    fn open_with(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        threads: LogThreads,
+    ) -> Result<Self, LogError> {
+        let threads = options.thread.then_some(threads);
+        let shared = Self::recover(Arc::clone(&disk), options, threads.clone())?;
+        let added = threads.map_or(Ok(()), |threads| threads.add(&shared));
+        added.map_err(|source| LogError::Io { path: disk.path(""), source })?;
+        Ok(Self { shared })
     }
 
     /// Opens the log on a simulated disk, with a task of this runtime in place of the thread.
     #[cfg(feature = "sim")]
     pub(crate) fn simulated(disk: &crate::SimDisk, options: LogOptions) -> Result<Self, LogError> {
-        let shared = Self::recover(Arc::new(disk.clone()), options)?;
+        let shared = Self::recover(Arc::new(disk.clone()), options, None)?;
         tokio::spawn(queue::run_as_task(Arc::clone(&shared), disk.clone()));
-        Ok(Self { shared, thread: None })
+        Ok(Self { shared })
     }
 
-    fn recover(disk: Arc<dyn Disk>, options: LogOptions) -> Result<Arc<Shared>, LogError> {
+    fn recover(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        threads: Option<LogThreads>,
+    ) -> Result<Arc<Shared>, LogError> {
         let files = Files::default();
         let recovered = recovery::recover(&*disk, &files)?;
         let (sequence, offset) = recovered.start.previous;
@@ -268,7 +298,7 @@ impl Log {
         };
         let writer =
             start().map_err(|source: io::Error| LogError::Io { path: disk.path(""), source })?;
-        Ok(Arc::new(Shared::new(writer, disk, files, groups, options)))
+        Ok(Arc::new(Shared::new(writer, disk, files, groups, options, threads)))
     }
 
     /// One group's part of the log. One handle at a time may append; any number may read.
@@ -284,6 +314,16 @@ impl Log {
     /// task would wait with them.
     pub(crate) async fn wait_for_room(&self) {
         self.shared.wait_for_room().await;
+    }
+
+    /// Tells it where to find its node's feature level.
+    pub(crate) fn follow_level(&self, level: Arc<crate::level::NodeLevel>) {
+        self.shared.level.get_or_init(|| level);
+    }
+
+    /// Writes and syncs what is queued, and accepts nothing more. Blocks on the disk.
+    pub(crate) fn close(&self) {
+        self.shared.close();
     }
 
     pub(crate) fn fsync(&self) -> Fsync {
@@ -310,6 +350,17 @@ impl Log {
             && newest().is_none_or(|sequence| is_there(sequence) || newest() != Some(sequence))
     }
 
+    /// Runs a check that may wait for the disk.
+    pub(crate) async fn check<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let Some(threads) = &self.shared.threads else { return Some(work()) };
+        let (sender, result) = tokio::sync::oneshot::channel();
+        threads.call(move || drop(sender.send(work())));
+        result.await.ok()
+    }
+
     /// Up to where this process has synced the log.
     pub(crate) fn durable_end(&self) -> LogEnd {
         *self.shared.durable_end.lock()
@@ -333,11 +384,7 @@ impl Log {
 
 impl Drop for Log {
     fn drop(&mut self) {
-        self.shared.close();
-        if let Some(thread) = self.thread.take() {
-            // A panic there has been reported by its hook; there is nothing to add.
-            let _ = thread.join();
-        }
+        self.close();
         self.shared.disk.close();
     }
 }

@@ -1,4 +1,4 @@
-//! The queue in front of the writer, and the thread that writes.
+//! The queue in front of the writer, and what a thread does in the log's turn (`threads`).
 //!
 //! With [`Fsync::Always`] one thread takes everything that is queued, writes it, syncs once, and fires the
 //! callbacks; what arrives meanwhile is the next batch. When nothing has to be synced, handing a batch to a
@@ -10,18 +10,21 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
 
 use openraft::EntryPayload;
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::disk_wait::DiskWait;
-use super::writer::{Item, Op, Writer};
-use super::{Files, Fsync, Groups, LogOptions, TICK, record, state};
+use super::disk_wait::{DiskWait, Waiting};
+use super::journal::Round;
+use super::threads::{LogThreads, ending_turn};
+use super::writer::{Item, LARGE_SYNC_BYTES, Op, Writer};
+use super::{Files, Fsync, Groups, LogOptions, record, state};
 use crate::disk::Disk;
+use crate::level::NodeLevel;
 use crate::types::TypeConfig;
 
 /// Back-pressure: senders of appends wait while more than this is queued, since a disk slower than the
@@ -41,8 +44,14 @@ pub(super) struct Shared {
     pub(super) disk_wait: DiskWait,
     pub(super) durable_end: Arc<Mutex<super::LogEnd>>,
     queue: Mutex<Queue>,
-    /// Wakes the thread.
-    wake: Condvar,
+    /// `None`: callers write, or a simulation's task.
+    pub(super) threads: Option<LogThreads>,
+    /// The journal needs a feature level.
+    pub(super) level: OnceLock<Arc<NodeLevel>>,
+    /// The id of the journal to which it is linked, or 0. A copy of the writer's, which may be locked for long.
+    linked: AtomicU64,
+    /// Notified when a closed log's last turn has ended.
+    unscheduled: Condvar,
     /// Wakes the task that replaces the thread in simulations.
     #[cfg(feature = "sim")]
     task_wake: Notify,
@@ -62,8 +71,11 @@ struct Queue {
     busy: bool,
     /// The thread is syncing while callers write. If it were woken now, appends would have to wait for it.
     syncing: bool,
-    /// The thread sleeps without a timeout, because there was nothing left to do at a tick.
+    /// It needs no ticks, because there was nothing left to do at the last one.
     dormant: bool,
+    is_tick_due: bool,
+    /// It has a turn, or waits for one.
+    is_scheduled: bool,
     closed: bool,
 }
 
@@ -87,6 +99,7 @@ impl Shared {
         files: Files,
         groups: Groups,
         options: LogOptions,
+        threads: Option<LogThreads>,
     ) -> Self {
         Self {
             options,
@@ -95,7 +108,10 @@ impl Shared {
             groups,
             disk_wait: DiskWait::default(),
             queue: Mutex::default(),
-            wake: Condvar::new(),
+            threads,
+            level: OnceLock::new(),
+            linked: AtomicU64::new(0),
+            unscheduled: Condvar::new(),
             #[cfg(feature = "sim")]
             task_wake: Notify::new(),
             room: Notify::new(),
@@ -129,7 +145,7 @@ impl Shared {
 
     /// Queues a request, and makes sure that it is written. After an error the request was not accepted,
     /// and its callback is dropped.
-    pub(super) fn submit(&self, item: Item) -> io::Result<()> {
+    pub(super) fn submit(self: &Arc<Self>, item: Item) -> io::Result<()> {
         let mut queue = self.queue.lock();
         if queue.closed {
             return Err(io::Error::other("the log was closed"));
@@ -145,13 +161,13 @@ impl Shared {
         let is_short = queue.bytes <= INLINE_BYTES_MAX;
         queue.items.push_back(item);
         if can_wait {
-            self.wake_if_dormant(&mut queue);
+            queue.dormant = false;
         } else if !self.options.thread {
             let items = take(&mut queue);
             drop(queue);
             self.work(items);
         } else if is_only_written && is_short && !queue.busy && !queue.urgent {
-            self.wake_if_dormant(&mut queue);
+            queue.dormant = false;
             let mut writer = self.writer.lock();
             if writer.fits(queue.bytes as u64) {
                 let items = take(&mut queue);
@@ -185,57 +201,157 @@ impl Shared {
         if self.options.fsync == Fsync::EverySec {
             self.sync_unlocked();
         }
-        if !self.is_poisoned() {
-            let marked = self.writer.lock().mark();
-            if let Err(error) = marked {
-                self.fail(error);
-            }
-        }
+        self.unless_poisoned(Writer::mark);
     }
 
     /// Accepts nothing more, and writes and syncs what is queued.
     pub(super) fn close(&self) {
         let mut queue = self.queue.lock();
-        queue.closed = true;
-        self.wake_writer();
-        drop(queue);
-        if !self.options.thread {
-            self.finish();
+        if std::mem::replace(&mut queue.closed, true) {
+            return;
         }
-    }
-
-    fn finish(&self) {
-        self.tick();
-        if !self.is_poisoned() {
-            let synced = self.writer.lock().sync();
-            if let Err(error) = synced {
-                self.fail(error);
-            }
-        }
-    }
-
-    fn request_thread(&self, mut queue: MutexGuard<'_, Queue>) {
-        let was_urgent = std::mem::replace(&mut queue.urgent, true);
-        if !was_urgent && !queue.busy {
-            queue.dormant = false;
-            // Unlock first. Otherwise parking_lot hands the mutex to the sleeping thread, and the next request spins
-            // until that thread runs.
-            drop(queue);
-            self.wake_writer();
-        }
-    }
-
-    /// Makes sure that there will be a tick.
-    fn wake_if_dormant(&self, queue: &mut Queue) {
-        if std::mem::take(&mut queue.dormant) {
-            self.wake_writer();
-        }
-    }
-
-    fn wake_writer(&self) {
-        self.wake.notify_one();
         #[cfg(feature = "sim")]
         self.task_wake.notify_one();
+        self.unscheduled.wait_while(&mut queue, |queue| queue.is_scheduled);
+        drop(queue);
+        if self.options.thread && self.threads.is_none() {
+            // A simulated process dies.
+            return;
+        }
+        self.tick();
+        self.unless_poisoned(Writer::finish);
+        self.threads.as_ref().inspect(|threads| threads.remove(self));
+    }
+
+    fn unless_poisoned(&self, work: impl FnOnce(&mut Writer) -> io::Result<()>) {
+        if !self.is_poisoned() {
+            let done = work(&mut self.writer.lock());
+            done.unwrap_or_else(|error| self.fail(error));
+        }
+    }
+
+    fn request_thread(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
+        let was_urgent = std::mem::replace(&mut queue.urgent, true);
+        queue.dormant = false;
+        #[cfg(feature = "sim")]
+        if !was_urgent && !queue.busy {
+            self.task_wake.notify_one();
+        }
+        if !was_urgent {
+            self.schedule(queue);
+        }
+    }
+
+    /// Called every second.
+    pub(super) fn request_tick(self: &Arc<Self>) {
+        let mut queue = self.queue.lock();
+        if !queue.dormant {
+            queue.is_tick_due = true;
+            self.schedule(queue);
+        }
+    }
+
+    fn schedule(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
+        let Some(threads) = self.threads.as_ref().filter(|_| !queue.closed) else { return };
+        if !std::mem::replace(&mut queue.is_scheduled, true) {
+            drop(queue);
+            threads.schedule(Arc::clone(self), self.linked());
+        }
+    }
+
+    fn linked(&self) -> Option<u64> {
+        Some(self.linked.load(Ordering::SeqCst)).filter(|id| *id != 0)
+    }
+
+    /// A turn with a thread to itself.
+    pub(super) fn turn(self: &Arc<Self>) {
+        let mut queue = self.queue.lock();
+        let is_tick_due = std::mem::take(&mut queue.is_tick_due);
+        let waiting = self.disk_wait.begin(queue.bytes);
+        if queue.urgent {
+            queue.busy = true;
+            let items = take(&mut queue);
+            drop(queue);
+            self.work(items);
+            if self.writer.lock().is_sync_due() {
+                // Appends may be written by their callers meanwhile.
+                let set_syncing = |yes: bool| {
+                    let mut queue = self.queue.lock();
+                    (queue.busy, queue.syncing) = (!yes, yes);
+                };
+                set_syncing(true);
+                self.sync_unlocked();
+                set_syncing(false);
+            }
+        } else {
+            drop(queue);
+        }
+        if is_tick_due {
+            self.tick();
+        }
+        self.link_to_journal();
+        drop(waiting);
+        self.end_turn(is_tick_due);
+    }
+
+    fn link_to_journal(&self) {
+        let may_link = self.options.fsync == Fsync::Always
+            && self.level.get().is_some_and(|level| level.get() >= base::level::INCARNATIONS);
+        let threads = self.threads.as_ref().filter(|_| may_link);
+        let journal = threads.and_then(LogThreads::shared_journal);
+        if let Some(id) = journal.filter(|id| Some(*id) != self.linked()) {
+            self.unless_poisoned(|writer| {
+                writer.link(id).inspect(|()| self.linked.store(id, Ordering::SeqCst))
+            });
+        }
+    }
+
+    fn end_turn(self: &Arc<Self>, has_ticked: bool) {
+        let mut queue = self.queue.lock();
+        (queue.busy, queue.is_scheduled) = (false, false);
+        if queue.closed {
+            self.unscheduled.notify_all();
+        } else if queue.urgent || queue.is_tick_due {
+            ending_turn(|| self.schedule(queue));
+        } else if has_ticked {
+            queue.dormant = self.is_idle(&queue) || self.is_poisoned();
+        }
+    }
+
+    /// Begins a turn within a round: writes what is queued, and adds it to the journal. `None`: that may take long, so
+    /// the log needs a thread to itself.
+    pub(super) fn stage<'a>(self: &'a Arc<Self>, round: &mut Round<'_>) -> Option<StagedTurn<'a>> {
+        let mut queue = self.queue.lock();
+        let (bytes, mut writer) = (queue.bytes as u64, self.writer.lock());
+        if bytes >= LARGE_SYNC_BYTES || !writer.is_ready_for_patch(bytes) || self.is_poisoned() {
+            return None;
+        }
+        queue.busy = true;
+        let (is_tick_due, mut items) = (std::mem::take(&mut queue.is_tick_due), take(&mut queue));
+        drop(queue);
+        let waiting = self.disk_wait.begin(0);
+        let must_sync = items.iter().any(|item| self.must_sync(item));
+        let written = writer.put_all(&mut items);
+        let is_patched = written.is_ok() && must_sync && writer.add_patch(round);
+        let log = self;
+        Some(StagedTurn {
+            log,
+            writer,
+            waiting,
+            items,
+            written,
+            must_sync,
+            is_patched,
+            is_tick_due,
+        })
+    }
+
+    /// Syncs the file in which the journal's patches belong, while later ones are added.
+    pub(super) fn sync_if_linked(&self) {
+        if self.linked().is_some() {
+            let file = self.writer.lock().file();
+            file.sync_data().unwrap_or_else(|error| self.fail(error));
+        }
     }
 
     /// Writes requests, syncs if one of them asks for it, and answers.
@@ -247,12 +363,7 @@ impl Shared {
         // Before files are reclaimed, for which no caller waits.
         finish.fire();
         self.room.notify_waiters();
-        if !self.is_poisoned() {
-            let reclaimed = self.writer.lock().reclaim_files();
-            if let Err(error) = reclaimed {
-                self.fail(error);
-            }
-        }
+        self.unless_poisoned(Writer::reclaim_files);
     }
 
     /// Whether a request is answered only when it is on the disk.
@@ -278,6 +389,16 @@ impl Shared {
             Some(error) => Err(error),
             None => writer.process(&mut items, sync),
         };
+        self.callbacks(writer, items, result)
+    }
+
+    /// `items` are those that an error has left unwritten.
+    fn callbacks(
+        &self,
+        writer: &mut Writer,
+        items: VecDeque<Item>,
+        result: io::Result<()>,
+    ) -> Finish {
         let done = writer.take_done();
         let mut failed = Vec::new();
         if let Err(error) = result {
@@ -302,6 +423,12 @@ impl Shared {
         let poison = Poison { kind: error.kind(), text: error.to_string() };
         if self.poison.set(poison).is_ok() {
             tracing::error!(%error, "the log failed and accepts nothing until a restart");
+        }
+        if let Some((journal, id)) =
+            self.threads.as_ref().and_then(LogThreads::journal).zip(self.linked())
+        {
+            // Only the journal may have what this log has acknowledged.
+            journal.abandon(id, &error);
         }
         self.room.notify_waiters();
     }
@@ -336,64 +463,46 @@ impl Finish {
     }
 }
 
-/// Starts the thread that writes.
-pub(super) fn spawn(shared: &Arc<Shared>) -> io::Result<std::thread::JoinHandle<()>> {
-    let shared = Arc::clone(shared);
-    std::thread::Builder::new().name("log".to_owned()).spawn(move || run(&shared))
+/// A log's turn within a round, between its write and the journal's sync.
+pub(super) struct StagedTurn<'a> {
+    log: &'a Arc<Shared>,
+    writer: MutexGuard<'a, Writer>,
+    waiting: Waiting<'a>,
+    items: VecDeque<Item>,
+    written: io::Result<()>,
+    must_sync: bool,
+    is_patched: bool,
+    is_tick_due: bool,
 }
 
-fn run(shared: &Shared) {
-    let mut next_tick = Instant::now() + TICK;
-    loop {
-        let mut queue = shared.queue.lock();
-        queue.busy = false;
-        while !queue.urgent && !queue.closed {
-            if queue.dormant {
-                shared.wake.wait(&mut queue);
-                next_tick = Instant::now() + TICK;
-            } else if shared.wake.wait_until(&mut queue, next_tick).timed_out() {
-                break;
-            }
+impl StagedTurn<'_> {
+    /// Answers the requests. `is_durable`: the journal has the round's patches.
+    pub(super) fn finish(self, is_durable: bool) {
+        let StagedTurn { log, mut writer, items, mut written, is_tick_due, .. } = self;
+        if self.is_patched && is_durable {
+            writer.patched();
+        } else if self.must_sync {
+            written = written.and_then(|()| writer.sync());
         }
-        if queue.closed {
-            drop(queue);
-            return shared.finish();
+        if written.is_ok() {
+            writer.complete();
         }
-        if queue.urgent {
-            queue.busy = true;
-            let _waiting = shared.disk_wait.begin(queue.bytes);
-            let items = take(&mut queue);
-            drop(queue);
-            shared.work(items);
-            if shared.writer.lock().is_sync_due() {
-                // Appends may be written by their callers meanwhile.
-                let set_syncing = |yes: bool| {
-                    let mut queue = shared.queue.lock();
-                    (queue.busy, queue.syncing) = (!yes, yes);
-                };
-                set_syncing(true);
-                shared.sync_unlocked();
-                set_syncing(false);
-            }
-        } else {
-            drop(queue);
+        let finish = log.callbacks(&mut writer, items, written);
+        drop(writer);
+        finish.fire();
+        log.room.notify_waiters();
+        if is_tick_due {
+            log.unless_poisoned(Writer::mark);
         }
-        let now = Instant::now();
-        if now >= next_tick {
-            next_tick = now + TICK;
-            let waiting = shared.disk_wait.begin(0);
-            shared.tick();
-            drop(waiting);
-            let mut queue = shared.queue.lock();
-            queue.dormant = !queue.urgent && (shared.is_idle(&queue) || shared.is_poisoned());
-        }
+        drop(self.waiting);
+        log.end_turn(is_tick_due);
     }
 }
 
 /// Does what the thread does, in the time that the simulated disk takes for it.
 #[cfg(feature = "sim")]
 pub(super) async fn run_as_task(shared: Arc<Shared>, disk: crate::SimDisk) {
-    let mut ticks = tokio::time::interval(TICK);
+    let mut ticks = tokio::time::interval(super::TICK);
     loop {
         tokio::select! {
             biased;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
 
+use super::journal::{Link, Patch, Round};
 use super::log_file::{self, FILE_HEADER_BYTES, FORMAT_2, FileHeader};
 use super::record::{self, Header, Kind, Stamp};
 use super::state::{GroupState, RecordLocation};
@@ -26,8 +27,8 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 /// A longer body is written from where it is, in a call of its own, which costs less than to copy it.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 /// A sync of this much lets the file grow by itself. Zeros ahead of such writes would double what the disk has to take,
-/// to save a tenth of a millisecond in the file system's journal.
-const LARGE_SYNC_BYTES: u64 = 128 << 10;
+/// to save a tenth of a millisecond in the file system's journal. For the same reason it does without a patch.
+pub(super) const LARGE_SYNC_BYTES: u64 = 128 << 10;
 /// Without [`Fsync::Always`](super::Fsync): after this much was written, a sync begins while writes go on.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 
@@ -88,6 +89,10 @@ pub(super) struct Writer {
     evicted: Vec<Entry>,
     /// Entries were dropped or a file was begun: there may be something to free.
     pub(super) reclaim_due: bool,
+    /// While it is set, "synced" bytes may be durable only in that journal.
+    link: Option<Link>,
+    /// With a link: the bytes after the synced ones, unless they are too many for a patch.
+    unsynced: Vec<u8>,
 }
 
 /// The file being written.
@@ -166,12 +171,25 @@ impl Writer {
             done: Vec::new(),
             evicted: Vec::new(),
             reclaim_due: true,
+            link: None,
+            unsynced: Vec::new(),
         })
     }
 
     /// Writes these requests, and syncs if asked to. After an error the requests that were not
     /// reached are still in `items`.
     pub(super) fn process(&mut self, items: &mut VecDeque<Item>, sync: bool) -> io::Result<()> {
+        self.put_all(items)?;
+        self.grow()?;
+        if sync {
+            self.sync()?;
+        }
+        self.complete();
+        Ok(())
+    }
+
+    /// Hands these requests to the kernel.
+    pub(super) fn put_all(&mut self, items: &mut VecDeque<Item>) -> io::Result<()> {
         while let Some(item) = items.pop_front() {
             // Known before anything can fail, so that a failure reaches the callback.
             let done = item.done.map(Effect::Done);
@@ -179,13 +197,45 @@ impl Writer {
             self.effects.extend(done);
             result?;
         }
-        self.write()?;
-        self.grow()?;
-        if sync {
-            self.sync()?;
-        }
-        self.complete();
+        self.write()
+    }
+
+    /// From now on, patches in this journal may take the place of syncs.
+    pub(super) fn link(&mut self, journal: u64) -> io::Result<()> {
+        self.sync()?;
+        let linked = Link::create(&*self.disk, journal);
+        self.link = Some(self.add_context_at("link", linked)?);
         Ok(())
+    }
+
+    /// Makes the files complete by themselves, when the log closes.
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        self.sync()?;
+        self.link.take().map_or(Ok(()), |_| Link::remove(&*self.disk))
+    }
+
+    /// Whether a write of about this many bytes and a patch are all that there is to do.
+    pub(super) fn is_ready_for_patch(&self, bytes: u64) -> bool {
+        !self.reclaim_due && self.current.position + bytes <= self.sizes.file_bytes_max
+    }
+
+    /// Adds what is not synced to the journal; `false`: that is not possible.
+    pub(super) fn add_patch(&self, round: &mut Round<'_>) -> bool {
+        let Current { synced: offset, position, .. } = self.current;
+        let patch = Patch { sequence: self.sequence(), offset, bytes: &self.unsynced };
+        let is_all = offset + patch.bytes.len() as u64 == position;
+        self.link.is_some_and(|link| is_all && round.add(link, &patch))
+    }
+
+    /// That patch is durable.
+    pub(super) fn patched(&mut self) {
+        self.set_synced(self.current.position);
+        self.current.unsynced = false;
+    }
+
+    /// The file being written.
+    pub(super) fn file(&self) -> Arc<dyn File> {
+        Arc::clone(&self.current.file)
     }
 
     /// The callbacks whose records are as durable as requested.
@@ -256,9 +306,9 @@ impl Writer {
         }
     }
 
-    /// Makes everything written durable.
+    /// Makes everything written durable in the log's own files.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        if self.current.synced < self.current.position {
+        if self.current.synced < self.current.position || self.link.is_some() {
             let result = self.current.file.sync_data();
             self.add_context_at("sync", result)?;
             self.set_synced(self.current.position);
@@ -269,6 +319,7 @@ impl Writer {
 
     fn set_synced(&mut self, offset: u64) {
         self.current.synced = offset;
+        self.unsynced.clear();
         *self.durable_end.lock() = super::LogEnd { sequence: self.sequence(), offset };
     }
 
@@ -351,6 +402,9 @@ impl Writer {
         let end = self.current.position + bytes.len() as u64;
         let result = self.current.file.write_at(bytes, self.current.position);
         self.add_context_at("write", result)?;
+        if self.link.is_some() && end - self.current.synced <= 2 * LARGE_SYNC_BYTES {
+            self.unsynced.extend_from_slice(bytes);
+        }
         self.current.position = end;
         self.current.file_bytes = self.current.file_bytes.max(end);
         Ok(())
@@ -442,7 +496,7 @@ impl Writer {
     }
 
     /// Adds operation, file and position to an error.
-    fn add_context_at(&self, verb: &str, result: io::Result<()>) -> io::Result<()> {
+    fn add_context_at<T>(&self, verb: &str, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| {
             let Current { header, position, .. } = &self.current;
             let path = self.disk.path(&log_file::file_name(header.sequence));

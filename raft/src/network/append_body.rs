@@ -13,8 +13,8 @@ use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
-use tonic::transport::Channel;
 
+use super::Channel;
 use crate::{pb, wire};
 
 /// Messages that are ready at once share a frame up to about this size, as tonic's do.

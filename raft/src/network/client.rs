@@ -26,15 +26,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::append_body::{AppendBody, WithBody};
+use super::channel::{Channel, Class};
 use super::commit_piggyback::CommitPiggyback;
 use super::follower_backlog::FollowerBacklog;
 use super::in_flight::InFlight;
-use super::limits;
 use super::{Distances, Peers, Reversions, SnapshotTransfers};
+use super::{heartbeat_stream, limits};
 use crate::checkpoint::{self, Checkpoint, Unit};
 use crate::checksum::crc32c;
 use crate::clocks::Clocks;
@@ -106,25 +106,16 @@ pub(crate) struct Link {
 impl Link {
     /// For heartbeats, votes and transfers of leadership.
     fn urgent_client(&self) -> RpcResult<RaftClient<Channel>> {
-        self.check_not_withdrawn()?;
-        let channel =
-            self.network.peers.urgent_channel(self.target).ok_or_else(|| self.no_address())?;
-        Ok(RaftClient::new(channel)
+        Ok(RaftClient::new(self.channel(Class::Urgent)?)
             .max_encoding_message_size(limits::SMALL_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX))
     }
 
-    /// For entries and snapshots.
-    fn bulk_channel(&self) -> RpcResult<Channel> {
-        self.check_not_withdrawn()?;
-        self.network.peers.bulk_channel(self.target).ok_or_else(|| self.no_address())
-    }
-
-    fn check_not_withdrawn(&self) -> RpcResult<()> {
-        match self.network.condition.lock().is_withdrawn() {
-            true => Err(unreachable("this node's disk hangs")),
-            false => Ok(()),
+    fn channel(&self, class: Class) -> RpcResult<Channel> {
+        if self.network.condition.lock().is_withdrawn() {
+            return Err(unreachable("this node's disk hangs"));
         }
+        self.network.peers.channel_for(self.target, class).ok_or_else(|| self.no_address())
     }
 
     fn read_vote_reply(
@@ -165,9 +156,22 @@ impl Link {
             return Ok(stream::empty().boxed());
         };
         let clocks = self.network.clocks.to_pass_on();
-        let request = self.request(pb::AppendRequest { clocks, ..wire::append_request(request) });
-        let (mut client, asked_at) = (self.urgent_client()?, uptime());
-        let reply = client.heartbeat(request).await.map_err(|status| failed(&status))?.into_inner();
+        let request = pb::AppendRequest { clocks, ..wire::append_request(request) };
+        let (channel, asked_at) = (self.channel(Class::Urgent)?, uptime());
+        let reply = match channel.machine_link().await {
+            Some((link, port)) => {
+                let stamp =
+                    self.network.peers.identity().stamp_for(self.target, Some(self.network.group));
+                let (port, stamp, request) = (port.into(), Some(stamp), Some(request));
+                heartbeat_stream::send(&link, pb::GroupHeartbeat { id: 0, port, stamp, request })
+                    .await
+            }
+            None => {
+                let mut client = self.urgent_client()?;
+                client.heartbeat(self.request(request)).await.map(tonic::Response::into_inner)
+            }
+        };
+        let reply = reply.map_err(|status| failed(&status))?;
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
         self.network.distances.record(self.target, asked_at, uptime());
@@ -185,7 +189,7 @@ impl Link {
         body: Body,
         soft_ttl: Duration,
     ) -> RpcResult<tonic::Streaming<pb::AppendReply>> {
-        let channel = self.bulk_channel();
+        let channel = self.channel(Class::Entries);
         if channel.is_err() {
             tokio::time::sleep(REFUSAL_PAUSE).await;
         }
@@ -416,7 +420,7 @@ impl NetSnapshot<TypeConfig> for Link {
         // Includes the head. Held until the answer arrives, or the call has failed.
         let transfer = self.network.snapshot_transfers.begin(self.target, 1 + chunks.sum::<u64>());
         let reader = tokio::spawn(send_parts(vote, snapshot.snapshot, parts));
-        let mut client = RaftClient::new(self.bulk_channel()?)
+        let mut client = RaftClient::new(self.channel(Class::Snapshots)?)
             .max_encoding_message_size(limits::SNAPSHOT_PART_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX);
         let taken = Arc::downgrade(&transfer);

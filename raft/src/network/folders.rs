@@ -150,16 +150,14 @@ pub(crate) async fn introduce(
     persistent_states: impl Fn() -> Option<(Vec<PersistentState>, LogEnd)>,
 ) {
     let mut tasks: BTreeMap<NodeId, JoinHandle<()>> = BTreeMap::new();
-    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let mut last_mark = (Instant::now(), persistent_states().unzip().0);
+    let mut saved_at_level = None;
     loop {
-        tokio::select! {
-            _ = checks.tick() => {}
-            () = peers.identity().peer_added() => {}
-        }
         let Some(folder) = folder.upgrade() else { break };
         let (own, nodes) = (peers.identity().node(), peers.nodes());
-        tasks.extract_if(.., |node, _| !nodes.contains(node)).for_each(|(_, task)| task.abort());
+        tasks
+            .extract_if(.., |node, _| nodes.binary_search(node).is_err())
+            .for_each(|(_, task)| task.abort());
         for node in nodes.into_iter().filter(|node| *node != own) {
             let (folder, peers) = (Arc::downgrade(&folder), peers.clone());
             tasks.entry(node).or_insert_with(|| base::spawn(introduce_to(node, folder, peers)));
@@ -172,7 +170,8 @@ pub(crate) async fn introduce(
             last_mark = (Instant::now(), now);
         }
         let (checked_at, level) = (Instant::now(), node_level.get());
-        let written = checkpoint::blocking(move || {
+        let has_work = needs_mark || saved_at_level != Some(level) || folder.has_unsaved_marks();
+        let write = move || {
             if level >= level::INCARNATIONS {
                 folder.record().convert()?;
             }
@@ -180,10 +179,19 @@ pub(crate) async fn introduce(
                 folder.add_mark(log_end.unwrap_or_default())?;
             }
             folder.save_received_marks(checked_at)
-        });
-        if let Err(error) = written.await {
+        };
+        let written = match has_work.then_some(write) {
+            Some(write) => checkpoint::blocking(write).await,
+            None => Ok(()),
+        };
+        saved_at_level = written.is_ok().then_some(level);
+        if let Err(error) = written {
             // The log is on the same disk, and ends the node if that fails.
             tracing::warn!("cannot save the marks of data folders: {error}");
+        }
+        tokio::select! {
+            () = base::tick(CHECK_INTERVAL) => {}
+            () = peers.identity().peer_added() => {}
         }
     }
     tasks.into_values().for_each(|task| task.abort());
@@ -194,7 +202,11 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
     let Some(mut marks) = folder.upgrade().map(|folder| folder.watch()) else { return };
     let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
     loop {
-        let (presence, begun) = (peers.identity().presence(node), Instant::now());
+        let presence = peers.identity().presence(node);
+        while peers.is_distant(node) && !presence.has_callers() {
+            presence.doubted.notified().await;
+        }
+        let begun = Instant::now();
         marks.mark_unchanged();
         // This call settles earlier doubts.
         futures::FutureExt::now_or_never(presence.doubted.notified());

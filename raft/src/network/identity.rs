@@ -2,8 +2,7 @@
 //! the call is read.
 //!
 //! A node that was given another's address, or a process of another cluster on a port that was
-//! ours, must not take part in a vote. Values are marked sensitive, which keeps them literal in
-//! the HTTP/2 headers: a tracer that joins late can read them.
+//! ours, must not take part in a vote.
 //!
 //! A refusal ends the connection: its sender may have resolved a name to an address that has changed hands, as those of
 //! pods do, and resolves it again only when it reconnects.
@@ -22,26 +21,12 @@ use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Request, Status};
 
 use super::presence::Presence;
+use super::stamp;
 use crate::founding::Founding;
-use crate::pb::Reach;
+use crate::pb::{self, Reach, Stamp};
 use crate::recovery::folder::Folder;
 use crate::recovery::marks::{Mark, ReceivedMark, Relation};
 use crate::{GroupId, NodeId, StorageError, StorageResult};
-
-const CLUSTER_KEY: &str = "ringfort-cluster";
-const GROUP_KEY: &str = "ringfort-group";
-const FROM_KEY: &str = "ringfort-from";
-const TO_KEY: &str = "ringfort-to";
-/// Identifies the sender's process.
-const PROCESS_KEY: &str = "ringfort-life";
-/// The receiver's process, as far as the sender knows.
-const TO_PROCESS_KEY: &str = "ringfort-to-life";
-/// The last mark that the sender received from the receiver, as NUMBER-NONCE.
-const HEARD_KEY: &str = "ringfort-heard";
-/// The founding of the receiver's folder at that mark.
-const HEARD_FOUNDING_KEY: &str = "ringfort-heard-founding";
-/// The founding of the group that the call is about.
-const FOUNDING_KEY: &str = "ringfort-founding";
 
 /// The refusal of a node that was given up. It stops when it gets this.
 const GIVEN_UP: &str = "the caller was given up by a recovery";
@@ -56,13 +41,12 @@ pub struct Identity {
 }
 
 struct Shared {
-    first_cluster: ClusterName,
+    first_cluster: String,
     /// That of a standalone node which has grown.
-    later_cluster: OnceLock<ClusterName>,
+    later_cluster: OnceLock<String>,
     /// See [`Identity::give_up`].
     given_up: RwLock<BTreeSet<NodeId>>,
     node: NodeId,
-    node_value: AsciiMetadataValue,
     refusals: Mutex<Refusals>,
     folder: OnceLock<Weak<Folder>>,
     /// The nodes in the address book that have not left.
@@ -72,18 +56,11 @@ struct Shared {
     copy_found_by: SetOnce<NodeId>,
 }
 
-struct ClusterName {
-    text: String,
-    value: AsciiMetadataValue,
-}
-
-impl ClusterName {
-    fn of(cluster: &str) -> StorageResult<ClusterName> {
-        let value = sensitive(cluster).ok_or_else(|| {
-            StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
-        })?;
-        Ok(ClusterName { text: cluster.to_owned(), value })
-    }
+fn cluster_name(cluster: &str) -> StorageResult<String> {
+    let named = cluster.parse::<AsciiMetadataValue>().map(|_| cluster.to_owned());
+    named.map_err(|_| {
+        StorageError::Refused(format!("the cluster id {cluster:?} is not printable ASCII"))
+    })
 }
 
 #[derive(Default)]
@@ -120,19 +97,16 @@ enum BadCaller {
     OwnId(NodeId),
     #[error("the caller says that it is node {0}, but its certificate does not")]
     OtherCertificate(NodeId),
-    #[error("a call with a malformed group")]
-    BadGroup,
 }
 
 impl Identity {
     /// The node `node` of `cluster`, whose name must be printable ASCII.
     pub fn new(cluster: &str, node: NodeId) -> StorageResult<Identity> {
         let shared = Shared {
-            first_cluster: ClusterName::of(cluster)?,
+            first_cluster: cluster_name(cluster)?,
             later_cluster: OnceLock::new(),
             given_up: RwLock::default(),
             node,
-            node_value: number(node),
             refusals: Mutex::default(),
             folder: OnceLock::new(),
             present: RwLock::default(),
@@ -144,15 +118,11 @@ impl Identity {
 
     /// The cluster's id.
     pub fn cluster(&self) -> &str {
-        &self.cluster_name().text
-    }
-
-    fn cluster_name(&self) -> &ClusterName {
         self.shared.later_cluster.get().unwrap_or(&self.shared.first_cluster)
     }
 
     pub(super) fn rename_cluster(&self, cluster: &str) -> StorageResult<()> {
-        let renamed = self.shared.later_cluster.set(ClusterName::of(cluster)?);
+        let renamed = self.shared.later_cluster.set(cluster_name(cluster)?);
         renamed.map_err(|_| StorageError::Refused("this node has a cluster already".into()))
     }
 
@@ -234,26 +204,21 @@ impl Identity {
 
     /// Adds this node's identity to a call to the node `to`, and the group if the call is about one.
     pub fn stamp(&self, metadata: &mut MetadataMap, to: NodeId, group: Option<GroupId>) {
-        metadata.insert(CLUSTER_KEY, self.cluster_name().value.clone());
-        metadata.insert(FROM_KEY, self.shared.node_value.clone());
-        metadata.insert(TO_KEY, number(to));
-        if let Some(group) = group {
-            metadata.insert(GROUP_KEY, number(u64::from(group)));
-        }
-        let Some(folder) = self.folder() else { return };
-        metadata.insert(PROCESS_KEY, number(folder.process()));
-        if let Some(group) = group {
-            metadata.insert(FOUNDING_KEY, number(folder.foundings().of(group)));
-            if let Some(process) = self.presence(to).process() {
-                metadata.insert(TO_PROCESS_KEY, number(process));
-            }
-        }
-        let Some(ReceivedMark { mark, founding }) = folder.received_mark(to) else { return };
-        if let Some(heard) = sensitive(&format!("{}-{}", mark.number, mark.nonce)) {
-            metadata.insert(HEARD_KEY, heard);
-        }
-        if let Some(founding) = founding {
-            metadata.insert(HEARD_FOUNDING_KEY, number(founding));
+        stamp::write(&self.stamp_for(to, group), metadata);
+    }
+
+    pub(super) fn stamp_for(&self, to: NodeId, group: Option<GroupId>) -> Stamp {
+        let (cluster, from) = (Some(self.cluster().to_owned()), Some(self.node()));
+        let names = Stamp { cluster, from, to: Some(to), group, ..Stamp::default() };
+        let Some(folder) = self.folder() else { return names };
+        let heard = folder.received_mark(to);
+        Stamp {
+            life: Some(folder.process()),
+            to_life: group.and_then(|_| self.presence(to).process()),
+            founding: group.map(|group| folder.foundings().of(group)),
+            heard: heard.map(|it| pb::Mark { number: it.mark.number, chance: it.mark.nonce }),
+            heard_founding: heard.and_then(|heard| heard.founding),
+            ..names
         }
     }
 
@@ -266,13 +231,23 @@ impl Identity {
 
     /// Admits a call of this cluster that is meant for this node; refuses and logs any other.
     pub fn admit<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        let caller = self.identify(request)?;
+        self.admit_stamp(&stamp::read(request.metadata()), request.extensions().get())
+    }
+
+    pub(super) fn admit_stamp(
+        &self,
+        stamp: &Stamp,
+        peer: Option<&tls::Peer>,
+    ) -> Result<Caller, Status> {
+        let caller = self.identify_stamp(stamp, peer)?;
         let Some(folder) = self.folder() else { return Ok(caller) };
         // Before the marks, since a copy may have them from a copy of this node.
         if matches!(self.reach(&caller, &folder), Reach::Pending | Reach::OtherProcess) {
             return Err(Status::unavailable("the caller has not answered at its node's address"));
         }
-        if let Some(mark) = returned_mark(request.metadata()) {
+        if let Some(pb::Mark { number, chance: nonce }) = stamp.heard {
+            let mark =
+                ReceivedMark { mark: Mark { number, nonce }, founding: stamp.heard_founding };
             let relation = folder
                 .check_returned_mark(caller.node, mark)
                 .map_err(|error| Status::unavailable(format!("its data folder: {error}")))?;
@@ -280,8 +255,7 @@ impl Identity {
                 return Err(of_another_founding());
             }
         }
-        let meant = request.metadata().get(TO_PROCESS_KEY);
-        if meant.is_some_and(|meant| *meant != number(folder.process())) {
+        if stamp.to_life.is_some_and(|meant| meant != folder.process()) {
             self.presence(caller.node).doubted.notify_one();
             return Err(Status::unavailable("the call is for another process of this node"));
         }
@@ -290,13 +264,16 @@ impl Identity {
 
     /// The part of [`Identity::admit`] that needs no earlier contact.
     pub(super) fn identify<T>(&self, request: &Request<T>) -> Result<Caller, Status> {
-        if self.is_from_given_up(request.metadata()) {
+        self.identify_stamp(&stamp::read(request.metadata()), request.extensions().get())
+    }
+
+    fn identify_stamp(&self, stamp: &Stamp, peer: Option<&tls::Peer>) -> Result<Caller, Status> {
+        if self.is_from_given_up(stamp) {
             // The connection stays, so that the caller learns why.
             return Err(Status::permission_denied(GIVEN_UP));
         }
-        let peer = request.extensions().get::<tls::Peer>();
         let certificate = peer.and_then(|peer| peer.certificate.as_ref());
-        self.check(request.metadata(), certificate).map_err(|refused| {
+        self.check(stamp, certificate).map_err(|refused| {
             let what = refused.to_string();
             self.log_refusal(&what);
             peer.inspect(|peer| peer.hangup.request());
@@ -305,30 +282,19 @@ impl Identity {
     }
 
     /// Whichever node it meant to call: a new one may have the address of its old peer.
-    fn is_from_given_up(&self, metadata: &MetadataMap) -> bool {
-        let given_up = self.shared.given_up.read();
-        let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
-        !given_up.is_empty()
-            && text(CLUSTER_KEY) == Some(self.cluster())
-            && text(FROM_KEY)
-                .and_then(|from| from.parse().ok())
-                .is_some_and(|from| given_up.contains(&from))
+    fn is_from_given_up(&self, stamp: &Stamp) -> bool {
+        stamp.cluster.as_deref() == Some(self.cluster())
+            && stamp.from.is_some_and(|from| self.shared.given_up.read().contains(&from))
     }
 
-    fn check(
-        &self,
-        metadata: &MetadataMap,
-        certificate: Option<&Certificate>,
-    ) -> Result<Caller, BadCaller> {
-        let text = |key| metadata.get(key).and_then(|value| value.to_str().ok());
-        let read = |key| text(key).and_then(|value| value.parse::<u64>().ok());
-        let cluster = text(CLUSTER_KEY).ok_or(BadCaller::Unnamed("cluster"))?;
-        let from = read(FROM_KEY).ok_or(BadCaller::Unnamed("sender"))?;
+    fn check(&self, stamp: &Stamp, certificate: Option<&Certificate>) -> Result<Caller, BadCaller> {
+        let cluster = stamp.cluster.as_deref().ok_or(BadCaller::Unnamed("cluster"))?;
+        let from = stamp.from.ok_or(BadCaller::Unnamed("sender"))?;
         if cluster != self.cluster() {
             let (theirs, ours) = (cluster.to_owned(), self.cluster().to_owned());
             return Err(BadCaller::OtherCluster { from, theirs, ours });
         }
-        let to = read(TO_KEY).ok_or(BadCaller::Unnamed("receiver"))?;
+        let to = stamp.to.ok_or(BadCaller::Unnamed("receiver"))?;
         if to != self.node() {
             return Err(BadCaller::OtherReceiver { from, to, own: self.node() });
         }
@@ -338,8 +304,7 @@ impl Identity {
         if certificate.is_some_and(|shown| !shown.is_node(cluster, from)) {
             return Err(BadCaller::OtherCertificate(from));
         }
-        let group = text(GROUP_KEY).map(str::parse).transpose().map_err(|_| BadCaller::BadGroup)?;
-        Ok(Caller { node: from, group, process: read(PROCESS_KEY), founding: read(FOUNDING_KEY) })
+        Ok(Caller { node: from, group: stamp.group, process: stamp.life, founding: stamp.founding })
     }
 
     fn log_refusal(&self, what: &str) {
@@ -354,32 +319,9 @@ impl Identity {
     }
 }
 
-/// The last mark that a caller received from this node.
-fn returned_mark(metadata: &MetadataMap) -> Option<ReceivedMark> {
-    let text = |key| metadata.get(key)?.to_str().ok();
-    let (number, nonce) = text(HEARD_KEY)?.split_once('-')?;
-    let mark = Mark { number: number.parse().ok()?, nonce: nonce.parse().ok()? };
-    Some(ReceivedMark {
-        mark,
-        founding: text(HEARD_FOUNDING_KEY).and_then(|text| text.parse().ok()),
-    })
-}
-
 /// The refusal of a stranger.
 pub(crate) fn of_another_founding() -> Status {
     Status::permission_denied("the two nodes belong to different clusters of the same name")
-}
-
-fn sensitive(text: &str) -> Option<AsciiMetadataValue> {
-    let mut value: AsciiMetadataValue = text.parse().ok()?;
-    value.set_sensitive(true);
-    Some(value)
-}
-
-fn number(number: u64) -> AsciiMetadataValue {
-    let mut value = AsciiMetadataValue::from(number);
-    value.set_sensitive(true);
-    value
 }
 
 #[cfg(test)]

@@ -23,15 +23,21 @@ pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes a stream may send before the receiver has taken them: many batches of 10 KB, so that
 /// appends are never stop-and-wait, yet a bound on what a stuck follower costs.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// All streams of a connection; more than two streams' worth, so that one stuck stream does not
-/// hold up the others.
-pub(super) const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+/// All streams of a connection: the most that HTTP/2 allows, so that those of nodes that are stuck do not hold up the
+/// others. The streams' own windows bound the memory.
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = i32::MAX.unsigned_abs();
 /// The longest HTTP/2 frame that a node receives. Each takes a system call on both sides, so the default of 16 KiB
 /// would cost a large entry a hundred of them. The tracer has the same limit.
 pub(super) const FRAME_BYTES_MAX: u32 = 256 * 1024;
-/// Streams on one connection: a few for each group, and unary calls.
-pub(super) const STREAMS_MAX: u32 = 1024;
+/// Streams on one connection: between two machines with 256 nodes each, a few for each pair of nodes.
+pub(super) const STREAMS_MAX: u32 = 256 * 256 * 4;
+/// Heartbeats between two machines that wait to be sent, or answered: several for each of 257 groups.
+pub(super) const HEARTBEATS_MAX: usize = 8_192;
+/// Their messages that wait for the connection.
+pub(super) const HEARTBEAT_BATCHES_MAX: usize = 16;
+/// A heartbeat's sender has long given up by then.
+pub(super) const HEARTBEAT_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Calls that were cancelled before the receiver accepted them. Each late heartbeat is one, so a replica
 /// that got no processor time finds many. hyper's default of 20 would end the connection, and with it the
 /// streams of entries, when it is needed most.
-pub(super) const PENDING_RESETS_MAX: usize = 1024;
+pub(super) const PENDING_RESETS_MAX: usize = 16_384;

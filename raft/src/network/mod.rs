@@ -1,4 +1,4 @@
-//! The network between replicas: gRPC on long-lived connections, two for Raft to each peer.
+//! The network between replicas: gRPC on long-lived connections.
 //!
 //! ```text
 //! openraft --client--> Append: one long-lived stream per follower and group, pipelined --service--> openraft
@@ -8,36 +8,48 @@
 //!                      where they never wait behind what the first has in its socket's buffer
 //! ```
 //!
+//! Between machines, all nodes share their connections (`hub`, `machine_link`) and one message for their heartbeats
+//! (`heartbeat_stream`). `channel` chooses the way for each call.
+//!
 //! Every call names its cluster, sender and receiver (see `identity`); any other node refuses it before it
 //! reads more. `tls::Wire` decides whether connections are encrypted. Over TLS the sender's certificate
 //! must name the node that the sender claims to be.
 
 mod append_body;
+mod channel;
 mod client;
 mod commit_piggyback;
 mod distances;
 mod folders;
 mod follower_backlog;
 mod heartbeat;
+mod heartbeat_stream;
+mod hub;
 mod identity;
 mod in_flight;
 mod limits;
+mod machine_link;
 mod peers;
+mod port;
 mod presence;
 mod reversions;
 mod service;
 mod snapshot_transfers;
+mod stamp;
 #[cfg(test)]
 mod tests;
 
+pub use channel::Channel;
 pub(crate) use client::Network;
 pub(crate) use distances::Distances;
 pub(crate) use folders::{
     Formation, LeaderState, ask_acceptance, ask_formation, introduce, last_entry,
 };
+pub use hub::{Hub, MachineName, MachinePort};
 pub(crate) use identity::of_another_founding;
 pub use identity::{Caller, Identity};
 pub use peers::{Peers, peer_server};
+pub use port::{Port, PortService};
 pub(crate) use reversions::Reversions;
 pub use service::{Groups, service};
 pub(crate) use snapshot_transfers::{SnapshotTransfer, SnapshotTransfers};

@@ -1,41 +1,59 @@
 //! Every other node's address, and connections to it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tls::{ExpectedPeer, Wire};
-use tonic::transport::{Channel, Endpoint};
 
+use super::channel::{Channel, Class, Connections, Route};
 use super::identity::Identity;
-use super::limits;
-use crate::{NodeId, StorageError, StorageResult};
+use super::{Hub, limits};
+use crate::{NodeId, StorageResult};
 
 /// The address book with its connections; cheap to clone, shared by all groups of a node.
 #[derive(Clone)]
 pub struct Peers {
     identity: Identity,
+    hub: Hub,
     wire: Arc<RwLock<Wire>>,
     book: Arc<RwLock<HashMap<NodeId, Peer>>>,
+    /// See [`Peers::set_distant`].
+    distant: Arc<RwLock<BTreeSet<NodeId>>>,
 }
 
-/// A peer with its connections. None of them waits behind what another one has in its socket's buffer.
 struct Peer {
-    address: String,
+    route: Arc<Route>,
     /// It has left the cluster. Calls to it may still be under way.
     has_left: bool,
-    /// Heartbeats, votes and transfers of leadership, which are late after a fraction of a second.
-    urgent: Channel,
-    /// Entries and snapshots.
-    bulk: Channel,
-    /// Other services.
-    other: Channel,
 }
 
 impl Peers {
     /// An empty book; connections will be made over `wire`.
     pub fn new(identity: Identity, wire: Wire) -> Peers {
-        Peers { identity, wire: Arc::new(RwLock::new(wire)), book: Arc::default() }
+        let (wire, (hub, book, distant)) = (Arc::new(RwLock::new(wire)), Default::default());
+        Peers { identity, hub, wire, book, distant }
+    }
+
+    /// The same book for a node that shares its process. Call it while the book is empty.
+    #[must_use]
+    pub fn through(self, hub: Hub) -> Peers {
+        Peers { hub, ..self }
+    }
+
+    /// What it shares with the other nodes of its process.
+    pub fn hub(&self) -> &Hub {
+        &self.hub
+    }
+
+    /// Names the nodes that need not remember this one's data folder. Marks are exchanged with them only when one
+    /// calls, or a large cluster would do little else.
+    pub fn set_distant(&self, nodes: BTreeSet<NodeId>) {
+        *self.distant.write() = nodes;
+    }
+
+    pub(crate) fn is_distant(&self, node: NodeId) -> bool {
+        self.distant.read().contains(&node)
     }
 
     /// This node's identity: stamp requests on [`Peers::channel`] with it.
@@ -61,24 +79,17 @@ impl Peers {
     /// Must be called on a tokio runtime, which then carries the connections.
     pub fn set(&self, node: NodeId, address: &str) -> StorageResult<()> {
         let mut book = self.book.write();
-        if let Some(peer) = book.get_mut(&node).filter(|peer| peer.address == address) {
+        if let Some(peer) = book.get_mut(&node).filter(|peer| peer.route.address == address) {
             if std::mem::take(&mut peer.has_left) {
                 self.identity.set_present(node, true);
             }
             return Ok(());
         }
-        let endpoint = endpoint(address)?;
         let whom = ExpectedPeer::Node { cluster: self.identity.cluster().into(), id: node };
-        let wire = self.wire();
-        let channel = || wire.channel(&endpoint, whom.clone(), limits::CONNECT_TIMEOUT);
-        let peer = Peer {
-            address: address.to_string(),
-            has_left: false,
-            urgent: channel(),
-            bulk: channel(),
-            other: channel(),
-        };
-        book.insert(node, peer);
+        let own_port = Connections::new(address, self.wire(), whom)?;
+        let route =
+            Arc::new(Route { address: address.to_owned(), hub: self.hub.clone(), own_port });
+        book.insert(node, Peer { route, has_left: false });
         self.identity.set_present(node, true);
         Ok(())
     }
@@ -91,11 +102,11 @@ impl Peers {
 
     /// A peer's address.
     pub fn address(&self, node: NodeId) -> Option<String> {
-        self.book.read().get(&node).map(|peer| peer.address.clone())
+        self.book.read().get(&node).map(|peer| peer.route.address.clone())
     }
 
     /// The nodes that have not left, ascending.
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         let book = self.book.read();
         let mut nodes: Vec<NodeId> =
             book.iter().filter(|(_, peer)| !peer.has_left).map(|(node, _)| *node).collect();
@@ -103,38 +114,18 @@ impl Peers {
         nodes
     }
 
-    /// A connection to a peer for other services than Raft, which has its own. Connects when first
-    /// used, and again when broken.
+    /// The way to a peer for other services than Raft.
     pub fn channel(&self, node: NodeId) -> Option<Channel> {
-        self.book.read().get(&node).map(|peer| peer.other.clone())
+        self.channel_for(node, Class::Other)
     }
 
     pub(super) fn urgent_channel(&self, node: NodeId) -> Option<Channel> {
-        self.book.read().get(&node).map(|peer| peer.urgent.clone())
+        self.channel_for(node, Class::Urgent)
     }
 
-    pub(super) fn bulk_channel(&self, node: NodeId) -> Option<Channel> {
-        self.book.read().get(&node).map(|peer| peer.bulk.clone())
+    pub(super) fn channel_for(&self, node: NodeId, class: Class) -> Option<Channel> {
+        self.book.read().get(&node).map(|peer| Channel { route: Arc::clone(&peer.route), class })
     }
-}
-
-fn endpoint(address: &str) -> StorageResult<Endpoint> {
-    let refused = |error: tonic::transport::Error| {
-        StorageError::Refused(format!("the peer address {address:?} is not host:port: {error}"))
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(refused)?;
-    Ok(endpoint
-        .http2_keep_alive_interval(limits::KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(limits::KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES)
-        // h2 counts these over the connection's whole life: each late answer to a cancelled heartbeat is
-        // one, and after 1,024 the connection would end, even during a snapshot. Peers are trusted, so
-        // there is no limit.
-        .http2_max_local_error_reset_streams(None)
-        // Every header literal: a tracer that joins late can decode all of them.
-        .http2_header_table_size(0))
 }
 
 /// A tonic server with the limits that our clients expect; add services and serve them to

@@ -71,6 +71,11 @@ impl Presence {
         is_news
     }
 
+    /// Whether a process has called that was not checked yet.
+    pub(super) fn has_callers(&self) -> bool {
+        !self.callers.lock().unchecked.is_empty()
+    }
+
     pub(super) fn is_silent(&self) -> bool {
         self.callers.lock().is_silent
     }

@@ -87,18 +87,37 @@ struct Receiver {
     groups: Groups,
 }
 
-impl Receiver {
-    fn admitted<T>(&self, request: &Request<T>) -> Result<(Caller, Group), Status> {
-        let caller = request.extensions().get::<Caller>();
-        let caller = *caller.ok_or_else(|| Status::internal("the caller was not checked"))?;
+impl Groups {
+    /// The group that an admitted call is about.
+    fn called_by(&self, caller: &Caller) -> Result<Group, Status> {
         let id = caller.group.ok_or_else(|| Status::invalid_argument("no group named"))?;
-        let group = self.groups.get(id);
         // A node that starts serves its peers before its groups are restored.
+        let group = self.get(id);
         let group =
             group.ok_or_else(|| Status::unavailable(format!("group {id} does not run here")))?;
         group.condition().may_answer()?;
         group.check_founding(caller.founding)?;
-        Ok((caller, group))
+        Ok(group)
+    }
+
+    /// The same for a leader, which sends the log or a part of it.
+    async fn led_by(&self, caller: &Caller) -> Result<Group, Status> {
+        let group = self.called_by(caller)?;
+        group.accepts_log_from(caller.node)?;
+        group.adopt_founding(caller.founding).await?;
+        Ok(group)
+    }
+}
+
+fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
+    let caller = request.extensions().get::<Caller>().copied();
+    caller.ok_or_else(|| Status::internal("the caller was not checked"))
+}
+
+impl Receiver {
+    fn admitted<T>(&self, request: &Request<T>) -> Result<(Caller, Group), Status> {
+        let caller = caller_of(request)?;
+        Ok((caller, self.groups.called_by(&caller)?))
     }
 
     /// Reads the request of a candidate, which must have shown that it has the latest data folder.
@@ -121,20 +140,24 @@ impl Receiver {
         group.may_vote(&request)?;
         Ok((request, group))
     }
-
-    /// Admits a leader, which sends the log or a part of it.
-    async fn admitted_leader(&self, caller: Request<()>) -> Result<(Caller, Group), Status> {
-        let (caller, group) = self.admitted(&caller)?;
-        group.accepts_log_from(caller.node)?;
-        group.adopt_founding(caller.founding).await?;
-        Ok((caller, group))
-    }
 }
 
-/// Separates who calls from the message.
-fn split<T>(request: Request<T>) -> (Request<()>, T) {
-    let (metadata, extensions, message) = request.into_parts();
-    (Request::from_parts(metadata, extensions, ()), message)
+/// Answers the heartbeat of a caller that was admitted.
+pub(super) async fn heartbeat(
+    groups: &Groups,
+    caller: Caller,
+    mut request: pb::AppendRequest,
+) -> Result<pb::AppendReply, Status> {
+    let group = groups.led_by(&caller).await?;
+    let clocks = std::mem::take(&mut request.clocks);
+    let request = wire::read_append_request(request).map_err(malformed)?;
+    check_sender(&request.vote, caller.node).map_err(malformed)?;
+    group.check_not_withdrawn(&request.vote)?;
+    check_history(&group, &request.vote, ids(&request)).await?;
+    let result = heartbeat::append(&group, request).await?;
+    note_leader(&group, &result);
+    group.clocks().passed_on(&clocks);
+    Ok(pb::AppendReply { unix_ms: Some(base::unix_ms()), ..append_reply(&group, result) })
 }
 
 fn malformed(malformed: Malformed) -> Status {
@@ -189,27 +212,16 @@ impl Raft for Receiver {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<AppendReplies>, Status> {
-        let (caller, requests) = split(request);
-        let (caller, group) = self.admitted_leader(caller).await?;
-        Ok(Response::new(append_stream(caller, &group, requests)?))
+        let caller = caller_of(&request)?;
+        let group = self.groups.led_by(&caller).await?;
+        Ok(Response::new(append_stream(caller, &group, request.into_inner())?))
     }
 
     async fn heartbeat(
         &self,
         request: Request<pb::AppendRequest>,
     ) -> Result<Response<pb::AppendReply>, Status> {
-        let (caller, mut request) = split(request);
-        let (caller, group) = self.admitted_leader(caller).await?;
-        let clocks = std::mem::take(&mut request.clocks);
-        let request = wire::read_append_request(request).map_err(malformed)?;
-        check_sender(&request.vote, caller.node).map_err(malformed)?;
-        group.check_not_withdrawn(&request.vote)?;
-        check_history(&group, &request.vote, ids(&request)).await?;
-        let result = heartbeat::append(&group, request).await?;
-        note_leader(&group, &result);
-        group.clocks().passed_on(&clocks);
-        let unix_ms = Some(base::unix_ms());
-        Ok(Response::new(pb::AppendReply { unix_ms, ..append_reply(&group, result) }))
+        heartbeat(&self.groups, caller_of(&request)?, request.into_inner()).await.map(Response::new)
     }
 
     async fn vote(
@@ -266,9 +278,9 @@ impl Raft for Receiver {
         &self,
         request: Request<Streaming<pb::SnapshotPart>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
-        let (caller, parts) = split(request);
-        let (caller, group) = self.admitted_leader(caller).await?;
-        let reply = receive_snapshot(caller, &group, parts).await?;
+        let caller = caller_of(&request)?;
+        let group = self.groups.led_by(&caller).await?;
+        let reply = receive_snapshot(caller, &group, request.into_inner()).await?;
         Ok(Response::new(reply))
     }
 }

@@ -54,6 +54,7 @@ impl Follower {
             node: 2,
             members: vec![(1, "127.0.0.1:1".to_string()), (2, "127.0.0.1:2".to_string())],
             bootstrap: false,
+            bootstrap_delay: std::time::Duration::ZERO,
             standalone: false,
             timing: Timing::default(),
             checkpoint_entries: 1000,

@@ -123,6 +123,7 @@ impl TestCluster {
             node: TestCluster::id(index),
             members: members.map(|(i, at)| (TestCluster::id(i), at.to_string())).collect(),
             bootstrap: index == 0,
+            bootstrap_delay: std::time::Duration::ZERO,
             standalone: false,
             timing: self.settings.timing,
             checkpoint_entries: self.settings.checkpoint_entries,

@@ -65,9 +65,9 @@ pub(crate) struct AdminService {
 impl Admin for AdminService {
     async fn status(
         &self,
-        _request: Request<proto::StatusRequest>,
+        request: Request<proto::StatusRequest>,
     ) -> Result<Response<proto::StatusResponse>, Status> {
-        Ok(Response::new(status(&self.node).await))
+        Ok(Response::new(status(&self.node, request.get_ref().known_epoch).await))
     }
 
     async fn transfer_leader(

@@ -14,8 +14,8 @@ use super::{SUPERVISOR, in_doubt};
 use crate::node::Node;
 use crate::{protection, readiness};
 
-/// The node's own answer to a request for its status.
-pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
+/// The node's own answer to a request for its status, with the topology unless the caller knows it.
+pub(crate) async fn status(node: &Node, known_epoch: u64) -> proto::StatusResponse {
     let not_ready = readiness::check(node).await.err();
     // A leader may be ready without a lease: then a quorum has just confirmed it.
     let is_led = not_ready.is_none() || readiness::has_working_leader(node.shard.group());
@@ -25,13 +25,18 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         version: env!("CARGO_PKG_VERSION").into(),
         node_id: node.router.node_id(),
         shard: node.shard.id(),
-        topology: Some(topology(node)),
+        topology: (known_epoch == 0 || node.router.topology().epoch() > known_epoch)
+            .then(|| topology(node)),
         group: Some(group(node.shard.group(), is_led)),
         meta_group: meta_group.map(|meta| group(meta, readiness::has_working_leader(meta))),
         lacks_data: !node.router.groups().all(Group::is_filled),
         last_entry_ms: node.shard.keyspace().last_now_ms(),
         awaits_restore: node.router.awaits_restore(),
-        held_slots: if is_led { Vec::new() } else { held_slots(node).to_ranges() },
+        held_slots: if is_led || known_epoch > 0 {
+            Vec::new()
+        } else {
+            held_slots(node).to_ranges()
+        },
         keys: keys(node),
         memory_bytes: node.shard.keyspace().memory_bytes() as u64,
         clients: node.clients.len() as u64,
@@ -55,8 +60,13 @@ pub(crate) async fn status(node: &Node) -> proto::StatusResponse {
         needs_login: !node.acl.users().default.is_open(),
         protection: Some(protection::of(node)),
         settings_left_behind: protection::settings_left_behind(node),
+        certificate_warning: certificate_warning(node).unwrap_or_default(),
         in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
+}
+
+fn certificate_warning(node: &Node) -> Option<String> {
+    tls::expiry_warning(node.config.tls.as_ref()?.ends_at_s()?, base::unix_ms() / 1_000)
 }
 
 fn held_slots(node: &Node) -> SlotSet {
@@ -65,7 +75,18 @@ fn held_slots(node: &Node) -> SlotSet {
 
 fn settings(node: &Node) -> Vec<proto::NodeSetting> {
     let comparable = node.config.settings.comparable().into_iter();
+    // A standalone node that has grown uses TLS as its machine does, whatever it was started with.
+    let has_grown_with_tls = node.config.cluster.is_none()
+        && node.mode().is_clustered()
+        && matches!(node.router.peers().wire(), tls::Wire::Tls(_));
+    let in_force = |(name, value, is_default)| match name == settings::Id::TlsCluster.row().name
+        && has_grown_with_tls
+    {
+        true => (name, "yes".into(), true),
+        false => (name, value, is_default),
+    };
     comparable
+        .map(in_force)
         .map(|(name, value, is_default)| proto::NodeSetting {
             name: name.into(),
             value,

@@ -119,7 +119,7 @@ impl Exchange {
     /// lives.
     pub async fn watch_hangups(self: Arc<Exchange>) {
         loop {
-            sleep(Hangups::CHECK_INTERVAL).await;
+            base::tick(Hangups::CHECK_INTERVAL).await;
             let (checked_at, clients) = {
                 let connections = self.connections.lock();
                 (connections.checked_at, connections.clients.len())

@@ -44,7 +44,7 @@ pub(super) fn page(node: &Node) -> String {
     ) + &histogram(
         "ringfort_raft_commit_duration_seconds",
         "Time from proposing an entry on this node until it was applied.",
-        vec![of_log(&labels, &Times::of_commits())],
+        vec![of_log(&labels, &node.shard.group().commit_times())],
     ) + &transactions(node, &labels)
 }
 

@@ -47,9 +47,9 @@ pub(super) fn sample(node: &Node) -> Sample {
     metrics.extend(gauges(node));
     metrics.extend(accidents(node));
     metrics.extend(certificate(node));
-    metrics.extend(process());
     if node.mode().is_clustered() {
         metrics.extend(topology(node));
+        metrics.extend(replicas(node));
         metrics.extend(moves(node));
         metrics.extend(comparisons(node));
         metrics.extend(transactions(node));
@@ -65,8 +65,35 @@ pub(super) fn sample_starting(assignment: Option<(u32, u64)>) -> Sample {
         // Alerts add up the leaders of a shard, of which all replicas may be loading.
         metrics.push(has_leader(false));
     }
-    metrics.extend(process());
     Sample { assignment, metrics, archives: Vec::new() }
+}
+
+/// The metrics of a machine itself.
+pub(super) fn sample_machine(is_ready: bool, replicas: usize, stopped: usize) -> Sample {
+    let gauge =
+        |name, help, value: usize| Metric { name, kind: Kind::Gauge, help, value: value as f64 };
+    let metrics = vec![
+        gauge(
+            "ringfort_machine_ready",
+            "Whether this machine's /readyz answers 200.",
+            is_ready.into(),
+        ),
+        gauge("ringfort_machine_replicas", "Replicas that this machine is to run.", replicas),
+        gauge(
+            "ringfort_machine_replicas_stopped",
+            "Replicas of this machine that have failed.",
+            stopped,
+        ),
+    ];
+    Sample { assignment: None, metrics, archives: Vec::new() }
+}
+
+impl Sample {
+    /// Adds the metrics of the process, which a page has once.
+    pub(super) fn with_process(mut self) -> Sample {
+        self.metrics.extend(process());
+        self
+    }
 }
 
 fn loading(is_loading: bool) -> Metric {
@@ -289,6 +316,29 @@ fn topology(node: &Node) -> Vec<Metric> {
             "ringfort_migration_slots_done",
             "Slots of the current migration that have moved.",
             resolved as f64,
+        ),
+    ]
+}
+
+/// How many replicas its shard has, and is to have.
+fn replicas(node: &Node) -> Vec<Metric> {
+    let topology = node.router.topology();
+    let replicas = topology.shard(node.shard.id()).map_or(0, |shard| shard.replicas.len());
+    let wanted = topology.fleet().map_or(replicas, |fleet| fleet.replicas as usize);
+    let machines = topology.fleet().map_or(0, |fleet| fleet.active().count());
+    let gauge =
+        |name, help, value: usize| Metric { name, kind: Kind::Gauge, help, value: value as f64 };
+    vec![
+        gauge(
+            "ringfort_replicas",
+            "Replicas of this node's shard, whether they run or not.",
+            replicas,
+        ),
+        gauge("ringfort_replicas_wanted", "Replicas that this node's shard is to have.", wanted),
+        gauge(
+            "ringfort_machines",
+            "Machines of the cluster; 0 without `ringfort start`.",
+            machines,
         ),
     ]
 }

@@ -5,9 +5,9 @@
 
 mod dashboard;
 mod histograms;
+mod machine;
 mod metrics;
 mod slot_ranges;
-pub(crate) mod starting;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -28,8 +28,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinHandle;
 
 use self::dashboard::Dashboard;
-use self::starting::Starting;
-use crate::node::Node;
+use crate::node::starting::Starting;
+use crate::node::{Host, Node};
 use crate::readiness;
 
 /// Scrapers and probes need a handful. The rest is room for clients that connect and send nothing. At the limit, a new
@@ -49,14 +49,20 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
 /// Pause after a failed accept, which usually means that no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves HTTP as long as the process lives; without a socket, waits for ever.
+/// Serves HTTP until it is dropped; without a socket, waits for ever.
 pub(crate) async fn serve(
     node: Arc<Node>,
     socket: Option<std::net::TcpListener>,
 ) -> io::Result<()> {
-    let dashboard = Arc::new(Dashboard::new(node.clone()));
-    let site = Site::Node { node, dashboard, viewers: Semaphore::new(VIEWERS_MAX) };
-    serve_site(site, socket).await
+    serve_site(Subject::Node(node), socket).await
+}
+
+/// The same for a machine with all its nodes.
+pub(crate) async fn serve_machine(
+    host: Arc<Host>,
+    socket: std::net::TcpListener,
+) -> io::Result<()> {
+    serve_site(Subject::Machine(host), Some(socket)).await
 }
 
 /// The same for a node that does not serve clients yet.
@@ -64,14 +70,14 @@ pub(crate) async fn serve_starting(
     starting: Arc<Starting>,
     socket: Option<std::net::TcpListener>,
 ) -> io::Result<()> {
-    serve_site(Site::Starting(starting), socket).await
+    serve_site(Subject::Starting(starting), socket).await
 }
 
-async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Result<()> {
+async fn serve_site(subject: Subject, socket: Option<std::net::TcpListener>) -> io::Result<()> {
     let Some(socket) = socket else { return std::future::pending().await };
     let listener = TcpListener::from_std(socket)?;
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let site = Arc::new(site);
+    let site = Arc::new(Site::of(subject));
     // The connections that have not completed a request, oldest first.
     let mut silent: VecDeque<(JoinHandle<()>, Arc<AtomicBool>)> = VecDeque::new();
     loop {
@@ -104,14 +110,23 @@ async fn serve_site(site: Site, socket: Option<std::net::TcpListener>) -> io::Re
 }
 
 /// What is served.
-enum Site {
+struct Site {
+    subject: Subject,
+    dashboard: Arc<Dashboard>,
+    viewers: Semaphore,
+}
+
+impl Site {
+    fn of(subject: Subject) -> Site {
+        Site { subject, dashboard: Arc::default(), viewers: Semaphore::new(VIEWERS_MAX) }
+    }
+}
+
+enum Subject {
     Starting(Arc<Starting>),
     /// The node has loaded its data.
-    Node {
-        node: Arc<Node>,
-        dashboard: Arc<Dashboard>,
-        viewers: Semaphore,
-    },
+    Node(Arc<Node>),
+    Machine(Arc<Host>),
 }
 
 /// Sets `has_asked` when the head of the request is complete.
@@ -162,40 +177,59 @@ async fn answer<'s>(
     if head.method != Method::GET && head.method != Method::HEAD {
         return Answer::plain(405, "only GET and HEAD\n");
     }
-    match (probe(site, head.uri.path()).await, site) {
-        (Some(answer), _) => answer,
-        (None, Site::Starting(starting)) => Answer::plain(503, format!("{}\n", starting.state())),
-        (None, Site::Node { dashboard, viewers, .. }) => {
-            let Ok(permit) = viewers.try_acquire() else {
-                return Answer::plain(503, "too many viewers: try again later\n");
-            };
-            viewer.get_or_init(|| permit);
-            dashboard.answer(head).await
-        }
+    if let Some(answer) = probe(&site.subject, head.uri.path()).await {
+        return answer;
+    }
+    let node = match &site.subject {
+        Subject::Starting(starting) => Err(starting.state()),
+        Subject::Node(node) => Ok(node.clone()),
+        Subject::Machine(host) => machine::any_node(host),
+    };
+    let Ok(permit) = site.viewers.try_acquire() else {
+        return Answer::plain(503, "too many viewers: try again later\n");
+    };
+    viewer.get_or_init(|| permit);
+    match node {
+        Ok(node) => site.dashboard.answer(&node, head).await,
+        Err(why) => Answer::plain(503, format!("{why}\n")),
     }
 }
 
 /// Answers probes and scrapers; `None`: the path is for people.
-async fn probe(site: &Site, path: &str) -> Option<Answer> {
-    Some(match (path, site) {
+async fn probe(subject: &Subject, path: &str) -> Option<Answer> {
+    Some(match (path, subject) {
         // Liveness only says that the process runs and its runtime responds. Whether it can serve
         // is up to `/readyz`: a healthy replica must not be restarted because others are gone.
         ("/healthz", _) => Answer::plain(200, "ok\n"),
-        ("/readyz", Site::Starting(starting)) => {
-            Answer::plain(503, format!("{}\n", starting.state()))
+        ("/readyz", Subject::Starting(starting)) => Answer::readiness(&[starting.state()]),
+        ("/readyz", Subject::Node(node)) => Answer::readiness(not_ready(node).await.as_slice()),
+        ("/readyz", Subject::Machine(host)) => {
+            Answer::readiness(&readiness::of_machine(host).await)
         }
-        ("/readyz", Site::Node { node, .. }) => match readiness::check(node).await {
-            Ok(()) => Answer::plain(200, "ready\n"),
-            Err(why) => Answer::plain(503, format!("{why}\n")),
-        },
-        ("/metrics", Site::Starting(starting)) => Answer::metrics(starting.metrics()),
-        ("/metrics", Site::Node { node, .. }) => Answer::metrics(metrics(node)),
+        ("/metrics", Subject::Starting(starting)) => Answer::metrics(metrics::page(
+            &metrics::sample_starting(starting.assignment()).with_process(),
+        )),
+        ("/metrics", Subject::Node(node)) => {
+            Answer::metrics(metrics::page(&metrics::sample(node).with_process()) + &tables(node))
+        }
+        ("/metrics", Subject::Machine(host)) => {
+            Answer::metrics(machine::metrics(host, tables).await)
+        }
         _ => return None,
     })
 }
 
-fn metrics(node: &Node) -> String {
-    metrics::page(&metrics::sample(node)) + &histograms::page(node) + &slot_ranges::page(node)
+async fn not_ready(node: &Node) -> Option<String> {
+    let why = readiness::check(node).await.err().map(|why| why.to_string());
+    // A script that restarts one machine after the other may know only this port.
+    let is_first = node.host.machine.as_ref().is_some_and(|it| it.port == node.bound.client.port());
+    let waits = is_first && !node.host.has_started.load(Ordering::Relaxed);
+    why.or_else(|| waits.then(|| "waits for the other replicas of its machine".into()))
+}
+
+/// The metrics that have several series for a node.
+fn tables(node: &Node) -> String {
+    histograms::page(node) + &slot_ranges::page(node)
 }
 
 /// A response before its standard headers are added.
@@ -206,6 +240,13 @@ struct Answer {
 }
 
 impl Answer {
+    fn readiness(obstacles: &[String]) -> Answer {
+        match obstacles {
+            [] => Answer::plain(200, "ready\n"),
+            lines => Answer::plain(503, lines.join("\n") + "\n"),
+        }
+    }
+
     fn metrics(page: String) -> Answer {
         // The version of Prometheus' text format, not ours.
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
@@ -242,11 +283,23 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_starting_node_has_metrics() {
+        let waiting = metrics::page(&metrics::sample_starting(None));
+        assert!(waiting.contains("\nringfort_loading{} 1\n"), "{waiting}");
+        assert!(!waiting.contains("has_leader"), "it has no shard: {waiting}");
+        let loading = metrics::page(&metrics::sample_starting(Some((2, 7))));
+        assert!(loading.contains("\nringfort_loading{shard=\"2\",node=\"7\"} 1\n"), "{loading}");
+        let without_leader = "\nringfort_raft_has_leader{shard=\"2\",node=\"7\"} 0\n";
+        assert!(loading.contains(without_leader), "{loading}");
+    }
+
     /// The response of a starting node to a request that is sent in pieces.
     async fn response(pieces: &[&[u8]]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, site) = (listener.accept().await.unwrap().0, Site::Starting(Arc::default()));
+        let (stream, site) =
+            (listener.accept().await.unwrap().0, Site::of(Subject::Starting(Arc::default())));
         let asking = async {
             for piece in pieces {
                 client.write_all(piece).await.unwrap();

@@ -1,7 +1,7 @@
 //! Client connections: one acceptor distributes them over the I/O threads, which serve them.
 //!
 //! Each I/O thread has a runtime of its own, and a connection stays there: a read touches no other
-//! thread. With two processors, or fewer, the first clients share Raft's thread.
+//! thread. The nodes of a process share them. With two processors, or fewer, the first clients share Raft's thread.
 
 mod sockets;
 #[cfg(unix)]
@@ -16,9 +16,10 @@ use std::time::Duration;
 
 use base::unix_ms;
 use metrics::stats::count;
-use settings::Settings;
+use settings::{Settings, files};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -27,6 +28,7 @@ pub use self::sockets::{Sockets, bind_sockets};
 use crate::clients::{ListenerOptions, TlsNeed};
 use crate::connection::{self, Exchange};
 use crate::node::Node;
+use crate::process::threads::cores;
 
 /// The kernel's queue of connections not yet accepted: Redis' `tcp-backlog`.
 const BACKLOG: i32 = 511;
@@ -141,10 +143,29 @@ struct Accepted {
     options: ListenerOptions,
 }
 
-/// The acceptor's handle of an I/O thread.
+/// Counts a connection, for its node and for its thread, until it is dropped.
+struct Counted([Arc<AtomicUsize>; 2]);
+
+impl Counted {
+    fn on(thread: &IoThread) -> Counted {
+        let counts = [thread.count.clone(), thread.of_all_nodes.clone()];
+        counts.iter().for_each(|count| _ = count.fetch_add(1, Ordering::Relaxed));
+        Counted(counts)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|count| _ = count.fetch_sub(1, Ordering::Relaxed));
+    }
+}
+
+/// The acceptor's handle of an I/O thread. Dropping it closes the node's clients there.
 pub struct IoThread {
-    connections: mpsc::Sender<Accepted>,
+    connections: mpsc::Sender<(Accepted, Counted)>,
+    /// Its clients of this node.
     count: Arc<AtomicUsize>,
+    of_all_nodes: Arc<AtomicUsize>,
     /// It also runs Raft, so that a write of one of its clients wakes no other thread.
     is_shared: bool,
     /// If it has so many clients, other threads serve the next ones.
@@ -156,22 +177,26 @@ pub fn thread_count(settings: &Settings) -> usize {
     match settings.io_threads() {
         // The other half of the cores is for Raft, apply and the network between replicas. Besides,
         // a thread spends less on each command the more connections are ready at once.
-        0 => std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
+        0 => cores().div_ceil(2),
         threads => threads,
     }
 }
 
 /// Starts the I/O threads. A single one is Raft's thread, with another for more clients than may delay heartbeats.
 pub fn start_threads(node: &Arc<Node>) -> io::Result<Vec<IoThread>> {
-    match thread_count(&node.config.settings) {
-        1 if node.mode().is_clustered() => Ok(vec![start_here(node), start_thread(0, node)?]),
-        1 => Ok(vec![start_here(node)]),
-        threads => (0..threads).map(|number| start_thread(number, node)).collect(),
-    }
+    let count = thread_count(&node.config.settings);
+    let others = if count > 1 || node.mode().is_clustered() { count } else { 0 };
+    let start = |(runtime, of_all_nodes): (Handle, _)| {
+        let (thread, connections) = connection_queue(of_all_nodes);
+        let _entered = runtime.enter();
+        node.tasks.supervisor().spawn(serve_clients(node.clone(), connections));
+        thread
+    };
+    let others = node.host.threads.io(others)?.into_iter().map(start);
+    Ok((count == 1).then(|| start_here(node)).into_iter().chain(others).collect())
 }
 
-/// Accepts clients until the node is drained. These threads serve them as long as the process
-/// lives.
+/// Accepts clients until the node is drained. These threads serve them until this is dropped.
 pub async fn run(
     node: Arc<Node>,
     listeners: Vec<Listener>,
@@ -212,7 +237,10 @@ async fn admit(node: &Node, accepted: Accepted, threads: &[IoThread]) -> io::Res
     let connected: usize = threads.iter().map(|thread| thread.count.load(Ordering::Relaxed)).sum();
     // The other machines may have saved the setting.
     let lacks_certificates = node.config.settings.tls_required() && node.config.tls.is_none();
-    let refusal = match connected as u64 >= node.config.settings.maxclients() {
+    let host = &node.host;
+    let lacks_files =
+        host.is_machine() && host.threads.clients() >= files::clients_of_all(host.node_count());
+    let refusal = match connected as u64 >= node.config.settings.maxclients() || lacks_files {
         true => Some(TOO_MANY),
         false if lacks_certificates => Some(NO_TLS),
         false => node.is_protected_from(accepted.addr.ip()).then_some(PROTECTED),
@@ -224,12 +252,11 @@ async fn admit(node: &Node, accepted: Accepted, threads: &[IoThread]) -> io::Res
         return Ok(());
     }
     let preferred = threads.iter().min_by_key(|thread| {
-        let count = thread.count.load(Ordering::Relaxed);
+        let count = thread.of_all_nodes.load(Ordering::Relaxed);
         (count >= thread.clients_max, !thread.is_shared, count)
     });
     let thread = preferred.expect("there is at least one I/O thread");
-    thread.count.fetch_add(1, Ordering::Relaxed);
-    let sent = thread.connections.send(accepted).await;
+    let sent = thread.connections.send((accepted, Counted::on(thread))).await;
     sent.map_err(|_| io::Error::other("an I/O thread ended"))
 }
 
@@ -274,57 +301,54 @@ impl AsyncListener {
     }
 }
 
-fn start_thread(number: usize, node: &Arc<Node>) -> io::Result<IoThread> {
-    let (thread, connections) = connection_queue();
-    let (node, count) = (node.clone(), thread.count.clone());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name(format!("io-{number}")).spawn(move || {
-        runtime.block_on(async {
-            // In a task, since the runtime would poll this one whenever any client's task wakes.
-            tokio::spawn(serve_clients(node, connections, count)).await
-        })
-    })?;
-    Ok(thread)
-}
-
 /// Serves clients in tasks of Raft's runtime instead of a separate I/O thread.
 pub fn start_here(node: &Arc<Node>) -> IoThread {
-    let (thread, connections) = connection_queue();
-    node.tasks.spawn(serve_clients(node.clone(), connections, thread.count.clone()));
+    let (thread, connections) = connection_queue(node.host.threads.on_raft.clone());
+    node.tasks.spawn(serve_clients(node.clone(), connections));
     // A node without peers has no heartbeats.
     let clients_max = if node.mode().is_clustered() { SHARED_CLIENTS_MAX } else { usize::MAX };
     IoThread { is_shared: true, clients_max, ..thread }
 }
 
-fn connection_queue() -> (IoThread, mpsc::Receiver<Accepted>) {
+fn connection_queue(
+    of_all_nodes: Arc<AtomicUsize>,
+) -> (IoThread, mpsc::Receiver<(Accepted, Counted)>) {
     let (connections, accepted) = mpsc::channel(ACCEPTED_QUEUE_MAX);
     let count = Arc::default();
-    (IoThread { connections, count, is_shared: false, clients_max: usize::MAX }, accepted)
+    (
+        IoThread { connections, count, of_all_nodes, is_shared: false, clients_max: usize::MAX },
+        accepted,
+    )
 }
 
 /// Serves the clients that the acceptor sends to this thread.
-async fn serve_clients(
-    node: Arc<Node>,
-    mut connections: mpsc::Receiver<Accepted>,
-    count: Arc<AtomicUsize>,
-) {
+async fn serve_clients(node: Arc<Node>, mut connections: mpsc::Receiver<(Accepted, Counted)>) {
+    // A node may never get a client on this thread, and then needs no timer here.
+    let mut next = connections.recv().await;
     let exchange = Exchange::new();
     // They end with this task. The supervisor would add a lock to each of their polls, which every write causes.
-    let mut exchanging = JoinSet::new();
-    exchanging.spawn(exchange.clone().run());
-    exchanging.spawn(exchange.clone().watch_hangups());
-    exchanging.spawn(exchange.clone().send_outgoing(node.shard.clone()));
-    while let Some(accepted) = connections.recv().await {
-        let (node, exchange, count) = (node.clone(), exchange.clone(), count.clone());
-        tokio::spawn(async move {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(exchange.clone().run());
+    tasks.spawn(exchange.clone().watch_hangups());
+    tasks.spawn(exchange.clone().send_outgoing(node.shard.clone()));
+    while let Some((accepted, counted)) = next {
+        let (served, exchange) = (node.clone(), exchange.clone());
+        tasks.spawn(node.tasks.supervisor().scope(async move {
             let Accepted { stream, addr, laddr, options } = accepted;
             // An error means that the client has disconnected already.
-            if let Ok(stream) = prepare(stream, options, &node) {
-                let client = node.clients.add(stream.clone(), addr, (laddr, options), unix_ms());
-                connection::serve(node, exchange, stream, client).await;
+            if let Ok(stream) = prepare(stream, options, &served) {
+                let client = served.clients.add(stream.clone(), addr, (laddr, options), unix_ms());
+                connection::serve(served, exchange, stream, client).await;
             }
-            count.fetch_sub(1, Ordering::Relaxed);
-        });
+            drop(counted);
+        }));
+        next = loop {
+            tokio::select! {
+                next = connections.recv() => break next,
+                // Frees the task of a client that has left.
+                _ = tasks.join_next() => {}
+            }
+        };
     }
 }
 

@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/machine            its id, and the newest topology that it knows
 //! DIR/machine.lock       locked while `ringfort start` runs
+//! DIR/journal/           what its replicas have written lately: `raft::LogThreads`
 //! DIR/shard-0/           the data of its replica of shard 0
 //! DIR/shard-0.toml       that node's configuration, written at each of its starts
 //! DIR/removed-5/         the data of node 5, until the cluster has all its replicas without it
@@ -14,6 +15,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base::random::random_id;
 use cluster::admin::proto::MachineRecord;
@@ -35,7 +37,7 @@ type Result<T> = std::result::Result<T, MachineError>;
 pub(super) struct Folder {
     dir: PathBuf,
     record: MachineRecord,
-    topology: Option<Topology>,
+    topology: Option<Arc<Topology>>,
     lock: File,
 }
 
@@ -62,7 +64,8 @@ impl Folder {
         }
         let tls_dir = identity.tls_dir.as_ref().filter(|_| identity.cluster_id.is_some());
         record.tls_dir = tls_dir.map(|dir| dir.display().to_string()).unwrap_or_default();
-        let mut folder = Folder { dir: dir.clone(), record, topology, lock };
+        let mut folder =
+            Folder { dir: dir.clone(), record, topology: topology.map(Arc::new), lock };
         let is_of_node =
             |root: NodeRecord| root.get().topology.is_some() || root.get().assignment.is_some();
         if is_new && is_of_node(NodeRecord::open(&dir).map_err(crate::serve::ServeError::from)?) {
@@ -101,16 +104,27 @@ impl Folder {
 
     /// The newest topology that the machine knows; `None`: it belongs to no cluster yet.
     pub(super) fn topology(&self) -> Option<&Topology> {
-        self.topology.as_ref()
+        self.topology.as_deref()
+    }
+
+    /// The same, to keep.
+    pub(super) fn shared_topology(&self) -> Option<Arc<Topology>> {
+        self.topology.clone()
+    }
+
+    /// This machine in that topology.
+    pub(super) fn own_entry(&self) -> Option<&cluster::fleet::Machine> {
+        self.topology()?.fleet()?.machine(self.id())
     }
 
     /// Stores a topology if it is newer, and of the same fleet.
-    pub(super) fn learn(&mut self, topology: Topology) -> Result<()> {
+    pub(super) fn learn(&mut self, topology: impl Into<Arc<Topology>>) -> Result<()> {
+        let topology = topology.into();
         let fleet_id = |topology: &Topology| topology.fleet().map(|fleet| fleet.id.clone());
         let is_news = |known: &Topology| {
             topology.epoch() > known.epoch() && fleet_id(known) == fleet_id(&topology)
         };
-        if topology.fleet().is_none() || !self.topology.as_ref().is_none_or(is_news) {
+        if topology.fleet().is_none() || !self.topology().is_none_or(is_news) {
             return Ok(());
         }
         self.record.topology = topology.encode();
@@ -155,7 +169,7 @@ impl Folder {
         self.topology.is_none() && self.has_replica_at_root()
     }
 
-    fn has_replica_at_root(&self) -> bool {
+    pub(super) fn has_replica_at_root(&self) -> bool {
         !self.record.is_root_retired && Storage::exists(&self.dir)
     }
 

@@ -1,17 +1,18 @@
 //! Answers other machines, and begins a cluster for `ringfort admin init`.
 //!
-//! `init` first claims a majority of the machines, so of two that run at once only one founds a cluster. It begins as
-//! one node, which the planner then grows like any other cluster.
+//! `init` first claims a majority of the machines, so of two that run at once only one founds a cluster. That is born
+//! whole (`birth`). With a standalone node, or a machine of 0.3.0, it begins as one node, which the planner grows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::admin::proto;
 use cluster::admin::proto::machine_service_server::MachineService;
-use cluster::fleet::{Fleet, Seat};
+use cluster::fleet::{Breakdown, Fleet, Seat};
 use cluster::topology::{Replica, Shard, Topology, Values};
 use routing::META_SHARD;
 use settings::{Id, Settings};
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -23,18 +24,67 @@ use crate::serve::{assignment, growth};
 /// How long a claim lasts. By then the machine has found the new cluster, or `init` has died.
 const CLAIM_LIFE: Duration = Duration::from_secs(30);
 
-/// The gRPC service of a machine.
+/// The gRPC service of a machine. It answers on the machine's own thread, since the folder is locked during its syncs.
 pub(super) struct Service {
+    answers: Arc<Answers>,
+    thread: Handle,
+}
+
+impl Service {
+    /// Call it on the machine's thread.
+    pub(super) fn new(machine: Arc<Machine>) -> Service {
+        Service {
+            answers: Arc::new(Answers { machine, claim: tokio::sync::Mutex::default() }),
+            thread: Handle::current(),
+        }
+    }
+
+    async fn answer<T: Send + 'static, F>(
+        &self,
+        answer: impl FnOnce(Arc<Answers>) -> F,
+    ) -> Result<Response<T>, Status>
+    where
+        F: Future<Output = Result<T, Status>> + Send + 'static,
+    {
+        let answered = self.thread.spawn(answer(self.answers.clone())).await;
+        answered.map_err(|_| Status::unavailable("the machine is stopping"))?.map(Response::new)
+    }
+}
+
+#[tonic::async_trait]
+impl MachineService for Service {
+    async fn describe(
+        &self,
+        request: Request<proto::DescribeRequest>,
+    ) -> Result<Response<proto::DescribeResponse>, Status> {
+        self.answer(|own| async move { Ok(own.describe(request.get_ref().known_epoch)) }).await
+    }
+
+    async fn claim(
+        &self,
+        request: Request<proto::ClaimRequest>,
+    ) -> Result<Response<proto::ClaimResponse>, Status> {
+        self.answer(|own| async move { own.claim(request.into_inner()) }).await
+    }
+
+    async fn found(
+        &self,
+        request: Request<proto::FoundRequest>,
+    ) -> Result<Response<proto::FoundResponse>, Status> {
+        self.answer(|own| async move { own.found(request.into_inner()).await }).await
+    }
+}
+
+const OTHER_INIT: &str = "another `ringfort admin init` is under way: wait half a minute, and see `ringfort admin \
+    status`";
+
+struct Answers {
     machine: Arc<Machine>,
     /// The fleet for which the machine is claimed, and since when. Locked while a cluster is founded.
     claim: tokio::sync::Mutex<Option<(String, Instant)>>,
 }
 
-impl Service {
-    pub(super) fn new(machine: Arc<Machine>) -> Service {
-        Service { machine, claim: tokio::sync::Mutex::default() }
-    }
-
+impl Answers {
     fn expect_no_cluster(&self) -> Result<(), Status> {
         match self.machine.topology() {
             Some(_) => {
@@ -43,21 +93,13 @@ impl Service {
             None => Ok(()),
         }
     }
-}
 
-const OTHER_INIT: &str = "another `ringfort admin init` is under way: wait half a minute, and see `ringfort admin \
-    status`";
-
-#[tonic::async_trait]
-impl MachineService for Service {
-    async fn describe(
-        &self,
-        request: Request<proto::DescribeRequest>,
-    ) -> Result<Response<proto::DescribeResponse>, Status> {
+    fn describe(&self, known_epoch: u64) -> proto::DescribeResponse {
         let machine = Some(self.machine.description().to_message());
         let folder = self.machine.folder.lock();
-        let newer = folder.topology().filter(|known| known.epoch() > request.get_ref().known_epoch);
-        Ok(Response::new(proto::DescribeResponse {
+        let newer = folder.topology().filter(|known| known.epoch() > known_epoch);
+        let broken = self.machine.breakdowns.lock();
+        proto::DescribeResponse {
             machine,
             fleet_id: folder
                 .topology()
@@ -67,14 +109,15 @@ impl MachineService for Service {
             topology: newer.map(Topology::encode).unwrap_or_default(),
             join: self.machine.identity.join.iter().map(ToString::to_string).collect(),
             has_standalone_data: folder.has_standalone_data(),
-        }))
+            can_be_born: true,
+            damaged_shards: broken.shards(Breakdown::Damaged),
+            shards_without_space: broken.shards(Breakdown::NoSpace),
+            lacks_space: broken.lacks_space(),
+        }
     }
 
-    async fn claim(
-        &self,
-        request: Request<proto::ClaimRequest>,
-    ) -> Result<Response<proto::ClaimResponse>, Status> {
-        let proto::ClaimRequest { fleet_id, releases, password } = request.into_inner();
+    fn claim(&self, request: proto::ClaimRequest) -> Result<proto::ClaimResponse, Status> {
+        let proto::ClaimRequest { fleet_id, releases, password } = request;
         let mut claim = self.claim.try_lock().map_err(|_| refused(OTHER_INIT))?;
         self.expect_no_cluster()?;
         if claim
@@ -86,15 +129,18 @@ impl MachineService for Service {
         if !releases && !password.is_empty() {
             self.machine.expect_to_keep(&password).map_err(refused)?;
         }
+        let claimed_for = if releases { String::new() } else { fleet_id.clone() };
+        self.machine
+            .folder
+            .lock()
+            .update(|record| record.claimed_for = claimed_for)
+            .map_err(refused)?;
         *claim = (!releases).then(|| (fleet_id, Instant::now()));
-        Ok(Response::new(proto::ClaimResponse {}))
+        Ok(proto::ClaimResponse {})
     }
 
-    async fn found(
-        &self,
-        request: Request<proto::FoundRequest>,
-    ) -> Result<Response<proto::FoundResponse>, Status> {
-        let proto::FoundRequest { fleet, password } = request.into_inner();
+    async fn found(&self, request: proto::FoundRequest) -> Result<proto::FoundResponse, Status> {
+        let proto::FoundRequest { fleet, password, is_whole } = request;
         let mut fleet = Fleet::of_message(&fleet.unwrap_or_default()).map_err(refused)?;
         let claim = self.claim.try_lock().map_err(|_| refused(OTHER_INIT))?;
         self.expect_no_cluster()?;
@@ -104,9 +150,13 @@ impl MachineService for Service {
             .is_some_and(|(own, since)| *own == fleet.id && since.elapsed() < CLAIM_LIFE);
         let own = fleet.machines.iter_mut().find(|machine| machine.id == id).filter(|_| is_claimed);
         let own = own.ok_or_else(|| refused("the claim has expired: repeat the command"))?;
-        own.seats.insert(META_SHARD, Seat { offset: 0, is_leaving: false });
-        self.machine.found(fleet, password).await.map_err(refused)?;
-        Ok(Response::new(proto::FoundResponse {}))
+        let is_whole = is_whole && !self.machine.folder.lock().has_standalone_data();
+        if !is_whole {
+            own.seats.insert(META_SHARD, Seat { offset: 0, is_leaving: false });
+        }
+        self.machine.found(fleet, password, is_whole).await.map_err(refused)?;
+        self.machine.changed();
+        Ok(proto::FoundResponse {})
     }
 }
 
@@ -128,8 +178,8 @@ impl Machine {
         }
     }
 
-    /// Assigns the first node. An error is a sentence for the user.
-    async fn found(&self, fleet: Fleet, password: String) -> Result<(), String> {
+    /// Stores the first topology. An error is a sentence for the user.
+    async fn found(&self, fleet: Fleet, password: String, is_whole: bool) -> Result<(), String> {
         let (identity, settings) = (&self.identity, Settings::default());
         for (name, value) in &fleet.settings {
             settings.configure(name, value).map_err(|why| why.to_string())?;
@@ -165,25 +215,39 @@ impl Machine {
             };
             growth::request(&dir, &request).await?;
         } else {
-            settings
-                .configure(Id::Requirepass.row().name, &password)
-                .map_err(|why| why.to_string())?;
-            let users = Configured::of(crate::commands::catalog(), &settings)
-                .map_err(|why| why.to_string())?
-                .list;
-            let replicas =
-                vec![Replica::with_usual_ports(STANDALONE_NODE_ID, identity.address.clone())];
-            let first = Topology::new(
-                cluster_id,
-                FIRST_EPOCH,
-                vec![Shard { id: META_SHARD, weight: 1, replicas }],
-            );
-            let first = first.expect("it has a replica").for_fleet(fleet, &users, Values::new(), 1);
+            let first =
+                self.first_topology((cluster_id, fleet), (&settings, &password), is_whole)?;
+            if is_whole {
+                return self.folder.lock().learn(first).map_err(|why| why.to_string());
+            }
             std::fs::create_dir_all(&dir)
                 .map_err(|error| format!("cannot create {}: {error}", dir.display()))?;
             let record = raft::NodeRecord::open(&dir).map_err(|why| why.to_string())?;
             assignment::store_first(&record, &first, false).map_err(|why| why.to_string())?;
         }
         self.folder.lock().read_first_topology().map_err(|why| why.to_string())
+    }
+
+    fn first_topology(
+        &self,
+        (cluster_id, fleet): (String, Fleet),
+        (settings, password): (&Settings, &str),
+        is_whole: bool,
+    ) -> Result<Topology, String> {
+        settings.configure(Id::Requirepass.row().name, password).map_err(|why| why.to_string())?;
+        let users = Configured::of(crate::commands::catalog(), settings)
+            .map_err(|why| why.to_string())?
+            .list;
+        let replicas =
+            vec![Replica::with_usual_ports(STANDALONE_NODE_ID, self.identity.address.clone())];
+        let (fleet, shards) = if is_whole {
+            fleet.born()
+        } else {
+            (fleet, vec![Shard { id: META_SHARD, weight: 1, replicas }])
+        };
+        let first =
+            Topology::new(cluster_id, FIRST_EPOCH, shards).map_err(|why| why.to_string())?;
+        let databases = if is_whole { settings.cluster_databases() } else { 1 };
+        Ok(first.for_fleet(fleet, &users, Values::new(), databases))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use cluster::Address;
 use cluster::admin::proto::MachineRecord;
@@ -24,10 +25,14 @@ pub(super) struct Identity {
     pub(super) join: Vec<Address>,
     pub(super) wire: Wire,
     pub(super) tls_dir: Option<PathBuf>,
+    /// What that folder has.
+    pub(super) credentials: Option<Arc<Credentials>>,
     /// The cluster that its certificate names; `None` without TLS between nodes.
     pub(super) cluster_id: Option<String>,
     /// For all its replicas.
     pub(super) settings: BTreeMap<String, String>,
+    /// Threads for Raft: as many as for clients.
+    pub(super) workers: usize,
 }
 
 /// What the data folder says of the machine's address.
@@ -77,7 +82,7 @@ impl Identity {
         let absolute = |dir| std::path::absolute(dir).map_err(MachineError::file("find", dir));
         let tls_dir = args.tls_dir.as_deref().map(absolute).transpose()?;
         let credentials = tls_dir.as_deref().map(Credentials::load).transpose()?;
-        let (wire, cluster_id) = match credentials {
+        let (wire, cluster_id) = match &credentials {
             _ if !checked.tls_cluster() => (Wire::Plain, None),
             Some(own) => (
                 Wire::Tls(own.clone()),
@@ -110,7 +115,20 @@ impl Identity {
             .or(literal.filter(IpAddr::is_loopback))
             .unwrap_or(Ipv6Addr::UNSPECIFIED.into());
         let (zone, join) = (args.zone.clone(), args.join.clone());
-        Ok(Identity { address, listen, name, zone, join, wire, tls_dir, cluster_id, settings })
+        let workers = crate::listener::thread_count(&checked);
+        Ok(Identity {
+            address,
+            listen,
+            name,
+            zone,
+            join,
+            wire,
+            tls_dir,
+            credentials,
+            cluster_id,
+            settings,
+            workers,
+        })
     }
 }
 
@@ -169,6 +187,10 @@ fn keep_or_find_host(
         // Only a folder that has moved to the host of another machine takes that one's name.
         Ok(_) if is_same_host => Ok(address.host),
         _ if is_in_place => Ok(address.host),
+        // No name resolves. The folder has not moved, and remembers the others' addresses.
+        Err(_) if is_same_host && args.join.iter().all(|other| ips(other).next().is_none()) => {
+            Ok(address.host)
+        }
         found => found,
     }
 }

@@ -1,19 +1,32 @@
 //! How a machine finds its cluster, follows the topology, and keeps its own entry in the fleet true.
 
-use cluster::admin::Admin;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use cluster::admin::proto::DescribeResponse;
+use cluster::admin::{Admin, AdminError};
+use cluster::fleet::Fleet;
 use cluster::machine::MachineClient;
 use cluster::topology::Topology;
-use cluster::{Address, admin::AdminError};
+use cluster::{Address, PEER_PORT_OFFSET};
 use futures::future::join_all;
 use routing::META_SHARD;
 
 use super::Machine;
 use super::error::MachineError;
-use super::replicas::Replicas;
+use crate::node::host::Hosted;
+use crate::process::systemd;
+use crate::readiness::{self, NotReady};
 
 /// Machines of the fleet that are asked for the topology, besides those of `--join`.
 pub(super) const ASKED_MAX: usize = 16;
+
+/// The same while all is well. News then pass from machine to machine, and none is asked by many.
+const NEIGHBOURS: usize = 3;
+
+/// A replica that has no leader for this long waits for other machines, which may be started only after this one.
+const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 /// What this machine's own nodes say.
 #[derive(Default)]
@@ -28,48 +41,120 @@ pub(super) struct OwnNodes {
 impl Machine {
     /// Asks this machine's nodes, and takes a newer topology from them.
     pub(super) async fn ask_own_nodes(&self) -> Result<OwnNodes, MachineError> {
-        let peers = Replicas::peers(&self.folder.lock(), &self.identity);
+        let newest = self.host.siblings.topology().borrow().clone();
+        newest.map_or(Ok(()), |newest| self.folder.lock().learn(newest))?;
         let mut own = OwnNodes { all_are_ready: true, ..OwnNodes::default() };
-        let asked = peers.iter().map(async |peer| {
-            let mut admin = Admin::connect(peer, &self.identity.wire).await?;
-            let status = admin.status().await?;
-            let is_newer = status.topology.as_ref().is_some_and(|known| known.epoch > self.epoch());
-            let topology = if is_newer { Some(admin.topology().await?) } else { None };
-            Ok::<_, AdminError>((status, topology))
-        });
-        for (peer, answer) in peers.iter().zip(join_all(asked).await) {
-            let (status, topology) = answer.unwrap_or_default();
-            topology.map_or(Ok(()), |topology| self.folder.lock().learn(topology))?;
-            own.any_is_ready |= status.ready;
-            own.all_are_ready &= status.ready;
-            if status.shard == META_SHARD
-                && status.ready
-                && status.group.is_some_and(|group| group.leader == Some(status.node_id))
-            {
-                own.meta_leader = Some(peer.clone());
+        let nodes = self.host.nodes();
+        let checks = join_all(nodes.values().map(async |hosted| {
+            let node = hosted.node()?;
+            Some((readiness::check(&node).await, node))
+        }));
+        let (mut are_all_up, mut has_started) = (true, true);
+        for ((shard, hosted), checked) in nodes.iter().zip(checks.await) {
+            let is_up = has_come_up(
+                hosted,
+                checked.as_ref().map(|(outcome, node)| (outcome, node.router.uptime_ms())),
+            );
+            (are_all_up, has_started) =
+                (are_all_up && is_up, has_started && (is_up || hosted.has_failed));
+            let Some((Ok(()), node)) = checked else {
+                own.all_are_ready = false;
+                continue;
+            };
+            own.any_is_ready = true;
+            self.host.update(*shard, |hosted| hosted.is_new = false);
+            self.breakdowns.lock().forget(*shard);
+            if *shard == META_SHARD && node.shard.group().leads() {
+                let port = node.bound.client.port() + PEER_PORT_OFFSET;
+                own.meta_leader = Some(Address { port, ..self.identity.address.clone() });
             }
+        }
+        let foreign = self.foreign.lock().clone();
+        if let Some(peer) = foreign.filter(|_| self.topology().is_some()) {
+            self.ask_foreign_node(peer, &mut own).await?;
+        }
+        self.host.has_started.fetch_or(has_started, Ordering::Relaxed);
+        if are_all_up {
+            self.told_systemd.call_once(|| systemd::notify(systemd::READY));
         }
         Ok(own)
     }
 
+    /// The same for a standalone node that has grown, and still runs in its own process.
+    async fn ask_foreign_node(
+        &self,
+        peer: Address,
+        own: &mut OwnNodes,
+    ) -> Result<(), MachineError> {
+        let asked = async {
+            let mut admin = self.connections.node(&peer, &self.identity.wire).await?;
+            let status = admin.status_since(self.epoch()).await?;
+            let is_newer = status.topology.as_ref().is_some_and(|known| known.epoch > self.epoch());
+            let topology = if is_newer { Some(admin.topology().await?) } else { None };
+            Ok::<_, AdminError>((status, topology))
+        };
+        let (status, topology) = asked.await.unwrap_or_default();
+        topology.map_or(Ok(()), |topology| self.folder.lock().learn(topology))?;
+        own.any_is_ready |= status.ready;
+        own.all_are_ready &= status.ready;
+        if status.ready && status.group.is_some_and(|group| group.leader == Some(status.node_id)) {
+            own.meta_leader = Some(peer);
+        }
+        Ok(())
+    }
+
+    /// Asks a machine, over a connection that is kept for as long as its name leads to it.
+    pub(super) async fn describe(&self, other: &Address) -> Result<DescribeResponse, AdminError> {
+        let mut client = self.connections.machine(other, &self.identity.wire).await?;
+        let answer = client.ask(self.epoch()).await?;
+        if answer.machine.as_ref().is_none_or(|it| it.address != other.to_string()) {
+            client.give_up();
+        }
+        Ok(answer)
+    }
+
+    /// Asks the next machines of the fleet. If one is silent or not `is_calm`, also asks those of `--join` and others.
+    async fn describe_others(
+        &self,
+        is_calm: bool,
+    ) -> Vec<(Address, Result<DescribeResponse, AdminError>)> {
+        let (known, own) = (self.topology(), &self.identity.address);
+        let machines =
+            known.as_deref().and_then(Topology::fleet).map_or(&[][..], |fleet| &fleet.machines);
+        // A machine that is being replaced has the address of its successor.
+        let members: BTreeSet<&Address> = machines.iter().map(|machine| &machine.address).collect();
+        let ask = async |other: &Address| (other.clone(), self.describe(other).await);
+        let ring = members.range::<&Address, _>(own..).chain(members.range::<&Address, _>(..own));
+        let count = if is_calm && members.contains(own) { NEIGHBOURS } else { 0 };
+        let next = ring.copied().filter(|other| *other != own).take(count);
+        let mut answers = join_all(next.map(ask)).await;
+        let is_member = |answer: &DescribeResponse| !answer.fleet_id.is_empty();
+        if answers.is_empty()
+            || !answers.iter().all(|(_, answer)| answer.as_ref().is_ok_and(is_member))
+        {
+            let mut others: Vec<&Address> =
+                self.identity.join.iter().chain(members.iter().copied().take(ASKED_MAX)).collect();
+            others.sort_unstable();
+            others.dedup();
+            others
+                .retain(|other| *other != own && answers.iter().all(|(asked, _)| asked != *other));
+            answers.extend(join_all(others.into_iter().map(ask)).await);
+        }
+        answers
+    }
+
     /// Asks other machines for a newer topology, or for the first one. An error says why this machine cannot join them.
     /// Returns what it waits for, if there is no cluster.
-    pub(super) async fn ask_other_machines(&self) -> Result<Option<String>, MachineError> {
+    pub(super) async fn ask_other_machines(
+        &self,
+        is_calm: bool,
+    ) -> Result<Option<String>, MachineError> {
         let known = self.topology();
-        let fleet = known.as_ref().and_then(Topology::fleet);
-        let members =
-            fleet.into_iter().flat_map(|fleet| &fleet.machines).map(|machine| &machine.address);
-        let mut others: Vec<&Address> =
-            self.identity.join.iter().chain(members.take(ASKED_MAX)).collect();
-        others.sort_unstable();
-        others.dedup();
-        others.retain(|other| **other != self.identity.address);
-        let asked = others
-            .iter()
-            .map(|other| MachineClient::describe(other, &self.identity.wire, self.epoch()));
-        let (mut clusters, mut silent): (Vec<(&Address, DescribeResponse)>, _) =
+        let fleet = known.as_deref().and_then(Topology::fleet);
+        let answers = self.describe_others(is_calm).await;
+        let (mut clusters, mut silent): (Vec<(&Address, &DescribeResponse)>, _) =
             (Vec::new(), Vec::new());
-        for (other, answer) in others.iter().zip(join_all(asked).await) {
+        for (other, answer) in &answers {
             match answer {
                 Ok(answer) if !answer.fleet_id.is_empty() => clusters.push((other, answer)),
                 Ok(_) => {}
@@ -81,9 +166,12 @@ impl Machine {
         else {
             let why =
                 if silent.is_empty() { String::new() } else { format!(" ({})", silent.join("; ")) };
-            return Ok(Some(format!(
-                "this machine belongs to no cluster yet: waiting for `ringfort admin init`{why}"
-            )));
+            // `init` may have come meanwhile.
+            return Ok(self.topology().is_none().then(|| {
+                format!(
+                    "this machine belongs to no cluster yet: waiting for `ringfort admin init`{why}"
+                )
+            }));
         };
         let (ours, foreign): (Vec<_>, Vec<_>) =
             clusters.iter().partition(|(_, answer)| answer.fleet_id == *fleet_id);
@@ -176,20 +264,45 @@ impl Machine {
                 );
             });
         }
-        let mut peers = Replicas::peers(&self.folder.lock(), &self.identity);
+        self.propose(&topology, &next).await;
+        Ok(false)
+    }
+
+    /// Asks the first node that is ready to make this the fleet.
+    async fn propose(&self, topology: &Topology, next: &Fleet) {
+        let own = self.folder.lock().own_entry().cloned();
+        let seats = own.iter().flat_map(|own| own.seats.values());
+        let mut peers: Vec<Address> = seats
+            .map(|seat| self.identity.address.higher(seat.offset + PEER_PORT_OFFSET))
+            .collect();
         peers.extend(topology.replicas().take(ASKED_MAX).map(|(_, replica)| replica.peer.clone()));
         let ready = peers.iter().map(|peer| {
             Box::pin(async {
                 let mut admin = Admin::connect(peer, &self.identity.wire).await.map_err(drop)?;
-                admin.status().await.is_ok_and(|status| status.ready).then_some(admin).ok_or(())
+                admin
+                    .status_since(u64::MAX)
+                    .await
+                    .is_ok_and(|status| status.ready)
+                    .then_some(admin)
+                    .ok_or(())
             })
         });
         match futures::future::select_ok(ready).await {
             // A refusal means that another machine was faster. The next round tries again.
-            Ok((mut admin, _)) => drop(admin.set_fleet(&next).await),
+            Ok((mut admin, _)) => drop(admin.set_fleet(next).await),
             Err(()) => self
                 .say("this machine waits for a majority of shard 0, which has to record it".into()),
         }
-        Ok(false)
+    }
+}
+
+/// Whether a node no longer keeps its machine from counting as started. `checked` has its readiness and its uptime.
+fn has_come_up(hosted: &Hosted, checked: Option<(&Result<(), NotReady>, u64)>) -> bool {
+    match checked {
+        _ if hosted.is_new => true,
+        Some((Ok(()) | Err(NotReady::Removed), _)) => true,
+        // It is on its way, or has failed.
+        Some((Err(NotReady::Behind(_) | NotReady::Refilling), _)) | None => false,
+        Some((Err(_), uptime_ms)) => Duration::from_millis(uptime_ms) > LEADERLESS_MAX,
     }
 }

@@ -1,10 +1,12 @@
-//! `ringfort start`: one process on each machine, which runs that machine's replicas as its children. Decision 0041.
+//! `ringfort start`: one process on each machine, which hosts that machine's replicas. Decisions 0041 and 0045.
 //!
-//! The cluster's topology says which seats a machine has. In a loop, the machine learns the newest topology
-//! (`membership`), and starts and stops nodes accordingly (`replicas`). One machine also changes the cluster
-//! (`planner`). Clients never talk to this process.
+//! The cluster's topology says which seats a machine has. The machine learns the newest topology (`membership`), and
+//! starts and stops nodes accordingly (`replicas`, `nodes`). One machine also changes the cluster (`planner`). All this
+//! runs on the main thread, which may wait for the disk, and which no client needs.
 
 mod args;
+mod birth;
+mod breakdowns;
 mod copies;
 mod disposal;
 mod error;
@@ -12,34 +14,36 @@ mod folder;
 mod founding;
 mod identity;
 mod membership;
+mod nodes;
 mod planner;
+mod ports;
 mod record;
 mod replicas;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use admin::Contacts;
-use cluster::admin::proto::machine_service_server::MachineServiceServer;
 use cluster::fleet::{self, State};
-use cluster::machine::MACHINE_PORT_OFFSET;
 use cluster::topology::Topology;
+use cluster::{Address, Connections};
 use parking_lot::Mutex;
+use raft::LogThreads;
 use tls::{Credentials, Resolver, Wire};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub(crate) use self::args::StartArgs;
+use self::breakdowns::Breakdowns;
 pub(crate) use self::error::MachineError;
 use self::folder::Folder;
 use self::identity::{Earlier, Identity};
+use self::nodes::{NodeThread, Order};
 use self::replicas::Replicas;
-use crate::listener;
-use crate::process::child::TargetState;
-use crate::process::{Signals, private, systemd};
+use crate::node::Host;
+use crate::process::{Signals, private, systemd, threads};
 use crate::serve::growth;
 
 /// Between rounds while something changes, and while nothing does.
@@ -51,54 +55,82 @@ const BUSY_AFTER_CHANGE: Duration = Duration::from_secs(2);
 /// Interval at which other machines are asked although this one's nodes serve: a recovery may have given them up.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Interval at which the replicas' folders are read although nothing is known to have changed.
+const REREAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// When all nodes wait for the disk at once, each has a thread. These do not stay.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3);
+
+/// Logs that are written at once, apart from the journal. They wait for the disk, not for a core.
+const LOG_JOBS_MIN: usize = 4;
+
 /// What the machine's tasks share.
 struct Machine {
+    host: Arc<Host>,
+    nodes: NodeThread,
+    connections: Connections,
+    breakdowns: Mutex<Breakdowns>,
+    /// The peer address of a standalone node that runs on its folder.
+    foreign: Mutex<Option<Address>>,
+    /// See [`Machine::changed`].
+    changes: Notify,
     identity: Identity,
     folder: Mutex<Folder>,
     /// The last line about its state, which is logged only when it changes.
     said: Mutex<String>,
     warned_of_other_folder: Once,
+    told_systemd: Once,
 }
 
 /// Runs the machine until it is asked to stop.
 pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
     let cannot_start = |error| MachineError::System("start".into(), error);
-    // One thread: a child's death signal is tied to the thread that started it.
+    threads::stop_on_panic();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
     let (earlier, topology) = record::read(&args.data_dir)?.unwrap_or_default();
     Resolver::current().remember(&earlier.resolved);
     let identity = Identity::of(args, Earlier::of(&earlier, topology.as_ref()))?;
-    let folder = Mutex::new(Folder::open(&args.data_dir, &identity)?);
+    let folder = Folder::open(&args.data_dir, &identity)?;
     private::close_folder(&args.data_dir, &[]);
+    let log_threads = LogThreads::of_machine(folder.dir(), threads::cores().max(LOG_JOBS_MIN));
     let machine = Arc::new(Machine {
+        host: Arc::new(Host::new(Some(identity.address.clone()), log_threads)),
+        nodes: threads::raft_runtime(identity.workers, THREAD_KEEP_ALIVE)
+            .and_then(NodeThread::start)
+            .map_err(cannot_start)?,
+        connections: Connections::default(),
+        breakdowns: Mutex::default(),
+        foreign: Mutex::default(),
+        changes: Notify::new(),
         identity,
-        folder,
+        folder: Mutex::new(folder),
         said: Mutex::default(),
         warned_of_other_folder: Once::new(),
+        told_systemd: Once::new(),
     });
-    tokio::task::LocalSet::new().block_on(&runtime, async {
-        let mut signals = Signals::listen().map_err(cannot_start)?;
+    let result = tokio::task::LocalSet::new().block_on(&runtime, async {
+        let mut signals =
+            Signals::listen().and_then(Signals::ignoring_hangups).map_err(cannot_start)?;
         machine.begin().await?;
         let mut replicas = Replicas::default();
-        let ended = tokio::select! {
-            error = machine.keep_up(&mut replicas) => Err(error),
-            signal = signals.next() => Ok(signal),
-        };
-        let Ok(signal) = ended else {
-            // While they drain, they would acknowledge more writes.
-            replicas.stop(TargetState::Kill).await;
-            return ended.map(drop);
+        let signal = tokio::select! {
+            // The nodes end with the process. While they drained, they would acknowledge more writes.
+            error = machine.keep_up(&mut replicas) => return Err(error),
+            signal = signals.next() => signal,
         };
         tracing::info!("{signal}: stopping");
+        *machine.host.obstacle.lock() = Some("is stopping");
         systemd::notify(systemd::STOPPING);
         tokio::select! {
-            () = replicas.stop(TargetState::Stop) => return Ok(()),
+            () = replicas.stop(Order::Stop(signal)) => {}
             signal = signals.next() => tracing::info!("{signal}: stopping at once"),
         }
-        replicas.stop(TargetState::Kill).await;
         Ok(())
-    })
+    });
+    // Its shutdown would wait for the deletion of a folder.
+    std::mem::forget(runtime);
+    result
 }
 
 /// How `ringfort admin` reaches the cluster of a machine; `None`: the folder is no machine's.
@@ -129,87 +161,117 @@ pub(crate) fn contacts(dir: &Path) -> Result<Option<Contacts>, MachineError> {
 impl Machine {
     /// Refuses a machine that belongs elsewhere, and then answers on the machine's port.
     async fn begin(self: &Arc<Machine>) -> Result<(), MachineError> {
-        let Identity { address, listen, wire, cluster_id, .. } = &self.identity;
+        let Identity { cluster_id, credentials, .. } = &self.identity;
         if let Some(known) = self
             .topology()
             .filter(|known| cluster_id.as_ref().is_some_and(|id| id != known.cluster_id()))
         {
             return Err(MachineError::Usage(format!(
-                "this machine's data belong to cluster {}, and its certificate to another: correct --tls-dir, or \
-                 use an empty --data-dir",
+                "this machine's data belong to cluster {0}, and its certificate to another: correct --tls-dir, or \
+                 create certificates with `ringfort admin certs --cluster {0}`",
                 known.cluster_id()
             )));
         }
-        let awaited = self.ask_other_machines().await?;
+        let awaited = self.ask_other_machines(false).await?;
         self.expect_no_copy().await?;
-        let at = SocketAddr::new(*listen, address.higher(MACHINE_PORT_OFFSET).port);
-        let socket = listener::listen(listener::available(at, listener::has_ipv6()))
-            .and_then(tokio::net::TcpListener::from_std);
-        let socket =
-            socket.map_err(|error| MachineError::System(format!("listen on {at}"), error))?;
-        let folder = self.folder.lock();
-        folder.save()?;
-        growth::withdraw(folder.dir());
-        if let Wire::Tls(credentials) = wire {
+        let sockets = self.bind()?;
+        {
+            let folder = self.folder.lock();
+            folder.save()?;
+            growth::withdraw(folder.dir());
+            let is_foreign = folder.has_replica_at_root() && raft::Storage::is_in_use(folder.dir());
+            self.set_foreign(
+                is_foreign.then(|| self.identity.address.higher(cluster::PEER_PORT_OFFSET)),
+            );
+        }
+        if let Some(credentials) = credentials {
             base::spawn(Credentials::follow(Arc::downgrade(credentials)));
         }
-        let service = MachineServiceServer::new(founding::Service::new(self.clone()));
-        let server = tonic::transport::Server::builder().add_service(service);
-        tokio::spawn(server.serve_with_incoming(wire.incoming(socket, cluster_id.as_deref())));
+        *self.host.obstacle.lock() = Some("is starting");
+        self.serve(sockets)?;
         // Not earlier: a script may answer this line with `init`.
         awaited.into_iter().for_each(|state| self.say(state));
-        systemd::notify(systemd::READY);
         Ok(())
     }
 
-    /// Nodes are looked after in a loop of their own, which no slow answer holds up. Returns why the machine has to
-    /// stop.
-    async fn keep_up(&self, replicas: &mut Replicas) -> MachineError {
+    /// Returns why the machine has to stop.
+    async fn keep_up(self: &Arc<Machine>, replicas: &mut Replicas) -> MachineError {
         let (leader, leads) = watch::channel(None);
-        let looking_after = async {
-            let mut before = Vec::new();
-            loop {
-                if let Err(error) = self.folder.lock().expect_in_place() {
-                    return error;
-                }
-                let errors = replicas.reconcile(&mut self.folder.lock(), &self.identity);
-                let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-                errors
-                    .iter()
-                    .filter(|error| !before.contains(*error))
-                    .for_each(|error| tracing::error!("{error}"));
-                before = errors;
-                tokio::time::sleep(BUSY_INTERVAL).await;
-            }
-        };
         let others = async {
-            tokio::join!(
-                std::future::pending(),
-                planner::run(self.identity.wire.clone(), leads),
-                self.dispose()
-            )
-            .0
+            tokio::join!(std::future::pending(), planner::run(self, leads), self.dispose()).0
         };
         tokio::select! {
+            // The nodes are expected before anybody asks whether they have started.
+            biased;
+            error = self.look_after(replicas) => error,
             error = self.follow(&leader) => error,
-            error = looking_after => error,
             never = others => never,
         }
     }
 
+    /// Nodes are looked after in a loop of their own, which no slow answer holds up.
+    async fn look_after(self: &Arc<Machine>, replicas: &mut Replicas) -> MachineError {
+        let mut before = Vec::new();
+        loop {
+            let errors: Vec<String> =
+                replicas.reconcile(self).iter().map(ToString::to_string).collect();
+            errors
+                .iter()
+                .filter(|error| !before.contains(*error))
+                .for_each(|error| tracing::error!("{error}"));
+            before = errors;
+            // Nothing tells when a standalone node ends.
+            let is_calm = replicas.is_calm()
+                && before.is_empty()
+                && !self.folder.lock().has_standalone_data();
+            let is_calm = is_calm && self.foreign.lock().is_none();
+            let next_at = Instant::now() + if is_calm { REREAD_INTERVAL } else { Duration::ZERO };
+            loop {
+                let has_changed = tokio::select! {
+                    () = self.changes.notified() => true,
+                    () = base::tick(BUSY_INTERVAL) => Instant::now() >= next_at,
+                };
+                if let Err(error) = self.folder.lock().expect_in_place() {
+                    return error;
+                } else if has_changed {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// The topology has changed, or a node has ended.
+    fn changed(&self) {
+        self.changes.notify_one();
+    }
+
+    fn set_foreign(&self, peer: Option<Address>) {
+        self.host.hub.set_foreign(peer.as_ref().map(|peer| peer.port));
+        *self.foreign.lock() = peer;
+    }
+
     /// Follows the topology. Tells `leader` when one of this machine's nodes leads shard 0.
-    async fn follow(&self, leader: &watch::Sender<Option<cluster::Address>>) -> MachineError {
+    async fn follow(&self, leader: &watch::Sender<Option<Address>>) -> MachineError {
         let (mut epoch, mut changed_at, mut asked_at) = (0, Instant::now(), Instant::now());
+        let (mut topologies, mut nodes) =
+            (self.host.siblings.topology(), self.host.siblings.node_changes());
         loop {
             let round = async {
                 if self.topology().is_none() {
                     self.folder.lock().read_first_topology()?;
                 }
                 let own = self.ask_own_nodes().await?;
-                leader.send_replace(own.meta_leader);
+                leader.send_if_modified(|known| {
+                    std::mem::replace(known, own.meta_leader.clone()) != own.meta_leader
+                });
                 if !own.any_is_ready || asked_at.elapsed() > ASK_INTERVAL {
                     asked_at = Instant::now();
-                    self.ask_other_machines().await?.into_iter().for_each(|state| self.say(state));
+                    // Only so that it is known where its own name leads, for `ringfort admin` and for a start without DNS.
+                    let _ = self.describe(&self.identity.address).await;
+                    self.ask_other_machines(own.all_are_ready)
+                        .await?
+                        .into_iter()
+                        .for_each(|state| self.say(state));
                 }
                 self.folder
                     .lock()
@@ -228,14 +290,35 @@ impl Machine {
             };
             if std::mem::replace(&mut epoch, self.epoch()) != epoch {
                 changed_at = Instant::now();
+                self.changed();
+                // Its new nodes are expected from here on.
+                tokio::task::yield_now().await;
             }
-            let is_idle = is_calm && changed_at.elapsed() > BUSY_AFTER_CHANGE;
-            tokio::time::sleep(if is_idle { IDLE_INTERVAL } else { BUSY_INTERVAL }).await;
+            *self.host.obstacle.lock() = self.obstacle();
+            tokio::time::sleep(BUSY_INTERVAL).await;
+            if is_calm && changed_at.elapsed() > BUSY_AFTER_CHANGE {
+                // The senders live as long as the host.
+                tokio::select! {
+                    _ = topologies.changed() => {}
+                    _ = nodes.changed() => {}
+                    () = base::tick(IDLE_INTERVAL) => {}
+                }
+            }
         }
     }
 
-    fn topology(&self) -> Option<Topology> {
-        self.folder.lock().topology().cloned()
+    /// Why the machine cannot serve, whatever its nodes do.
+    fn obstacle(&self) -> Option<&'static str> {
+        let folder = self.folder.lock();
+        match (folder.topology(), folder.own_entry()) {
+            (None, _) => Some("belongs to no cluster yet"),
+            (Some(_), None) => Some("is not in the cluster"),
+            (Some(_), Some(_)) => None,
+        }
+    }
+
+    fn topology(&self) -> Option<Arc<Topology>> {
+        self.folder.lock().shared_topology()
     }
 
     /// 0 without a topology.

@@ -5,24 +5,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base::Backoff;
 use base::atomic_file::{self, Readers};
+use cluster::PEER_PORT_OFFSET;
+use cluster::fleet::Breakdown;
 use cluster::topology::Topology;
-use cluster::{Address, PEER_PORT_OFFSET};
 use raft::StorageError;
-use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use routing::META_SHARD;
 use tokio::time::Instant;
 
-use super::disposal;
 use super::error::MachineError;
 use super::folder::Folder;
 use super::identity::Identity;
-use crate::process::child::{self, TargetState};
+use super::nodes::{Order, RunningNode};
+use super::{Machine, birth, breakdowns, disposal};
+use crate::node::host::Phase;
 use crate::serve::{ServeError, assignment};
 
 /// Delays before a node that has ended is started again. They double while it keeps ending.
@@ -32,17 +32,15 @@ const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The nodes of this machine, by shard.
 #[derive(Default)]
 pub(super) struct Replicas {
-    running: BTreeMap<u32, Process>,
+    running: BTreeMap<u32, Replica>,
     /// When a node that has ended may start again, and the delay after that.
     restarts: BTreeMap<u32, (Instant, Backoff)>,
 }
 
-struct Process {
+struct Replica {
     offset: u16,
     started_at: Instant,
-    target: watch::Sender<TargetState>,
-    /// Says how it has ended.
-    ended: JoinHandle<String>,
+    node: RunningNode,
 }
 
 /// What is to become of a shard's folder.
@@ -108,108 +106,128 @@ fn fate(topology: &Topology, machine: &str, shard: u32, node: Option<u64>) -> Fa
 
 impl Replicas {
     /// Starts and stops nodes as the folder's topology says. A shard that fails does not hold up the others.
-    pub(super) fn reconcile(
-        &mut self,
-        folder: &mut Folder,
-        identity: &Identity,
-    ) -> Vec<MachineError> {
-        self.reap();
-        let fleet = folder.topology().and_then(Topology::fleet);
-        let seats = fleet
-            .and_then(|fleet| fleet.machine(folder.id()))
-            .into_iter()
-            .flat_map(|own| own.seats.keys());
+    pub(super) fn reconcile(&mut self, machine: &Arc<Machine>) -> Vec<MachineError> {
+        self.reap(machine);
+        let folder = &mut *machine.folder.lock();
+        if let Err(error) = birth::assign_seats(folder) {
+            return vec![error];
+        }
+        if let Some(topology) = folder.topology() {
+            // Before a node starts: what it opens at another node's own port would stay there.
+            let _on_raft_runtime = machine.nodes.runtime.enter();
+            routing::register_machines(&machine.host.hub, topology);
+        }
+        let seats = folder.own_entry().into_iter().flat_map(|own| own.seats.keys());
         let mut shards: BTreeSet<u32> = seats.chain(self.running.keys()).copied().collect();
-        let mut errors = Vec::new();
+        let (mut errors, mut expected) = (Vec::new(), BTreeSet::new());
         match folder.shards() {
             Ok(stored) => shards.extend(stored),
             Err(error) => errors.push(error),
         }
-        errors.extend(
-            shards
-                .into_iter()
-                .filter_map(|shard| self.reconcile_shard(shard, folder, identity).err()),
-        );
+        let is_foreign = folder.has_replica_at_root()
+            && !machine.nodes.is_alive(META_SHARD)
+            && raft::Storage::is_in_use(folder.dir());
+        machine.set_foreign(is_foreign.then(|| machine.identity.address.higher(PEER_PORT_OFFSET)));
+        for shard in shards.into_iter().filter(|shard| !(is_foreign && *shard == META_SHARD)) {
+            let outcome = self.reconcile_shard(shard, folder, machine);
+            expected.extend(outcome.as_ref().map_or(true, |is_to_run| *is_to_run).then_some(shard));
+            if let Err(error) = outcome {
+                let why = match &error {
+                    MachineError::Replica(ServeError::Assignment(_)) => Some(Breakdown::Damaged),
+                    MachineError::Replica(error) => breakdowns::classify(error),
+                    error => breakdowns::of_sentence(&error.to_string()),
+                };
+                machine.host.expect(shard, false);
+                machine.note_failure(shard, &error, why);
+                errors.push(error);
+            }
+        }
+        machine.host.keep_only(&expected);
         errors
     }
 
+    /// Whether no node waits for its next start.
+    pub(super) fn is_calm(&self) -> bool {
+        self.restarts.keys().all(|shard| self.running.contains_key(shard))
+    }
+
+    /// Returns whether the shard's node is to run.
     fn reconcile_shard(
         &mut self,
         shard: u32,
         folder: &mut Folder,
-        identity: &Identity,
-    ) -> Result<(), MachineError> {
+        machine: &Arc<Machine>,
+    ) -> Result<bool, MachineError> {
         let dir = folder.replica(shard);
         let (node, fate) = judge(folder, shard)?;
-        if let Some(process) = self.running.get(&shard) {
+        // Only the one who started it knows the password in its configuration.
+        let is_to_run = matches!(fate, Fate::Run(_)) && !folder.has_standalone_data();
+        if let Some(replica) = self.running.get(&shard) {
             if fate == Fate::GivenUp {
                 // While it drains, it would acknowledge more writes.
-                process.target.send_replace(TargetState::Kill);
-            } else if fate != Fate::Run(process.offset) {
-                process.target.send_replace(TargetState::Stop);
+                replica.node.order(Order::StopAtOnce("given up by a recovery"));
+            } else if fate != Fate::Run(replica.offset) {
+                replica.node.order(Order::Stop("the replica leaves its seat"));
             }
-            return Ok(());
+            return Ok(is_to_run);
         }
-        // By a standalone node that runs, or has grown, without this machine having started it.
-        if raft::Storage::is_in_use(&dir) {
-            return Ok(());
+        if is_to_run {
+            machine.host.expect(shard, node.is_none());
         }
+        let is_due = self.restarts.get(&shard).is_none_or(|(at, _)| *at <= Instant::now());
         match fate {
-            // Only the one who started it knows the password in its configuration.
-            Fate::Run(_) if folder.has_standalone_data() => {}
-            Fate::Run(offset)
-                if self.restarts.get(&shard).is_none_or(|(at, _)| *at <= Instant::now()) =>
-            {
-                self.running.insert(shard, start(shard, offset, folder, identity)?);
+            // Its last run has not quite ended.
+            _ if raft::Storage::is_in_use(&dir) || machine.nodes.is_alive(shard) => {}
+            Fate::Run(offset) if is_to_run && is_due => {
+                self.running.insert(shard, start(shard, offset, folder, machine)?);
             }
-            Fate::Retire | Fate::GivenUp if dir.exists() => {
+            Fate::Run(_) => {}
+            Fate::Retire | Fate::GivenUp | Fate::Keep => {
                 self.restarts.remove(&shard);
-                disposal::retire(folder, shard, node, fate == Fate::GivenUp)?;
+                machine.breakdowns.lock().forget(shard);
+                if fate != Fate::Keep && dir.exists() {
+                    disposal::retire(folder, shard, node, fate == Fate::GivenUp)?;
+                }
             }
-            Fate::Run(_) | Fate::Retire | Fate::GivenUp | Fate::Keep => {}
         }
-        Ok(())
+        Ok(is_to_run)
     }
 
     /// Forgets the nodes that have ended.
-    fn reap(&mut self) {
-        for (shard, process) in
-            self.running.extract_if(.., |_, process| process.ended.is_finished())
+    fn reap(&mut self, machine: &Machine) {
+        for (shard, mut replica) in
+            self.running.extract_if(.., |_, replica| !replica.node.ended.is_empty())
         {
-            if *process.target.borrow() != TargetState::Run {
-                continue;
-            }
-            let how = futures::FutureExt::now_or_never(process.ended)
-                .and_then(Result::ok)
-                .unwrap_or_default();
-            tracing::warn!(shard, "a replica {how}");
+            let Ok(Err(error)) = replica.node.ended.try_recv() else { continue };
             let new = || (Instant::now(), Backoff::new(RESTART_DELAY_MIN, RESTART_DELAY_MAX));
             let (at, backoff) = self.restarts.entry(shard).or_insert_with(new);
-            if process.started_at.elapsed() > RESTART_DELAY_MAX {
+            tracing::error!(of_shard = shard, "the replica has stopped: {error}");
+            machine.note_failure(shard, &error, breakdowns::classify(&error));
+            if replica.started_at.elapsed() > RESTART_DELAY_MAX {
                 backoff.reset();
             }
             *at = Instant::now() + backoff.next_delay();
         }
     }
 
-    /// The peer addresses of the nodes that this machine has started, or has a seat for.
-    pub(super) fn peers(folder: &Folder, identity: &Identity) -> Vec<Address> {
-        let fleet = folder.topology().and_then(Topology::fleet);
-        let seats = fleet
-            .and_then(|fleet| fleet.machine(folder.id()))
-            .into_iter()
-            .flat_map(|own| own.seats.values());
-        seats.map(|seat| identity.address.higher(seat.offset + PEER_PORT_OFFSET)).collect()
-    }
-
-    /// Asks all nodes to stop, or kills them, and waits until they have ended.
-    pub(super) async fn stop(&mut self, target: TargetState) {
-        self.running.values().for_each(|process| _ = process.target.send_replace(target));
+    /// Gives all nodes an order to stop, and waits until they have ended.
+    pub(super) async fn stop(&mut self, order: Order) {
+        self.running.values().for_each(|replica| replica.node.order(order));
         while let Some(mut first) = self.running.first_entry() {
-            // An error means that it has ended too.
-            let _ = (&mut first.get_mut().ended).await;
+            if let Ok(Err(error)) = (&mut first.get_mut().node.ended).await {
+                tracing::error!(of_shard = first.key(), "the replica has stopped: {error}");
+            }
             first.remove();
         }
+    }
+}
+
+impl Machine {
+    fn note_failure(&self, shard: u32, error: &dyn std::fmt::Display, why: Option<Breakdown>) {
+        self.host.update(shard, |hosted| {
+            (hosted.phase, hosted.has_failed) = (Phase::Stopped(error.to_string()), true);
+        });
+        self.breakdowns.lock().note(shard, why);
     }
 }
 
@@ -217,24 +235,21 @@ fn start(
     shard: u32,
     offset: u16,
     folder: &Folder,
-    identity: &Identity,
-) -> Result<Process, MachineError> {
+    machine: &Arc<Machine>,
+) -> Result<Replica, MachineError> {
     let file = folder.configuration(shard);
-    let text = configuration(shard, offset, folder, identity);
-    atomic_file::write(&file, text.as_bytes(), Readers::Owner)
-        .map_err(MachineError::file("write", &file))?;
-    let mut command = child::node_command(&file);
-    command.env(child::MACHINE_VARIABLE, identity.address.to_string());
-    let spawned = command.arg("--await-place").stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-    let mut process = spawned.map_err(MachineError::file("start the node of", &file))?;
-    let port = identity.address.higher(offset).port;
-    tracing::info!(shard, port, process = process.id(), "started a replica");
-    let log = process.stderr.take().expect("it is piped");
-    let (target, targets) = watch::channel(TargetState::Run);
-    let ended = tokio::spawn(async move {
-        tokio::join!(child::supervise(process, targets), pass_on(shard, log)).0
-    });
-    Ok(Process { offset, started_at: Instant::now(), target, ended })
+    let text = configuration(shard, offset, folder, &machine.identity);
+    if std::fs::read_to_string(&file).ok().as_ref() != Some(&text) {
+        atomic_file::write(&file, text.as_bytes(), Readers::Owner)
+            .map_err(MachineError::file("write", &file))?;
+    }
+    let port = machine.identity.address.higher(offset).port;
+    tracing::info!(of_shard = shard, port, "started a replica");
+    Ok(Replica {
+        offset,
+        started_at: Instant::now(),
+        node: RunningNode::start(machine, shard, file),
+    })
 }
 
 fn configuration(shard: u32, offset: u16, folder: &Folder, identity: &Identity) -> String {
@@ -251,15 +266,4 @@ fn configuration(shard: u32, offset: u16, folder: &Folder, identity: &Identity) 
     );
     file.insert("settings".into(), settings.into());
     format!("# `ringfort start` writes this file anew whenever it starts the node.\n{file}")
-}
-
-/// Copies a node's log into this process' own, line by line.
-async fn pass_on(shard: u32, log: impl AsyncRead + Unpin) {
-    use std::io::Write as _;
-    let mut lines = BufReader::new(log).split(b'\n');
-    while let Ok(Some(line)) = lines.next_segment().await {
-        // The node has to go on if nobody reads the log.
-        let _ = std::io::stderr()
-            .write_all(&[format!("shard {shard}: ").as_bytes(), &line, b"\n"].concat());
-    }
 }

@@ -5,7 +5,9 @@
 mod archive_times;
 mod drain;
 pub(crate) mod history;
+pub(crate) mod host;
 pub(crate) mod shared_settings;
+pub(crate) mod starting;
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,6 +23,7 @@ use self::archive_times::ArchiveTimes;
 use self::drain::Drain;
 pub(crate) use self::drain::uses_data;
 use self::history::History;
+pub use self::host::Host;
 use self::shared_settings::SharedSettingsState;
 use crate::acl::Acl;
 use crate::clients::{Clients, Monitors, Pause};
@@ -29,8 +32,10 @@ use crate::process::Tasks;
 use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
 use crate::tracking::Tracking;
 
-/// One process: one replica of one shard.
+/// One replica of one shard, with its ports.
 pub struct Node {
+    /// Its process.
+    pub host: Arc<Host>,
     /// Its replica of its shard.
     pub shard: Arc<Shard>,
     /// Gets requests to the leaders of all shards.
@@ -83,7 +88,7 @@ pub struct Node {
     pub history: History,
     /// Set when the node has to restart as the survivor of its shard.
     pub recovery_requested: tokio::sync::SetOnce<()>,
-    /// 40 hexadecimal digits drawn when the process started (INFO `run_id`).
+    /// 40 hexadecimal digits drawn when it started (INFO `run_id`).
     pub run_id: String,
 }
 

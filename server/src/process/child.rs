@@ -13,9 +13,6 @@ use std::process::{ExitStatus, Stdio};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-/// The variable in which `ringfort start` tells its nodes the machine's address.
-pub const MACHINE_VARIABLE: &str = "RINGFORT_MACHINE_ADDRESS";
-
 /// Limits of what is shown of a dead node's log.
 const TAIL_BYTES_MAX: u64 = 8 * 1024;
 const TAIL_LINES_MAX: usize = 8;
@@ -31,9 +28,16 @@ pub enum TargetState {
     Kill,
 }
 
+/// The path with which this program can be run again.
+fn own_program() -> std::path::PathBuf {
+    let program = std::env::current_exe().ok().filter(|program| program.exists());
+    // If an upgrade has replaced the file, this link still runs the old version.
+    program.unwrap_or_else(|| "/proc/self/exe".into())
+}
+
 /// The command that runs a node with this program and a configuration file.
 pub fn node_command(config: &Path) -> Command {
-    let mut command = Command::new(super::restart::own_program());
+    let mut command = Command::new(own_program());
     command
         .arg("serve")
         .arg("--config")

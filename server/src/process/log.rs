@@ -1,4 +1,4 @@
-//! The node's log: to standard error, or to the file of the setting `logfile`.
+//! The log of the process: to standard error, or to the file of the setting `logfile`.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -65,13 +65,50 @@ where
 {
     // Otherwise tracing reports a failed write with `eprintln!`, which panics when stderr cannot be
     // written. A node must survive a full log disk.
-    let lines = tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false);
+    let lines = |is_json| {
+        let writer = Labelled { writer, is_json };
+        tracing_subscriber::fmt::layer().with_writer(writer).log_internal_errors(false)
+    };
     match std::env::var(LOG_FORMAT).as_deref() {
-        Err(_) | Ok("" | "text") => log.with(lines.with_ansi(colours)).init(),
-        Ok("json") => log.with(lines.json().flatten_event(true)).init(),
+        Err(_) | Ok("" | "text") => log.with(lines(false).with_ansi(colours)).init(),
+        Ok("json") => log.with(lines(true).json().flatten_event(true)).init(),
         Ok(other) => return Err(LogError::Format(other.into())),
     }
     Ok(())
+}
+
+/// Adds the field `of_shard` to the lines that one of a machine's nodes writes. A span would cost every poll of its
+/// tasks.
+struct Labelled<W> {
+    writer: W,
+    is_json: bool,
+}
+
+impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for Labelled<W> {
+    type Writer = Labelled<W::Writer>;
+
+    fn make_writer(&'a self) -> Self::Writer {
+        Labelled { writer: self.writer.make_writer(), is_json: self.is_json }
+    }
+}
+
+impl<W: Write> Write for Labelled<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let end = if self.is_json { "}\n" } else { "\n" };
+        match base::Supervisor::current_shard().zip(line.strip_suffix(end.as_bytes())) {
+            Some((shard, text)) => {
+                let field = if self.is_json { ",\"of_shard\":" } else { " of_shard=" };
+                self.writer
+                    .write_all(&[text, format!("{field}{shard}{end}").as_bytes()].concat())?;
+            }
+            None => self.writer.write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.writer.flush()
+    }
 }
 
 /// Applies a changed `loglevel`.

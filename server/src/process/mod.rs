@@ -1,4 +1,4 @@
-//! The process around a node: its allocator, log, signals, background tasks, and how it starts and restarts.
+//! The process around the nodes: its allocator, log, signals, threads, background tasks, and how it starts.
 //!
 //! Knows nothing of clients or data.
 
@@ -9,10 +9,10 @@ pub mod log;
 #[cfg(unix)]
 pub mod private;
 pub mod resident;
-pub mod restart;
 mod signals;
 pub mod systemd;
 mod tasks;
+pub mod threads;
 pub mod usage;
 
 pub use self::signals::Signals;

@@ -29,11 +29,6 @@ pub fn begin() {
     INHERITED.get_or_init(|| umask(Mode::RWXG | Mode::RWXO));
 }
 
-/// Returns to the inherited umask, before the process is replaced.
-pub fn end() {
-    INHERITED.get().copied().map(umask);
-}
-
 /// Gives a new file the permissions that it would have had without [`begin`].
 pub fn exempt(path: &Path, mode: RawMode) -> io::Result<()> {
     let Some(inherited) = INHERITED.get() else { return Ok(()) };

@@ -22,6 +22,13 @@ impl Signals {
         })
     }
 
+    /// Ignores SIGHUP from now on, as Redis does: a service outlives its terminal.
+    pub fn ignoring_hangups(self) -> io::Result<Signals> {
+        use tokio::signal::unix::{SignalKind, signal};
+        // The handler stays when its receiver is dropped.
+        signal(SignalKind::hangup()).map(|_| self)
+    }
+
     /// Waits for the next signal and returns its name.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
@@ -40,6 +47,11 @@ impl Signals {
     /// Registers nothing: Ctrl-C is caught only during [`Signals::next`].
     pub fn listen() -> io::Result<Signals> {
         Ok(Signals)
+    }
+
+    /// There is no SIGHUP.
+    pub fn ignoring_hangups(self) -> io::Result<Signals> {
+        Ok(self)
     }
 
     /// Waits for the next signal and returns its name.

@@ -20,8 +20,8 @@ pub struct Tasks {
 
 impl Tasks {
     /// Tasks on the current runtime.
-    pub fn on_current_runtime() -> Tasks {
-        Tasks { supervisor: Supervisor::default(), runtime: Handle::current() }
+    pub fn on_current_runtime(supervisor: Supervisor) -> Tasks {
+        Tasks { supervisor, runtime: Handle::current() }
     }
 
     /// For the shard and the router, which start their tasks on that runtime.

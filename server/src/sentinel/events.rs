@@ -13,13 +13,16 @@ use cluster::topology::Side;
 use super::{Instance, Master, View};
 use crate::node::Node;
 
-/// Interval at which the node looks for changes: short compared with an election.
+/// The least time between two looks for changes: short compared with an election.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes events.
 pub async fn announce(node: Arc<Node>) {
     const SIDES: [Side; 2] = [Side::Inside, Side::Outside];
     let mut before = [None, None];
+    let (mut topology, mut nodes) =
+        (node.router.meta().topology.changes(), node.host.siblings.node_changes());
+    let mut leader = node.shard.group().watch_leader();
     loop {
         for (side, before) in SIDES.into_iter().zip(&mut before) {
             let now = View::of_side(&node, side);
@@ -28,7 +31,24 @@ pub async fn announce(node: Arc<Node>) {
             }
             *before = Some(now);
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        base::tick(CHECK_INTERVAL).await;
+        // The senders live as long as the node.
+        tokio::select! {
+            _ = topology.changed() => {}
+            _ = nodes.changed() => {}
+            _ = leader.changed() => {}
+            () = until_subscribed(&node) => {}
+        }
+    }
+}
+
+/// A lease ends without an event, so a node with subscribers also looks every second.
+async fn until_subscribed(node: &Node) {
+    loop {
+        base::tick(Duration::from_secs(1)).await;
+        if node.clients.totals().listening() > 0 {
+            return;
+        }
     }
 }
 

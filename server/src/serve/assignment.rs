@@ -90,7 +90,8 @@ pub(crate) fn store_first(
     store(record, &assignment)
 }
 
-fn store(record: &NodeRecord, assignment: &proto::PlaceRequest) -> StorageResult<()> {
+/// Assigns a data folder.
+pub(crate) fn store(record: &NodeRecord, assignment: &proto::PlaceRequest) -> StorageResult<()> {
     record.update(|state| {
         state.assignment = Some(assignment.encode_to_vec().into());
         state.life = if assignment.awaits_restore { Life::AwaitsRestore } else { Life::Member };

@@ -6,10 +6,10 @@ use raft::{Site, Storage};
 use super::start::storage_options;
 use super::{ServeError, assignment};
 use crate::config::{Bound, Config};
-use crate::process::child::MACHINE_VARIABLE;
+use crate::node::Host;
 
 /// Blocks on the disk.
-pub(super) fn open(config: &Config, bound: Bound) -> Result<Storage, ServeError> {
+pub(super) fn open(config: &Config, bound: Bound, host: &Host) -> Result<Storage, ServeError> {
     let dir = &config.data_dir;
     if let Some(why) = crate::recovery::was_given_up(dir) {
         return Err(ServeError::Stopped(why));
@@ -22,7 +22,7 @@ pub(super) fn open(config: &Config, bound: Bound) -> Result<Storage, ServeError>
             dir.display()
         )));
     }
-    let storage = Storage::open(&storage_options(config))?;
+    let storage = Storage::open_shared(&storage_options(config), &host.log_threads)?;
     if config.cluster.is_none() {
         // The log may refer to any database that ever existed.
         let (wanted, recorded) = (config.settings.databases(), storage.record().get().databases);
@@ -31,9 +31,7 @@ pub(super) fn open(config: &Config, bound: Bound) -> Result<Storage, ServeError>
         }
         storage.record().update(|state| state.databases = wanted)?;
     }
-    let machine = std::env::var(MACHINE_VARIABLE).ok();
-    let peer = machine.as_ref().and_then(|machine| {
-        Some(Address { port: bound.peer?.port(), ..machine.parse().ok()? }.to_string())
-    });
-    Ok(storage.at(Site::of(dir, machine), peer.as_deref()))
+    let peer = host.machine.clone().zip(bound.peer);
+    let peer = peer.map(|(machine, peer)| Address { port: peer.port(), ..machine }.to_string());
+    Ok(storage.at(Site::of(dir, host.machine.as_ref().map(Address::to_string)), peer.as_deref()))
 }

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::unix_ms;
-use cluster::admin::proto::StatusRequest;
 use cluster::admin::proto::admin_client::AdminClient;
 use raft::{Group, NodeId};
 use settings::Mode;
@@ -54,7 +53,7 @@ const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a shard that was removed stays for a backup, which notices that within a second and needs its last entries.
 const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
 
-/// Drains the node. Afterwards, its groups have stopped and the process can exit.
+/// Drains the node. Afterwards, its groups have stopped.
 pub async fn run(node: &Arc<Node>) {
     let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
     if node.mode().is_clustered()
@@ -153,7 +152,8 @@ async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
 async fn is_ready(node: &Node, other: NodeId) -> bool {
     let Some(channel) = node.router.peers().channel(other) else { return false };
     let mut admin = AdminClient::new(channel);
-    let answer = tokio::time::timeout(ASK_TIMEOUT, admin.status(StatusRequest {})).await;
+    let answer =
+        tokio::time::timeout(ASK_TIMEOUT, admin.status(cluster::admin::WITHOUT_TOPOLOGY)).await;
     answer.is_ok_and(|answer| answer.is_ok_and(|answer| answer.get_ref().ready))
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use crate::acl::AclError;
 use crate::listener::BindError;
 
-/// The process prints it, and exits with a failure.
+/// `ringfort serve` prints it, and exits with a failure. A machine logs it, and starts the node again.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// An address is in use or invalid.
@@ -40,7 +40,7 @@ pub enum ServeError {
     Recovers,
     /// The node has to restart for the first reason, and could not do so itself.
     #[error("{0}; start the node again: {1}")]
-    NotRestarted(Box<ServeError>, io::Error),
+    NotRestarted(Box<ServeError>, String),
 }
 
 impl ServeError {

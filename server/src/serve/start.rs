@@ -2,9 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use base::random::random_u64;
-use base::unix_ms;
+use base::{Supervisor, unix_ms};
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::topology::Topology;
 use metrics::Metrics;
@@ -22,11 +23,14 @@ use crate::acl::Acl;
 use crate::callbacks::{NodeNotifier, NodeScriptServer};
 use crate::config::{Bound, Config, ReplicaConfig, STANDALONE_NODE_ID};
 use crate::node::shared_settings::SharedSettingsState;
-use crate::node::{LastCheckpoint, Node};
+use crate::node::{Host, LastCheckpoint, Node};
 use crate::process::Tasks;
 use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
 use crate::tracking::{self, Tracking};
 use crate::{commands, recovery, shared_config};
+
+/// For how long the other replicas of a machine's new shard leave it to the first one to form, and so to lead it.
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 
 /// The data folder, its fsync policy, and the cluster and node that own it.
 pub fn storage_options(config: &Config) -> StorageOptions {
@@ -44,27 +48,36 @@ pub fn storage_options(config: &Config) -> StorageOptions {
     StorageOptions { dir: config.data_dir.clone(), fsync, cluster, node }
 }
 
-/// Starts the node's components, from the storage up. `metrics` shows how much of the data is loaded.
+/// What exists before a node does.
+#[derive(Default)]
+pub struct Surroundings {
+    /// Its process.
+    pub host: Arc<Host>,
+    /// The owner of its tasks.
+    pub supervisor: Supervisor,
+    /// Shows how much of the data is loaded.
+    pub metrics: Arc<Metrics>,
+}
+
+/// Starts the node's components, from the storage up.
 pub async fn start(
     config: Config,
     bound: Bound,
     storage: Storage,
-    metrics: Arc<Metrics>,
+    Surroundings { host, supervisor, metrics }: Surroundings,
 ) -> Result<(Arc<Node>, Groups), ServeError> {
-    let assignment = NodeAssignment::of(&config, bound);
-    let (tasks, peers) = (Tasks::on_current_runtime(), peers(&config, &assignment, &storage)?);
-    let Messaging { pubsub, cluster_broadcast, notifications, tracking } =
-        Messaging::new(&config, &peers, &tasks);
+    let assignment = NodeAssignment::of(&config, bound, &host);
+    let (tasks, peers) =
+        (Tasks::on_current_runtime(supervisor), peers(&config, &assignment, &storage, &host)?);
+    let messaging = Messaging::new(&config, &peers, &tasks);
     let options = ShardOptions {
         group: group_options(&config, &assignment),
         data_dir: config.data_dir.clone(),
         settings: config.settings.clone(),
         metrics: metrics.clone(),
-        tracking: tracking.progress().clone(),
-        notifier: Arc::new(NodeNotifier {
-            tracking: tracking.clone(),
-            notifications: notifications.clone(),
-        }),
+        tracking: messaging.tracking.progress().clone(),
+        notifier: messaging.notifier(),
+        shares_process: host.is_machine(),
     };
     let (shard, meta) =
         load_groups(options, (&config, &assignment), &storage, &peers, &tasks).await?;
@@ -72,13 +85,13 @@ pub async fn start(
     let replicated = clustered.then(|| meta.topology.now().users().clone());
     let acl = Acl::open(commands::catalog(), &config.settings, replicated, storage.record())?;
     let node = Arc::new_cyclic(|node: &Weak<Node>| {
-        let (settings, clients) = (config.settings.clone(), node.clone());
         let options = RouterOptions {
             shard: shard.clone(),
             meta,
-            settings,
+            settings: config.settings.clone(),
             metrics: metrics.clone(),
-            clients,
+            clients: node.clone(),
+            siblings: host.siblings.clone(),
             awaits_restore: storage.record().get().life == raft::Life::AwaitsRestore,
         };
         Node {
@@ -92,11 +105,12 @@ pub async fn start(
             config,
             bound,
             acl,
-            pubsub,
-            notifications,
-            tracking,
-            cluster_broadcast,
+            pubsub: messaging.pubsub,
+            notifications: messaging.notifications,
+            tracking: messaging.tracking,
+            cluster_broadcast: messaging.cluster_broadcast,
             metrics,
+            host,
             is_open: AtomicBool::new(false),
             awaits_upgrade: AtomicBool::new(false),
             is_saving: AtomicBool::new(false),
@@ -155,9 +169,11 @@ fn peers(
     config: &Config,
     assignment: &NodeAssignment,
     storage: &Storage,
+    host: &Host,
 ) -> Result<Peers, ServeError> {
     tls::Resolver::current().remember(&storage.record().get().resolved);
     let peers = Peers::new(Identity::new(&assignment.cluster, assignment.id)?, config.wire());
+    let peers = peers.through(host.hub.clone());
     for (id, address) in &assignment.all_nodes {
         peers.set(*id, address)?;
     }
@@ -189,6 +205,13 @@ impl Messaging {
             notifications: Arc::new(notifications),
             tracking: Arc::new(Tracking::new(settings.clone())),
         }
+    }
+
+    fn notifier(&self) -> Arc<NodeNotifier> {
+        Arc::new(NodeNotifier {
+            tracking: self.tracking.clone(),
+            notifications: self.notifications.clone(),
+        })
     }
 }
 
@@ -238,11 +261,12 @@ struct NodeAssignment {
     /// All nodes of the cluster.
     all_nodes: Vec<(NodeId, String)>,
     bootstrap: bool,
+    bootstrap_delay: Duration,
     topology: Topology,
 }
 
 impl NodeAssignment {
-    fn of(config: &Config, bound: Bound) -> NodeAssignment {
+    fn of(config: &Config, bound: Bound, host: &Host) -> NodeAssignment {
         let Some(cluster) = &config.cluster else {
             let member = (STANDALONE_NODE_ID, bound.peer.unwrap_or(bound.client).to_string());
             return NodeAssignment {
@@ -252,11 +276,13 @@ impl NodeAssignment {
                 members: vec![member.clone()],
                 all_nodes: vec![member],
                 bootstrap: true,
+                bootstrap_delay: Duration::ZERO,
                 topology: config.topology(bound),
             };
         };
         let address = |replica: &ReplicaConfig| (replica.node_id, replica.peer.to_string());
         let own = cluster.own_shard();
+        let waits = host.is_machine() && own.replicas[0].node_id != cluster.node_id;
         NodeAssignment {
             cluster: cluster.cluster_id.clone(),
             id: cluster.node_id,
@@ -271,6 +297,7 @@ impl NodeAssignment {
                 )
                 .collect(),
             bootstrap: cluster.bootstrap,
+            bootstrap_delay: if waits { BOOTSTRAP_DELAY } else { Duration::ZERO },
             topology: config.topology(bound),
         }
     }
@@ -283,6 +310,7 @@ fn group_options(config: &Config, assignment: &NodeAssignment) -> GroupOptions {
         node: assignment.id,
         members: assignment.members.clone(),
         bootstrap: assignment.bootstrap,
+        bootstrap_delay: assignment.bootstrap_delay,
         standalone: config.cluster.is_none(),
         timing: Timing {
             heartbeat_ms: settings.raft_heartbeat_ms(),

@@ -1,8 +1,5 @@
 //! Answers probes, and disconnects peers, while the node does not serve yet: while it waits for its assignment to a
 //! cluster, and while it loads its data.
-//!
-//! This has a thread and a runtime of its own. Loading may keep the node's other threads busy for minutes, and
-//! whatever watches the process would take it for dead.
 
 use std::io;
 use std::net::TcpListener;
@@ -12,26 +9,25 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::http;
-use crate::http::starting::Starting;
 use crate::listener::Sockets;
+use crate::node::Host;
+use crate::node::starting::Starting;
 
 /// Most nodes have loaded their data by then, and answer the peers that wait.
 const REFUSE_PEERS_AFTER: Duration = Duration::from_secs(5);
 /// Interval at which waiting peers are disconnected after that. Hundreds fit into the kernel's queue. If it is full,
 /// connecting fails, also for a probe.
 const REFUSE_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for the last answers to leave.
-const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers until the sender is dropped.
 pub(super) fn answer(
+    host: &Host,
     starting: &Arc<Starting>,
     sockets: &Sockets,
 ) -> io::Result<oneshot::Sender<()>> {
     let clone =
         |socket: &Option<TcpListener>| socket.as_ref().map(TcpListener::try_clone).transpose();
     let (starting, http, peers) = (starting.clone(), clone(&sockets.http)?, clone(&sockets.peer)?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (leave, left) = oneshot::channel();
     let answering = async move {
         tokio::select! {
@@ -42,11 +38,8 @@ pub(super) fn answer(
             }
             () = refuse_peers(&starting, peers, REFUSE_PEERS_AFTER) => {}
         }
-        tokio::time::sleep(LAST_ANSWERS_TIMEOUT).await;
     };
-    std::thread::Builder::new()
-        .name("unready".into())
-        .spawn(move || runtime.block_on(answering))?;
+    host.threads.probes()?.spawn(answering);
     Ok(leave)
 }
 

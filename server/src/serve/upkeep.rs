@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::unix_ms;
+use base::{tick, unix_ms};
 use cluster::topology::Topology;
 use metrics::stats::Stats;
 use tls::Credentials;
 use tokio::task::spawn_blocking;
-use tokio::time::interval;
 
 use crate::node::history::{self, PendingWrite, Record};
 use crate::node::{Node, Throughput};
@@ -23,7 +22,8 @@ pub(super) fn start(node: &Arc<Node>) {
         start_for_cluster(node, node.config.topology(node.bound), contacts);
     }
     node.tasks.spawn(close_idle(node.clone()));
-    if let Some(credentials) = &node.config.tls {
+    // A machine follows the certificates that its nodes share.
+    if let Some(credentials) = node.config.tls.as_ref().filter(|_| !node.host.is_machine()) {
         node.tasks.spawn(Credentials::follow(Arc::downgrade(credentials)));
     }
     node.tasks.spawn(sample_throughput(node.clone()));
@@ -60,9 +60,8 @@ async fn keep_resolved_names(node: Arc<Node>) {
 
 /// Closes clients that have been idle for longer than the setting `timeout`.
 async fn close_idle(node: Arc<Node>) {
-    let mut ticks = interval(Duration::from_secs(1));
     loop {
-        ticks.tick().await;
+        tick(Duration::from_secs(1)).await;
         let seconds = node.config.settings.timeout_seconds();
         if seconds == 0 {
             continue;
@@ -87,10 +86,9 @@ async fn close_idle(node: Arc<Node>) {
 
 /// Measures the throughput every second.
 async fn sample_throughput(node: Arc<Node>) {
-    let mut ticks = interval(Duration::from_secs(1));
     let mut before = [0; 3];
     loop {
-        ticks.tick().await;
+        tick(Duration::from_secs(1)).await;
         node.saved();
         node.metrics.tick();
         let Stats { commands, input_bytes, output_bytes, .. } = &node.metrics.stats;
@@ -111,34 +109,36 @@ async fn sample_throughput(node: Arc<Node>) {
 async fn count_small_store(node: Arc<Node>) {
     /// Takes some ten milliseconds.
     const KEYS_MAX: usize = 100_000;
-    let mut ticks = interval(Duration::from_secs(10));
+    let mut counted_at = None;
     loop {
-        ticks.tick().await;
-        let keyspace = node.shard.keyspace().clone();
+        let (keyspace, applied) = (node.shard.keyspace().clone(), node.shard.group().applied());
         let keys: usize = (0..keyspace.databases()).map(|db| keyspace.len(db)).sum();
-        if keys <= KEYS_MAX {
-            spawn_blocking(move || keyspace.take_census()).await.expect("a panic ends the process");
+        if keys <= KEYS_MAX && counted_at.replace(applied) != Some(applied) {
+            chore(&node, move || keyspace.take_census()).await;
         }
+        tick(Duration::from_secs(10)).await;
     }
+}
+
+/// Runs work that blocks, after that of the other nodes of the process.
+async fn chore<T: Send + 'static>(node: &Node, work: impl FnOnce() -> T + Send + 'static) -> T {
+    let _turn = node.host.chores.lock().await;
+    spawn_blocking(work).await.expect("a panic ends the process")
 }
 
 /// Records the node's history. Without its files, it is kept in memory.
 async fn record_history(node: Arc<Node>) {
     let opening = node.clone();
-    let opened = spawn_blocking(move || opening.history.open(&opening.config.data_dir));
-    if let Err(error) = opened.await.expect("a panic ends the process") {
+    let opened = chore(&node, move || opening.history.open(&opening.config.data_dir));
+    if let Err(error) = opened.await {
         tracing::warn!("cannot keep the history for the dashboard: {error}");
     }
-    let mut ticks = interval(history::INTERVAL);
-    // The first tick is at once, when nothing was measured yet.
-    ticks.tick().await;
     let mut is_writable = true;
     loop {
-        ticks.tick().await;
+        tick(history::INTERVAL).await;
         let writes = node.history.add(measure(&node));
         // Waits for a slow disk, so that writes never queue up.
-        let written = spawn_blocking(|| writes.into_iter().try_for_each(PendingWrite::write));
-        let written = written.await.expect("a panic ends the process");
+        let written = chore(&node, || writes.into_iter().try_for_each(PendingWrite::write)).await;
         if let Err(error) = &written
             && is_writable
         {

@@ -7,7 +7,7 @@ use cluster::topology::{Change, USERS_BYTES_MAX, UserList};
 use futures::future::join_all;
 use prost::Message as _;
 use routing::ChangeError;
-use routing::upgrade::ask_status;
+use routing::upgrade::recent_status;
 
 use super::UpdateError;
 use super::acknowledge::wait_for_all_nodes;
@@ -167,7 +167,7 @@ async fn wait_for_password(node: &Node) {
         let topology = node.router.topology();
         let others = topology.replicas().map(|(_, replica)| replica.node_id);
         let others = others.filter(|id| *id != node.router.node_id());
-        let answers = join_all(others.map(|id| ask_status(&node.router, id))).await;
+        let answers = join_all(others.map(|id| recent_status(&node.router, id))).await;
         let Some(other) = answers.into_iter().flatten().find(|status| status.needs_login) else {
             return;
         };

@@ -107,7 +107,10 @@ pub async fn follow_other_shards(tracking: Arc<Tracking>, router: Arc<Router>) {
             };
             tasks.entry(shard).or_insert_with(start);
         }
-        let _ = timeout(CHECK_INTERVAL, tracking.other_shards.has_client.notified()).await;
+        tokio::select! {
+            () = base::tick(if tracking.is_on() { CHECK_INTERVAL } else { LAG_MAX }) => {}
+            () = tracking.other_shards.has_client.notified() => {}
+        }
     }
 }
 

@@ -23,12 +23,10 @@ pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the checks for as long as the node lives.
 pub async fn watch(tracking: Arc<Tracking>, shard: Arc<Shard>, router: Arc<Router>) {
-    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut lag = Lag::default();
     let mut was_unsure = false;
     loop {
-        ticks.tick().await;
+        base::tick(CHECK_INTERVAL).await;
         if !tracking.is_on() {
             // A client that starts now caches nothing yet, and is notified after the next check.
             continue;

@@ -326,7 +326,7 @@ async fn run(
     let storage = Storage::simulated(log, &serve::storage_options(&config));
     let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
-    let (node, groups) = serve::start(config, sockets.bound, storage, Arc::default()).await?;
+    let (node, groups) = serve::start(config, sockets.bound, storage, Default::default()).await?;
     // All files have been read by now, so later reads must not fail.
     log.fail_read(None);
     node.shard.run_scripts_in_lockstep();

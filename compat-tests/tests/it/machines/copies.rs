@@ -62,8 +62,6 @@ fn a_test_system_from_a_snapshot_does_not_join_production() {
         let moved = machines.data_dir(3).join(entry.file_name());
         std::fs::rename(entry.path(), moved).expect("its folder");
     }
-    let own_port = format!("--node {}:{} status", machines.ip(0), machines.port(0) + 9_999);
-    machines.expect_refusal(0, &own_port, "no replica runs here");
     std::thread::scope(|scope| {
         let init = scope.spawn(|| machines.admin(4, &init));
         let mut first = wait::until("its port", LIMIT, || Client::connect(machines.port(4)).ok());

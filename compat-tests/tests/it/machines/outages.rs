@@ -41,7 +41,12 @@ fn a_restarted_machine_does_not_take_the_name_of_another_while_dns_confuses_them
     assert_eq!(machines.client(0).call(&["INCR", "writes"]).text(), "1");
 
     machines.set_dns(|host| machines.ip((host + 1) % 3));
-    (0..3).for_each(|host| expect_to_say(&mut machines, host, ", but that name now leads to"));
+    // A name is looked up only for a new connection.
+    for host in 0..3 {
+        machines.kill(host);
+        machines.start(host);
+        expect_to_say(&mut machines, host, ", but that name now leads to");
+    }
     (0..3).for_each(|host| machines.kill(host));
     (0..3).for_each(|host| machines.start(host));
     machines.set_dns(|host| machines.ip(host));

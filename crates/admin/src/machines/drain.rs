@@ -49,7 +49,7 @@ fn find<'a>(fleet: &'a Fleet, name: &str) -> Result<&'a Machine> {
 }
 
 /// The fleet in which the machine is draining, if that can succeed.
-fn draining(Observation { fleet, situation, alive }: &Observation, id: &str) -> Result<Fleet> {
+fn draining(Observation { fleet, situation, alive, .. }: &Observation, id: &str) -> Result<Fleet> {
     let mut next = fleet.clone();
     let Some(machine) = next.machines.iter_mut().find(|machine| machine.id == id) else {
         return Ok(next);

@@ -56,7 +56,7 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
         let why = "this machine belongs to a cluster already: `ringfort admin restore --users COPY` fills it";
         return Err(Error::Refused(why.into()));
     }
-    let (machines, standalone) = found_machines?;
+    let Found { machines, standalone, can_be_born } = found_machines?;
     if standalone.is_some() && !init.from.is_empty() {
         return Err(Error::Refused(
             "a machine has a standalone node's data: --from needs empty folders".into(),
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &AdminArgs, init: &InitArgs) -> Result<()> {
     // A client that got in before the users of the copies are there would stay logged in.
     let first_password =
         if copies.is_some() && password.is_empty() { random_id() } else { password.clone() };
-    found(&fleet, &founder, &first_password, &wire).await?;
+    found(&fleet, &founder, &first_password, can_be_born && standalone.is_none(), &wire).await?;
     wait(args, first_survey(&founder, &wire).await?, is_as_wanted).await?;
     if let Some(copies) = &copies {
         copies::restore(args, init, copies, &founder).await?;
@@ -165,13 +165,22 @@ fn is_invisible(letter: char) -> bool {
         || matches!(letter, '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
-/// The machines that `first` joins, with itself, and the index of the one with a standalone node.
+/// The machines of a new cluster.
+struct Found {
+    machines: Vec<Machine>,
+    /// The index of the one with a standalone node.
+    standalone: Option<usize>,
+    /// None of them runs 0.3.0.
+    can_be_born: bool,
+}
+
+/// The machines that `first` joins, with itself.
 async fn find_machines(
     args: &AdminArgs,
     first: &Address,
     wire: &Wire,
     replicas: u32,
-) -> Result<(Vec<Machine>, Option<usize>)> {
+) -> Result<Found> {
     let begun = Instant::now();
     loop {
         let is_last = begun.elapsed() > START_TIMEOUT;
@@ -191,7 +200,7 @@ async fn find_machines(
                     std::iter::once(own).chain(answers.into_iter().flatten()).collect();
                 let found = distinct(&described)?;
                 if silent.is_empty() || is_last {
-                    return expect_enough(found.0.len(), &silent, listed.len(), replicas)
+                    return expect_enough(found.machines.len(), &silent, listed.len(), replicas)
                         .map(|()| found);
                 }
             }
@@ -209,7 +218,7 @@ async fn find_machines(
 }
 
 /// Each machine once. Refuses machines that cannot begin a cluster together.
-fn distinct(described: &[DescribeResponse]) -> Result<(Vec<Machine>, Option<usize>)> {
+fn distinct(described: &[DescribeResponse]) -> Result<Found> {
     let (mut machines, mut standalone) = (Vec::<Machine>::new(), None);
     for answer in described {
         let machine = Machine::of_message(&answer.machine.clone().unwrap_or_default());
@@ -234,7 +243,7 @@ fn distinct(described: &[DescribeResponse]) -> Result<(Vec<Machine>, Option<usiz
         }
         machines.push(machine);
     }
-    Ok((machines, standalone))
+    Ok(Found { machines, standalone, can_be_born: described.iter().all(|it| it.can_be_born) })
 }
 
 /// Without a majority of the listed machines, the others could begin a second cluster.
@@ -253,7 +262,13 @@ fn expect_enough(found: usize, silent: &[String], listed: usize, replicas: u32) 
 }
 
 /// Claims all machines, and lets one begin the cluster. If that is refused, they are free again.
-async fn found(fleet: &Fleet, founder: &Address, password: &str, wire: &Wire) -> Result<()> {
+async fn found(
+    fleet: &Fleet,
+    founder: &Address,
+    password: &str,
+    is_whole: bool,
+    wire: &Wire,
+) -> Result<()> {
     let claim = async |machine: &Machine, releases| {
         let request =
             ClaimRequest { fleet_id: fleet.id.clone(), releases, password: password.into() };
@@ -268,7 +283,11 @@ async fn found(fleet: &Fleet, founder: &Address, password: &str, wire: &Wire) ->
         }
         MachineClient::connect(founder, wire)
             .await?
-            .found(FoundRequest { fleet: Some(fleet.to_message()), password: password.into() })
+            .found(FoundRequest {
+                fleet: Some(fleet.to_message()),
+                password: password.into(),
+                is_whole,
+            })
             .await
     };
     let founded = founded.await;

@@ -9,7 +9,7 @@ pub(crate) mod report;
 use std::time::{Duration, Instant};
 
 use cluster::admin::AdminError;
-use cluster::fleet::{Fleet, Health, Machine, Observation};
+use cluster::fleet::{Breakdown, Fleet, Health, Machine, Observation};
 use cluster::plan::{Change, Occupant};
 use cluster::survey::Survey;
 
@@ -106,16 +106,6 @@ async fn observe(survey: &Survey) -> Result<Observation> {
     Observation::of(survey).await.ok_or_else(|| Error::Refused(why.into()))
 }
 
-/// Asks the nodes of the newest topology that a node of this survey has reported.
-pub(crate) async fn survey_again(survey: &Survey) -> Survey {
-    let answers =
-        survey.nodes.iter().filter_map(|node| node.answer.as_ref().ok()?.topology.as_ref());
-    let ours = answers.filter(|topology| topology.cluster_id == survey.topology.cluster_id);
-    let newest = ours.chain([&survey.topology]).max_by_key(|topology| topology.epoch);
-    let again = Survey::of(newest.expect("there is the survey's own").clone(), &survey.wire).await;
-    again.expect("nodes send valid addresses")
-}
-
 /// Changes the fleet. Returns a survey that has the change.
 async fn change(
     mut survey: Survey,
@@ -139,7 +129,7 @@ async fn change(
             return Err(error);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        survey = survey_again(&survey).await;
+        survey = survey.again_briefly().await;
     };
     let begun = Instant::now();
     while survey.topology.epoch < epoch {
@@ -149,7 +139,7 @@ async fn change(
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        survey = survey_again(&survey).await;
+        survey = survey.again_briefly().await;
     }
     Ok(survey)
 }
@@ -162,9 +152,7 @@ fn no_leader(shard: u32) -> String {
 
 /// Whether the cluster has its wanted size, and no replica is about to move.
 fn is_as_wanted(seen: &Observation) -> bool {
-    let health = |machine: &Machine| {
-        if seen.alive.contains(&machine.id) { Health::Up } else { Health::Down }
-    };
+    let health = |machine: &Machine| if seen.is_up(machine) { Health::Up } else { Health::Down };
     seen.situation.unfinished().is_none()
         && seen.fleet.placed(&seen.situation, &health) == seen.fleet
 }
@@ -207,12 +195,22 @@ async fn wait(
             None => calm = (survey.topology.epoch, Instant::now()),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        survey = survey_again(&survey).await;
+        survey = survey.again_briefly().await;
     }
 }
 
 /// What keeps the cluster from becoming as wanted, with the remedy.
-fn trouble(Observation { fleet, situation, alive }: &Observation) -> Option<String> {
+fn trouble(
+    Observation { fleet, situation, alive, emptied, broken, .. }: &Observation,
+) -> Option<String> {
+    if let Some(empty) = fleet.active().find(|machine| emptied.contains(&machine.id))
+        && let Some(member) = fleet.active().find(|machine| alive.contains(&machine.id))
+    {
+        let (empty, member) = (&empty.address, &member.address);
+        return Some(format!(
+            "machine {empty} has an empty folder, and has not found this cluster: add {member} to its --join"
+        ));
+    }
     if let Some(shard) =
         (0..).zip(&situation.cluster.shards).find(|(_, shard)| shard.leader.is_none())
     {
@@ -225,11 +223,18 @@ fn trouble(Observation { fleet, situation, alive }: &Observation) -> Option<Stri
         let machine =
             fleet.machines.iter().find(|machine| machine.seat_id(seat.0).as_ref() == Some(seat))?;
         let (address, shard) = (&machine.address, seat.0);
-        return Some(match alive.contains(&machine.id) {
-            true => format!(
-                "the replica of shard {shard} on {address} does not answer: see that machine's log"
-            ),
-            false => format!("machine {address} does not answer: start it again, or drain it"),
+        let replica = format!("the replica of shard {shard} on {address}");
+        return Some(match broken.get(seat) {
+            Some(Breakdown::Damaged) => {
+                format!("{replica} is damaged: wait until it is rebuilt, or replace it")
+            }
+            Some(Breakdown::NoSpace) => {
+                format!("{replica} has a full disk: free some space, or add a machine")
+            }
+            None if alive.contains(&machine.id) => {
+                format!("{replica} does not answer: see that machine's log")
+            }
+            None => format!("machine {address} does not answer: start it again, or drain it"),
         });
     }
     let usable = fleet.active().filter(|machine| alive.contains(&machine.id)).count();

@@ -1,6 +1,6 @@
 //! The machines in `ringfort admin status`.
 
-use cluster::fleet::{Machine, Observation, State};
+use cluster::fleet::{Machine, Observation};
 use cluster::survey::Survey;
 use serde::Serialize;
 
@@ -45,12 +45,7 @@ pub(crate) async fn of(survey: &Survey) -> Option<FleetReport> {
             address: machine.address.to_string(),
             name: machine.name.clone(),
             zone: machine.zone.clone(),
-            state: match machine.state {
-                State::Active if seen.alive.contains(&machine.id) => "up",
-                State::Active => "down",
-                State::Draining => "draining",
-                State::Replaced => "replaced",
-            },
+            state: machine.state_in_words(seen.alive.contains(&machine.id)),
             shards: machine.seats.keys().copied().collect(),
             leads: machine.seats.keys().copied().filter(leads).collect(),
         }

@@ -533,7 +533,11 @@ pub struct HistoryStep {
     pub leads: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatusRequest {}
+pub struct StatusRequest {
+    /// Since 0.4.0, the answer has no topology unless its epoch is higher.
+    #[prost(uint64, tag = "1")]
+    pub known_epoch: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     #[prost(string, tag = "1")]
@@ -631,6 +635,9 @@ pub struct StatusResponse {
     /// A standalone node that has grown and still runs: its settings that no replica of the cluster gets.
     #[prost(string, repeated, tag = "41")]
     pub settings_left_behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What is wrong with its certificate, as the rest of a sentence about that.
+    #[prost(string, tag = "42")]
+    pub certificate_warning: ::prost::alloc::string::String,
 }
 /// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
 /// second.
@@ -3225,6 +3232,17 @@ pub struct DescribeResponse {
     /// Its data folder is that of a standalone node.
     #[prost(bool, tag = "5")]
     pub has_standalone_data: bool,
+    /// The rest not before 0.4.0. It can be born into a cluster; see FoundRequest.
+    #[prost(bool, tag = "6")]
+    pub can_be_born: bool,
+    /// The shards whose replicas do not run here because their data are damaged, or the disk is full.
+    #[prost(uint32, repeated, tag = "7")]
+    pub damaged_shards: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, repeated, tag = "8")]
+    pub shards_without_space: ::prost::alloc::vec::Vec<u32>,
+    /// A replica has lately run out of space here.
+    #[prost(bool, tag = "9")]
+    pub lacks_space: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimRequest {
@@ -3248,6 +3266,9 @@ pub struct FoundRequest {
     /// Of the default user; empty: none.
     #[prost(string, tag = "2")]
     pub password: ::prost::alloc::string::String,
+    /// All machines can be born: the first topology has all shards and replicas. Otherwise it has one node.
+    #[prost(bool, tag = "3")]
+    pub is_whole: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FoundResponse {}
@@ -3301,6 +3322,9 @@ pub struct MachineRecord {
     /// The IP addresses of this machine to which `address` last led. They tell a wrong answer of DNS from a move.
     #[prost(string, repeated, tag = "13")]
     pub own_ips: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The fleet for which `ringfort admin init` has claimed the machine, until its replicas have their ids.
+    #[prost(string, tag = "14")]
+    pub claimed_for: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
 pub mod machine_service_client {

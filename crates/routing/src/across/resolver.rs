@@ -11,7 +11,6 @@ use metrics::stats::count;
 use proto::transaction::step::Action;
 use proto::transaction::{Finish, Forget, Id, Inquire, Status, Step};
 use shard::Unresolved;
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::steps::step;
 use crate::router::Router;
@@ -21,14 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs for as long as the node lives.
 pub(super) async fn run(router: Arc<Router>) {
     let (mut in_progress, mut resolving) = (BTreeSet::new(), FuturesUnordered::new());
-    let (mut ticks, mut forgetting) = (interval(CHECK_INTERVAL), FuturesUnordered::new());
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut forgetting = FuturesUnordered::new();
+    let mut tick = std::pin::pin!(base::tick(CHECK_INTERVAL));
     loop {
         tokio::select! {
             biased;
             Some(Id { boot, number }) = resolving.next() => drop(in_progress.remove(&(boot, number))),
             Some(_) = forgetting.next() => {}
-            _ = ticks.tick() => {
+            () = &mut tick => {
+                tick.set(base::tick(CHECK_INTERVAL));
                 for unresolved in router.shard.sweep_transactions() {
                     let (Unresolved::Prepared(id, _) | Unresolved::Committed(id, _)) = unresolved;
                     if in_progress.insert((id.boot, id.number)) {

@@ -73,28 +73,8 @@ impl Forward for ForwardService {
             return Err(Status::invalid_argument("this node has no replica of that shard"));
         }
         expect_data(router)?;
-        let mut leaders = router.shard.group().watch_leader();
-        let mut zone = router.settings.availability_zone();
-        let (sender, outgoing) = mpsc::channel(1);
-        base::spawn(async move {
-            loop {
-                let known = *leaders.borrow_and_update();
-                let message = Leader {
-                    term: known.term,
-                    node: known.leader.unwrap_or(0),
-                    availability_zone: zone.borrow_and_update().clone(),
-                };
-                if sender.send(Ok(message)).await.is_err() {
-                    return;
-                }
-                tokio::select! {
-                    changed = leaders.changed() => if changed.is_err() { return },
-                    changed = zone.changed() => if changed.is_err() { return },
-                    () = sender.closed() => return,
-                }
-            }
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing))))
+        let reports = crate::leaders::reports(router.shard.group(), &router.settings);
+        Ok(Response::new(Box::pin(reports.map(Ok))))
     }
 
     async fn follow_changes(
@@ -284,7 +264,7 @@ async fn send_keepalives(
             let _ = responses.try_send(Ok(ExecuteResponse::default()));
         }
         drop(responses);
-        tokio::time::sleep(Hangups::CHECK_INTERVAL).await;
+        base::tick(Hangups::CHECK_INTERVAL).await;
         if uptime().saturating_sub(checked_at) > Hangups::LONG_WAIT {
             tokio::time::sleep(READ_BACKLOG).await;
         }

@@ -8,10 +8,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use cluster::PEER_PORT_OFFSET;
+use cluster::machine::MACHINE_PORT_OFFSET;
 use cluster::topology::{Malformed, Topology};
 use parking_lot::Mutex;
-use raft::{NodeRecord, Peers, StorageError};
+use raft::{Hub, MachineName, NodeRecord, Peers, StorageError};
 use tokio::sync::watch;
+
+use super::META_SHARD;
+
+/// Up to this many nodes, each remembers the data folders of all others. Beyond it, those of its shard and of shard 0.
+const ALL_CLOSE_MAX: usize = 16;
+
+/// The least time between two writes of the topology while slots move, which changes it hundreds of times.
+const MOVING_SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Tells a process which machine has each seat. Must be called on the runtime that is to carry the connections.
+pub fn register_machines(hub: &Hub, topology: &Topology) {
+    // A node that joins begins with a topology that has only its own shard.
+    let Some(fleet) = topology.fleet() else { return };
+    let machines = fleet.machines.iter();
+    let seats = |machine: &cluster::fleet::Machine| {
+        let peers = machine.seat_ids().map(|((_, client), _)| client.higher(PEER_PORT_OFFSET));
+        let address = machine.address.higher(MACHINE_PORT_OFFSET).to_string();
+        (
+            MachineName { id: machine.id.clone(), address },
+            peers.map(|at| (at.to_string(), at.port)).collect(),
+        )
+    };
+    hub.set_machines((topology.cluster_id(), topology.epoch()), machines.map(seats));
+}
 
 /// See the module's documentation.
 pub struct TopologyCache {
@@ -112,31 +138,42 @@ impl TopologyCache {
     }
 
     /// Takes a topology from the meta group; older ones are ignored.
-    pub fn update(&self, topology: Topology) {
-        let before = self.now();
-        self.now.send_if_modified(|now| {
+    pub fn update(&self, topology: impl Into<Arc<Topology>>) {
+        let (before, topology) = (self.now(), topology.into());
+        let is_changed = self.now.send_if_modified(|now| {
             let first = !self.confirmed.swap(true, Ordering::AcqRel);
             let news = topology.epoch() > now.epoch();
             if news || (first && topology.epoch() == now.epoch()) {
-                *now = Arc::new(topology);
+                *now = topology;
             }
             if news {
                 *self.changed_at.lock() = Some(Instant::now());
             }
             first || news
         });
-        debug_assert!(self.now().epoch() >= before.epoch(), "the topology never goes back");
-        self.register_peers();
-        let known = before.replicas().map(|(_, replica)| replica.node_id);
-        known
-            .filter(|node| self.now().has_removed(*node))
-            .for_each(|node| self.peers.set_left(node));
+        let now = self.now();
+        debug_assert!(now.epoch() >= before.epoch(), "the topology never goes back");
+        let has_same_nodes = now.shards() == before.shards()
+            && now.given_up() == before.given_up()
+            && now.fleet() == before.fleet();
+        if is_changed && !(has_same_nodes && now.epoch() > before.epoch()) {
+            self.register_peers();
+        }
     }
 
-    /// Registers the addresses of all nodes in the topology, and the nodes that were given up.
+    /// Registers the addresses of all nodes in the topology, and the nodes that have left or were given up.
     fn register_peers(&self) {
-        self.peers.identity().give_up(self.now().given_up().iter().copied());
-        for (_, replica) in self.now().replicas() {
+        let (topology, own) = (self.now(), self.peers.identity().node());
+        self.peers.identity().give_up(topology.given_up().iter().copied());
+        register_machines(self.peers.hub(), &topology);
+        let own_shard = topology.replica(own).map(|(shard, _)| shard.id);
+        let is_large = topology.replicas().count() > ALL_CLOSE_MAX;
+        let is_distant = |shard: u32| is_large && shard != META_SHARD && Some(shard) != own_shard;
+        let distant = topology.replicas().filter(|(shard, _)| is_distant(shard.id));
+        self.peers.set_distant(distant.map(|(_, replica)| replica.node_id).collect());
+        let left = self.peers.nodes().into_iter().filter(|node| topology.has_removed(*node));
+        left.filter(|_| self.is_from_cluster()).for_each(|node| self.peers.set_left(node));
+        for (_, replica) in topology.replicas() {
             if let Err(why) = self.peers.set(replica.node_id, &replica.peer.to_string()) {
                 tracing::error!(
                     "the topology's address of node {} cannot be used: {why}",
@@ -152,6 +189,7 @@ impl TopologyCache {
         let mut changes = self.changes();
         loop {
             let topology = changes.borrow_and_update().clone();
+            let saved = topology.clone();
             if self.is_confirmed()
                 && let Err(error) = record
                     .save(move |state| state.topology = Some(raft::Encoded(topology.encode())))
@@ -159,6 +197,17 @@ impl TopologyCache {
             {
                 tracing::warn!("the topology is not stored: {error}");
             }
+            let has_more_than_moves = |now: &Arc<Topology>| {
+                now.migration().is_none()
+                    || now.shards() != saved.shards()
+                    || (now.users(), now.settings()) != (saved.users(), saved.settings())
+            };
+            let mut later = self.changes();
+            // The next change is saved in either case.
+            drop(
+                tokio::time::timeout(MOVING_SAVE_INTERVAL, later.wait_for(has_more_than_moves))
+                    .await,
+            );
             if changes.changed().await.is_err() {
                 return;
             }

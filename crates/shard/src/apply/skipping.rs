@@ -1,12 +1,15 @@
 //! The way to start a shard again whose log has an entry that ends or stops every replica. Decision 0035.
 //!
 //! ```text
-//! DATA/applying     the number of the entry that is being applied again after a start; else blank
+//! DATA/applying     the attempt and the number of the entry that is being applied again after a start; else blank
 //! ```
 //!
 //! A process that runs out of memory cannot say why. So it notes each entry from before its start while it applies it,
 //! and the next start names the entry that was not finished. An entry's number is its random seed, which no entry of
 //! another shard has: the setting can be given to a whole cluster, and can stay.
+//!
+//! Other shards of the process may have been in the middle of an entry too. So second attempts take turns, and only the
+//! guilty one is noted twice. That replica is then not started any more, so that the others can serve.
 
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -29,8 +32,14 @@ const SKIPPED_MAX: usize = 100;
 /// Names of commands in the message about an entry.
 const NAMES_MAX: usize = 10;
 
-/// Digits of the longest number.
-const NUMBER_WIDTH: usize = 19;
+/// Digits of an attempt, a space, and digits of the longest number.
+const LINE_WIDTH: usize = 21;
+
+/// Attempts at an entry that may end a process with other shards.
+const ATTEMPTS_MAX: u64 = 2;
+
+/// Held during a repeated attempt.
+static SUSPECT: Mutex<()> = Mutex::new(());
 
 /// A machine that skips the entries which an operator has named.
 pub(crate) struct SkippingMachine {
@@ -50,6 +59,7 @@ impl SkippingMachine {
         dir: &Path,
         record: &NodeRecord,
         skip: Option<u64>,
+        shares_process: bool,
     ) -> io::Result<SkippingMachine> {
         let mut skipped = record.get().skipped.clone();
         if let Some(number) = skip.filter(|number| !skipped.contains(number)) {
@@ -58,17 +68,27 @@ impl SkippingMachine {
             record.update(|state| state.skipped.clone_from(&skipped)).map_err(io::Error::other)?;
         }
         let path = dir.join(APPLYING);
-        let unfinished = read_numbers(&path)?.pop();
+        let mut noted = read_numbers(&path)?;
+        let (unfinished, attempts) = (noted.pop(), noted.pop().unwrap_or(1));
+        if let Some(number) = unfinished.filter(|number| !skipped.contains(number))
+            && shares_process
+            && attempts >= ATTEMPTS_MAX
+        {
+            return Err(io::Error::other(format!(
+                "the process has ended twice at the same entry of this replica, which stays stopped: give the machine \
+                 more memory and delete the file `{APPLYING}`, or start every replica of this shard with the setting \
+                 skip-entry = {number}"
+            )));
+        }
         let applying = File::options().write(true).create(true).truncate(false).open(path)?;
         let applying = Mutex::new(Some(applying));
         Ok(SkippingMachine { machine, skipped, unfinished, started_at_ms: unix_ms(), applying })
     }
 
-    fn note(file: &mut File, number: Option<u64>) {
-        let line = format!(
-            "{:NUMBER_WIDTH$}\n",
-            number.map(|number| number.to_string()).unwrap_or_default()
-        );
+    /// Notes an attempt and an entry's number.
+    fn note(file: &mut File, noted: Option<(u64, u64)>) {
+        let text = noted.map(|(attempt, number)| format!("{attempt} {number}")).unwrap_or_default();
+        let line = format!("{text:LINE_WIDTH$}\n");
         // It is only a hint, and a full disk is the log's to report.
         let _ = file.rewind().and_then(|()| file.write_all(line.as_bytes()));
     }
@@ -89,7 +109,9 @@ impl Machine for SkippingMachine {
             applying.iter_mut().for_each(|file| Self::note(file, None));
             return Ok(());
         }
-        if self.unfinished == Some(number) {
+        let is_suspect = self.unfinished == Some(number);
+        let _turn = is_suspect.then(|| base::long_work::run(|| SUSPECT.lock()));
+        if is_suspect {
             tracing::error!(
                 "the last start ended while it applied entry {index} with {}. If that happens again, give the node \
                  more memory, or start every replica of this shard with the setting skip-entry = {number}",
@@ -97,7 +119,8 @@ impl Machine for SkippingMachine {
             );
         }
         applying.take_if(|_| reader.clock().now_ms > self.started_at_ms);
-        applying.iter_mut().for_each(|file| Self::note(file, Some(number)));
+        let attempt = if is_suspect { ATTEMPTS_MAX } else { 1 };
+        applying.iter_mut().for_each(|file| Self::note(file, Some((attempt, number))));
         let applied = self.machine.apply(entry);
         applying.iter_mut().for_each(|file| Self::note(file, None));
         applied

@@ -452,9 +452,9 @@ impl Blocked {
             }
             let leads = known.leader == Some(node) && had_quorum_at.elapsed() < QUORUM_LOST;
             self.set_leading_term(leads.then_some(known.term));
-            let changed = tokio::time::timeout(QUORUM_CHECK_INTERVAL, leaders.changed()).await;
-            if let Ok(Err(_)) = changed {
-                return;
+            tokio::select! {
+                changed = leaders.changed() => if changed.is_err() { return },
+                () = base::tick(QUORUM_CHECK_INTERVAL), if known.leader == Some(node) => {}
             }
         }
     }

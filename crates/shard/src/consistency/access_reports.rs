@@ -30,7 +30,7 @@ pub(crate) async fn report_accesses(here: ComparedReplica, settings: Arc<Setting
                 here.group.status().voters.into_iter().filter(|node| *node != here.group.node());
             join_all(others.map(|node| send(&here, node, request.clone()))).await;
         }
-        tokio::time::sleep(INTERVAL).await;
+        base::tick(INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raft::NodeId;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::ComparedReplica;
 use super::comparison::{Comparison, Repair};
@@ -65,7 +65,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn run(here: ComparedReplica) {
     let mut schedule = None;
     loop {
-        sleep(CHECK_INTERVAL).await;
+        base::tick(CHECK_INTERVAL).await;
         let term = here.group.term();
         if !here.group.leads() {
             schedule = None;

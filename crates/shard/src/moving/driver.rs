@@ -37,15 +37,13 @@ pub(crate) async fn run(
     host: Arc<dyn MigrationHost>,
     moving: Arc<MoveTracker>,
 ) {
-    loop {
-        if local.group.leads() {
-            lead(&local, &*host, &moving).await;
-            moving.end();
-        }
-        let mut leader = local.group.watch_leader();
-        leader.mark_unchanged();
-        // Check again in either case. An error means that the group has ended, and the runtime ends with it.
-        let _ = timeout(POLL_INTERVAL, leader.changed()).await;
+    let mut leadership = local.group.watch_leader();
+    // The sender lives as long as the group.
+    while leadership.wait_for(|now| now.leader == Some(local.group.node())).await.is_ok() {
+        lead(&local, &*host, &moving).await;
+        moving.end();
+        // Check again in either case.
+        let _ = timeout(POLL_INTERVAL, leadership.changed()).await;
     }
 }
 
@@ -106,7 +104,7 @@ async fn lead(local: &MigrationShard, host: &dyn MigrationHost, moving: &MoveTra
                 }
             }
             () = host.changed() => {}
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = base::tick(POLL_INTERVAL) => {}
         }
     }
 }

@@ -160,6 +160,7 @@ impl Batcher {
                 ended = &mut drafted => return ended.ok(),
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
+            scripts.overtake();
             // Restart the timer for each script: many short ones do not make the node busy.
             if started != scripts.started() {
                 (started, since) = (scripts.started(), Instant::now());

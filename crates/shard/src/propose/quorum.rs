@@ -123,7 +123,7 @@ impl Quorum {
         loop {
             if group.is_alone() {
                 self.note(Duration::ZERO, None);
-                sleep(CHECK_INTERVAL_ALONE).await;
+                base::tick(CHECK_INTERVAL_ALONE).await;
                 (checked, silent_since) = (uptime(), None);
                 continue;
             }
@@ -136,7 +136,7 @@ impl Quorum {
             silent_since = if answers { None } else { Some(since(silent_since, passed, now)) };
             checked = now;
             self.note(checked, silent_since);
-            sleep(CHECK_INTERVAL).await;
+            base::tick(CHECK_INTERVAL).await;
         }
     }
 

@@ -1,7 +1,7 @@
 //! Runs segments with scripts before their entry exists (decision 0011).
 //!
 //! The batcher passes them on with the entries in flight (`propose::drafting`), so that scripts see
-//! the data to which their entry will be applied. They run on a thread of their own, so a long
+//! the data to which their entry will be applied. They run on other threads (`threads`), so a long
 //! script does not delay reads.
 //!
 //! Leaves out: running a single script (`keyspace::script`).
@@ -9,12 +9,13 @@
 mod host;
 mod run;
 mod runner;
+mod threads;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
 
 use keyspace::entry::{Effects, EntriesInFlight};
-use keyspace::script::{Engine, Published, STACK_BYTES};
+use keyspace::script::{Engine, Published};
 use keyspace::{Clock, Keyspace};
 use metrics::Metrics;
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ use tokio::sync::oneshot;
 pub(crate) use self::host::ShardScriptHost;
 pub use self::host::{ClusterRules, ScriptServer};
 pub use self::runner::{Ran, Runner, RunnerEvent};
+use self::threads::Tenant;
 use crate::request::Segment;
 
 /// Segments to run, with their context.
@@ -66,7 +68,8 @@ struct Progress {
 
 /// Sends jobs to the script thread.
 pub(crate) struct Scripts {
-    jobs: mpsc::Sender<(Job, oneshot::Sender<Drafted>)>,
+    tenant: Tenant,
+    metrics: Arc<Metrics>,
     keyspace: Arc<Keyspace>,
     server: Arc<dyn ScriptServer>,
     host: Arc<ShardScriptHost>,
@@ -77,41 +80,39 @@ pub(crate) struct Scripts {
 }
 
 impl Scripts {
-    /// Starts the thread. It ends when the last sender of jobs is dropped.
+    /// Finds a thread.
     pub(crate) fn start(host: ShardScriptHost, metrics: Arc<Metrics>) -> std::io::Result<Scripts> {
-        let (jobs, waiting) = mpsc::channel::<(Job, oneshot::Sender<Drafted>)>();
-        let (keyspace, server) = (host.keyspace.clone(), host.server.clone());
-        let (host, progress) = (Arc::new(host), Arc::<Progress>::default());
-        let (published, own_host) = (progress.clone(), host.clone());
-        let work = move || {
-            let mut engine = Engine::new(host.keyspace.clone(), host.clone());
-            while let Ok((job, done)) = waiting.recv() {
-                host.set_batch(job.batch);
-                let drafted = run::run(&mut engine, job, &host, &published.started, &metrics);
-                for (bytes, taken) in published.memory_bytes.iter().zip(engine.memory_bytes()) {
-                    bytes.store(taken as u64, Ordering::Relaxed);
-                }
-                // An error means that the node is stopping.
-                let _ = done.send(drafted);
-            }
-        };
-        std::thread::Builder::new().name("scripts".into()).stack_size(STACK_BYTES).spawn(work)?;
         Ok(Scripts {
-            jobs,
-            keyspace,
-            server,
-            host: own_host,
-            progress,
+            tenant: Tenant::new()?,
+            metrics,
+            keyspace: host.keyspace.clone(),
+            server: host.server.clone(),
+            host: Arc::new(host),
+            progress: Arc::default(),
             #[cfg(feature = "sim")]
             in_lockstep: false.into(),
         })
     }
 
-    /// Queues a job. Jobs run one after the other.
+    /// Queues a job, after the last one has ended.
     pub(crate) fn run(&self, job: Job) -> oneshot::Receiver<Drafted> {
         let (done, drafted) = oneshot::channel();
-        // If the thread has ended, the receiver gets an error.
-        let _ = self.jobs.send((job, done));
+        let (host, progress, metrics) =
+            (self.host.clone(), self.progress.clone(), self.metrics.clone());
+        self.tenant.run(Box::new(move |engine| {
+            if done.is_closed() {
+                return;
+            }
+            let engine =
+                engine.get_or_insert_with(|| Engine::new(host.keyspace.clone(), host.clone()));
+            host.set_batch(job.batch);
+            let drafted = run::run(engine, job, &host, &progress.started, &metrics);
+            for (bytes, taken) in progress.memory_bytes.iter().zip(engine.memory_bytes()) {
+                bytes.store(taken as u64, Ordering::Relaxed);
+            }
+            // An error means that the node is stopping.
+            let _ = done.send(drafted);
+        }));
         #[cfg(feature = "sim")]
         while self.in_lockstep.load(Ordering::Relaxed) && drafted.is_empty() {
             std::thread::yield_now();
@@ -130,6 +131,11 @@ impl Scripts {
         return self.in_lockstep.load(Ordering::Relaxed);
         #[cfg(not(feature = "sim"))]
         false
+    }
+
+    /// Called while a job takes long: lets it pass another shard's long script.
+    pub(crate) fn overtake(&self) {
+        self.tenant.overtake();
     }
 
     /// Number of segments that have started. While it does not change, the same segment is running.
@@ -155,5 +161,12 @@ impl Scripts {
     /// Sends messages that scripts published, after their effects were applied.
     pub(crate) fn publish(&self, published: &[Published]) {
         published.iter().for_each(|published| self.server.publish(published));
+    }
+}
+
+impl Drop for Scripts {
+    fn drop(&mut self) {
+        // The other nodes of the process go on.
+        self.kill();
     }
 }

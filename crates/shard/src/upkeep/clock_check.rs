@@ -60,7 +60,7 @@ impl ClockCheck {
 pub(crate) async fn run(shard: Arc<Shard>) {
     let mut found_in_a_row = 0_u32;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        base::tick(CHECK_INTERVAL).await;
         let problem = ClockCheck::of(&shard).problem();
         match (&problem, found_in_a_row) {
             (Some(problem), 1) => tracing::error!("this node {problem}"),

@@ -27,10 +27,10 @@ const ENTRIES_PER_CYCLE: usize = 40;
 
 /// Runs for as long as the node lives.
 pub(crate) async fn run(shard: Arc<Shard>) {
-    let mut ticks = tokio::time::interval(CYCLE);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
+    let mut leadership = shard.group.watch_leader();
+    // The sender lives as long as the group.
+    while leadership.wait_for(|now| now.leader == Some(shard.group.node())).await.is_ok() {
+        base::tick(CYCLE).await;
         if shard.group.leads() && shard.slots.sets_time_back(&shard.keyspace, shard.now_ms()) {
             // Also without any write, an entry has to do that.
             shard.batcher.wake();

@@ -4,6 +4,7 @@ mod crash;
 mod damage;
 mod failure;
 mod formats;
+mod journal;
 mod old;
 mod reading;
 mod script;

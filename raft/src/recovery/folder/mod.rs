@@ -397,6 +397,12 @@ impl Folder {
         process.is_none() || state.heard.get(&node).is_none_or(|heard| heard.process == process)
     }
 
+    /// Whether it has received marks that are not on disk.
+    pub(crate) fn has_unsaved_marks(&self) -> bool {
+        let (state, saved) = (self.state.lock(), self.record.get());
+        !state.heard.iter().map(|(node, heard)| (node, &heard.mark)).eq(&saved.heard)
+    }
+
     /// Saves received marks, if that is due at `now`: this runs where a simulation has no clock.
     pub(crate) fn save_received_marks(&self, now: Instant) -> StorageResult<()> {
         // Each call of another node would otherwise cost a thread while the disk hangs. The next check saves them.

@@ -9,8 +9,11 @@ export interface Status {
     epoch: number;
     feature_level: number;
     migration: Migration | null;
+    /** null unless `ringfort start` runs the cluster. */
+    wanted_replicas: number | null;
   };
   shards: Shard[];
+  machines: Machine[];
   slots: { per_cell: number; commands_per_second: number[] };
   types: { type: string; keys: number; bytes: number }[];
   hot_keys: { shares: number[] };
@@ -48,6 +51,15 @@ export interface Migration {
   seconds_left: number | null;
 }
 
+export interface Machine {
+  address: string;
+  name: string;
+  zone: string;
+  state: "up" | "down" | "draining" | "replaced";
+  shards: number[];
+  leads: number[];
+}
+
 export interface Shard {
   id: number;
   weight: number;
@@ -69,6 +81,7 @@ export interface Replica {
   role: "leader" | "follower" | "unreachable";
   health: string;
   version?: string;
+  certificate_warning?: string | null;
   lag_entries?: number;
   clients?: number;
   uptime_s?: number;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use cluster::Connections;
 use cluster::admin::proto::{HistoryRequest, HistoryStep};
-use cluster::overview::{ClusterView, Connections};
+use cluster::overview::ClusterView;
 use futures::StreamExt;
 use serde::Serialize;
 
@@ -61,8 +62,9 @@ pub(super) async fn json(
     let wire = node.router.peers().wire();
     // A node that has just not answered would only delay the others; the page shows that it is down.
     let answering = view.nodes.iter().filter(|seen| seen.status.is_ok());
-    let nodes: Vec<(u32, u64, String)> =
-        answering.map(|seen| (seen.shard, seen.node_id, seen.peer.clone())).collect();
+    let nodes: Vec<(u32, u64, cluster::Address)> = answering
+        .filter_map(|seen| Some((seen.shard, seen.node_id, seen.peer.parse().ok()?)))
+        .collect();
     let asked = futures::stream::iter(nodes).map(|(shard, node_id, peer)| {
         let wire = &wire;
         async move {
@@ -70,7 +72,7 @@ pub(super) async fn json(
                 return (shard, admin_service::history(node, &request));
             }
             // Version 0.1.0 has no history.
-            let steps = async { connections.get(&peer, wire).await?.history(request).await };
+            let steps = async { connections.node(&peer, wire).await?.history(request).await };
             (shard, steps.await.unwrap_or_default())
         }
     });

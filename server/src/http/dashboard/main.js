@@ -6,6 +6,7 @@ import { showBars } from "./bars.js";
 import { byId, setText } from "./elements.js";
 import { bytes, count, latency, percent, plural } from "./format.js";
 import { KeyLists } from "./keys.js";
+import { showMachines } from "./machines.js";
 import { Overview } from "./overview.js";
 import { ask, poll } from "./poll.js";
 import { Ring } from "./ring.js";
@@ -46,6 +47,7 @@ function show(status) {
   overview.show(status);
   ring.show(status);
   table.show(status.shards);
+  showMachines(status.machines);
   traffic.add(status);
   showTransactions(status);
   showTypes(status);

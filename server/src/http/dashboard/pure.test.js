@@ -21,7 +21,7 @@ function shard(id, replicas = [replica(id + 1, "leader"), replica(id + 4), repli
 
 function status(shards, more = {}) {
   const cluster = { id: "6f1c", is_standalone: false, epoch: 1, feature_level: 2, migration: null };
-  return { now_ms: 0, node: 1, cluster, shards, backups: [], in_doubt: [], ...more };
+  return { now_ms: 0, node: 1, cluster, shards, machines: [], backups: [], in_doubt: [], ...more };
 }
 
 test("values are short and have a unit", () => {
@@ -150,4 +150,19 @@ test("keys move a slider within its values", () => {
 test("pauses grow with failures up to a limit", () => {
   assert.deepEqual([0, 1, 2, 9].map((failures) => pauseAfter(failures, 2000, 1)), [2000, 4000, 8000, 30000]);
   assert.equal(pauseAfter(9, 2000, 0), 15000);
+});
+
+test("one copy out of three is not well", () => {
+  const one = status([shard(0, [replica(1, "leader")])]);
+  one.cluster.wanted_replicas = 3;
+  one.machines = [{ address: "kv-1:6379", state: "up" }, { address: "kv-2:6379", state: "down" }];
+  const { level, headline, details } = assess(one);
+  assert.deepEqual([level, headline], ["warning", "Machine kv-2:6379 is down."]);
+  assert.match(details[0], /^Shard 0 has only 1 of 3 replicas/);
+});
+
+test("a certificate that expires is a warning", () => {
+  const soon = { ...replica(1, "leader"), certificate_warning: "expires in 3 days: replace it" };
+  const { level, headline } = assess(status([shard(0, [soon, replica(2)])]));
+  assert.deepEqual([level, headline], ["warning", "The certificate of node 1 expires in 3 days: replace it."]);
 });

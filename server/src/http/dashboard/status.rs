@@ -4,7 +4,7 @@ use cluster::admin::proto;
 use cluster::overview::in_doubt::{InDoubt, locked_keys};
 use cluster::overview::keys::{biggest, hottest};
 use cluster::overview::progress::Progress;
-use cluster::overview::{ClusterView, SeenNode};
+use cluster::overview::{ClusterView, SeenMachine, SeenNode};
 use serde::Serialize;
 use settings::Id;
 
@@ -17,6 +17,7 @@ struct Status<'a> {
     node: u64,
     cluster: Cluster<'a>,
     shards: Vec<Shard<'a>>,
+    machines: Vec<Machine<'a>>,
     slots: Slots,
     types: Vec<TypeSize<'a>>,
     hot_keys: HotKeys,
@@ -33,6 +34,17 @@ struct Cluster<'a> {
     epoch: u64,
     feature_level: u32,
     migration: Option<Progress>,
+    wanted_replicas: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct Machine<'a> {
+    address: &'a str,
+    name: &'a str,
+    zone: &'a str,
+    state: &'static str,
+    shards: Vec<u32>,
+    leads: Vec<u32>,
 }
 
 #[derive(Serialize)]
@@ -62,6 +74,7 @@ struct Replica<'a> {
 #[derive(Serialize)]
 struct ReplicaAnswer<'a> {
     version: &'a str,
+    certificate_warning: Option<&'a str>,
     lag_entries: u64,
     clients: u64,
     uptime_s: u64,
@@ -114,7 +127,7 @@ struct Transactions {
 
 /// `node` is the one that asked.
 pub(super) fn json(node: &Node, view: &ClusterView) -> String {
-    let ClusterView { at_ms, topology, nodes } = view;
+    let ClusterView { at_ms, topology, nodes, machines } = view;
     let migration = topology.migration.as_ref().map(|moving| Progress::of(moving, *at_ms));
     let status = Status {
         now_ms: *at_ms,
@@ -125,7 +138,9 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
             epoch: topology.epoch,
             feature_level: view.answers().map(|answer| answer.level).min().unwrap_or(0),
             migration,
+            wanted_replicas: topology.fleet.as_ref().map(|fleet| fleet.replicas),
         },
+        machines: machines.iter().map(|seen| machine(seen, view)).collect(),
         shards: topology.shards.iter().map(|shard| of_shard(shard, view)).collect(),
         slots: slots(nodes),
         types: types(nodes),
@@ -136,6 +151,24 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
         in_doubt: locked_keys(view.answers()).into_iter().map(|locked| locked.in_doubt).collect(),
     };
     serde_json::to_string(&status).expect("it has only text keys")
+}
+
+fn machine<'a>(
+    SeenMachine { machine, address, is_alive }: &'a SeenMachine,
+    view: &ClusterView,
+) -> Machine<'a> {
+    let leads = |shard: &u32| {
+        let seat = machine.seat_id(*shard).map(|(_, client)| client.to_string());
+        view.leader(*shard).is_some_and(|leader| Some(&leader.address) == seat.as_ref())
+    };
+    Machine {
+        address,
+        name: &machine.name,
+        zone: &machine.zone,
+        state: machine.state_in_words(*is_alive),
+        shards: machine.seats.keys().copied().collect(),
+        leads: machine.seats.keys().copied().filter(leads).collect(),
+    }
 }
 
 /// A shard with its replicas. Its size is that of its leader, or of any replica if there is none.
@@ -174,6 +207,7 @@ fn replica<'a>(node: &'a SeenNode, leader: Option<&SeenNode>, committed: u64) ->
     };
     let answer = node.status.as_ref().ok().map(|status| ReplicaAnswer {
         version: &status.version,
+        certificate_warning: Some(&*status.certificate_warning).filter(|text| !text.is_empty()),
         lag_entries: node.lag(committed),
         clients: status.clients,
         uptime_s: status.uptime_ms / 1_000,

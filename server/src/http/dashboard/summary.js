@@ -21,7 +21,10 @@ export function assess(status) {
   const down = status.shards.filter((shard) => shard.leader === null).map(({ id }) => id);
   const its = down.length === 1 ? "its" : "their";
   const leaderless = `${some("Shard", down, "has", "have")} no leader: ${its} keys are unavailable.`;
-  const warnings = [...locks(status, down), ...unreachable(status.shards), ...complaints(status.shards)];
+  const warnings = [
+    ...locks(status, down), ...deadMachines(status), ...unreachable(status.shards), ...missing(status),
+    ...complaints(status.shards), ...certificates(status.shards),
+  ];
   const notes = [...lastStart(status.shards), versions(status.shards)];
   const [headline, ...details] = [...(down.length ? [leaderless] : []), ...warnings];
   if (headline === undefined) return { level: "ok", headline: healthy(status), details: notes };
@@ -77,12 +80,40 @@ export function level(shard) {
 }
 
 /** @param {Status} status */
-function healthy({ cluster, shards }) {
+function healthy({ cluster, shards, machines }) {
   if (cluster.is_standalone) return "This node is healthy.";
   const { migration } = cluster;
   if (migration) return `All is well, and slots move to ${plural(migration.to_shards, "shard")}.`;
   const nodes = sum(shards, (shard) => shard.replicas.length);
-  return `All is well: ${plural(shards.length, "shard")} on ${plural(nodes, "node")}.`;
+  const hosts = machines.length ? plural(machines.length, "machine") : plural(nodes, "node");
+  return `All is well: ${plural(shards.length, "shard")} on ${hosts}.`;
+}
+
+/** @param {Status} status */
+function deadMachines({ machines }) {
+  const dead = machines.filter(({ state }) => state === "down").map(({ address }) => address);
+  if (!dead.length) return [];
+  return [dead.length === 1 ? `Machine ${dead[0]} is down.` : `Machines ${list(dead)} are down.`];
+}
+
+/**
+ * Which shards have fewer replicas than they are to have, as after a recovery.
+ * @param {Status} status
+ */
+function missing({ cluster: { wanted_replicas }, shards }) {
+  const short = shards.filter(({ replicas }) => replicas.length < (wanted_replicas ?? 0));
+  if (!short.length) return [];
+  const fewest = Math.min(...short.map(({ replicas }) => replicas.length));
+  const which = some("Shard", short.map(({ id }) => id), "has", "have");
+  return [`${which} only ${fewest} of ${wanted_replicas} replicas: start more machines if none is on its way.`];
+}
+
+/** @param {Shard[]} shards */
+function certificates(shards) {
+  const [first, ...others] = shards.flatMap(({ replicas }) => replicas.filter((one) => one.certificate_warning));
+  if (!first) return [];
+  const more = others.length ? [`The same holds for ${plural(others.length, "other node")}.`] : [];
+  return [`The certificate of node ${first.node} ${first.certificate_warning}.`, ...more];
 }
 
 /**

@@ -374,6 +374,7 @@ async fn boot(
         node: id,
         members: members.to_vec(),
         bootstrap: index == 0,
+        bootstrap_delay: std::time::Duration::ZERO,
         standalone: false,
         timing: TIMING,
         checkpoint_entries: 50,

@@ -4,9 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use ::metrics::Metrics;
-
-use super::metrics;
+use metrics::Metrics;
 
 /// A node that does not serve yet.
 #[derive(Default)]
@@ -29,7 +27,7 @@ impl Starting {
     }
 
     /// Why the node is not ready.
-    pub(super) fn state(&self) -> String {
+    pub(crate) fn state(&self) -> String {
         if !self.is_loading() {
             return "waits for its place in a cluster".into();
         }
@@ -45,9 +43,9 @@ impl Starting {
         }
     }
 
-    /// The page `/metrics`.
-    pub(super) fn metrics(&self) -> String {
-        metrics::page(&metrics::sample_starting(self.assignment.get().copied()))
+    /// Its shard and id, once it loads its data.
+    pub(crate) fn assignment(&self) -> Option<(u32, u64)> {
+        self.assignment.get().copied()
     }
 }
 
@@ -59,9 +57,6 @@ mod tests {
     fn a_starting_node_says_how_far_it_is() {
         let starting = Starting::default();
         assert_eq!(starting.state(), "waits for its place in a cluster");
-        let waiting = starting.metrics();
-        assert!(waiting.contains("\nringfort_loading{} 1\n"), "{waiting}");
-        assert!(!waiting.contains("has_leader"), "it has no shard: {waiting}");
 
         starting.loads((2, 7));
         assert_eq!(starting.state(), "is starting");
@@ -71,9 +66,5 @@ mod tests {
         starting.metrics.stats.units_loaded.store(16_385, Ordering::Relaxed);
         starting.metrics.stats.entries.store(70_000, Ordering::Relaxed);
         assert_eq!(starting.state(), "is starting: 70000 entries of its log are applied");
-        let loading = starting.metrics();
-        assert!(loading.contains("\nringfort_loading{shard=\"2\",node=\"7\"} 1\n"), "{loading}");
-        let without_leader = "\nringfort_raft_has_leader{shard=\"2\",node=\"7\"} 0\n";
-        assert!(loading.contains(without_leader), "{loading}");
     }
 }

@@ -1,0 +1,209 @@
+//! What the nodes of one process share of the network: the ports that it serves, and its links to other machines.
+//!
+//! A machine's own port carries the calls for all its nodes. Such a call is the one that the node's own port would get,
+//! with two more headers, which name the machine and that port. Decision 0045.
+
+use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+
+use base::Supervisor;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use parking_lot::RwLock;
+use tls::Wire;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::machine_link::MachineLink;
+use super::port::{Port, PortService, mark_carried};
+use super::{Groups, heartbeat_stream};
+use crate::pb;
+use crate::pb::hub_server::HubServer;
+
+pub(super) const MACHINE_KEY: &str = "ringfort-machine";
+pub(super) const PORT_KEY: &str = "ringfort-port";
+
+/// See the module's documentation. Cheap to clone. The default belongs to no machine, and calls each node at its own
+/// port.
+#[derive(Clone, Default)]
+pub struct Hub(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    own: OnceLock<OwnMachine>,
+    ports: RwLock<BTreeMap<u16, PortService>>,
+    /// See [`Hub::set_foreign`].
+    foreign: RwLock<Option<u16>>,
+    directory: RwLock<Directory>,
+}
+
+struct OwnMachine {
+    name: MachineName,
+    wire: Wire,
+}
+
+/// A machine, and the address of its own port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MachineName {
+    /// Its id.
+    pub id: String,
+    /// `host:port`
+    pub address: String,
+}
+
+#[derive(Default)]
+struct Directory {
+    epoch: u64,
+    links: BTreeMap<MachineName, Arc<MachineLink>>,
+    /// By peer address.
+    seats: HashMap<String, Seat>,
+}
+
+/// Where a node of a machine runs.
+#[derive(Clone)]
+pub(super) enum Seat {
+    Here(u16),
+    There(Arc<MachineLink>, u16),
+}
+
+impl Hub {
+    /// The process is this machine. Call it before any node starts.
+    pub fn become_machine(&self, name: MachineName, wire: Wire) {
+        assert!(self.0.own.set(OwnMachine { name, wire }).is_ok(), "a process is one machine");
+    }
+
+    /// The peer port of a standalone node that has grown, while it runs in its own process.
+    pub fn set_foreign(&self, port: Option<u16>) {
+        *self.0.foreign.write() = port;
+    }
+
+    /// Notes the machines of a topology, unless a newer one is known. Each has the addresses of its seats, with their
+    /// ports.
+    pub fn set_machines(
+        &self,
+        (cluster, epoch): (&str, u64),
+        machines: impl Iterator<Item = (MachineName, Vec<(String, u16)>)>,
+    ) {
+        let mut directory = self.0.directory.write();
+        let Some(own) = self.0.own.get().filter(|_| epoch > directory.epoch) else { return };
+        let mut before =
+            std::mem::replace(&mut *directory, Directory { epoch, ..Directory::default() });
+        for (name, seats) in machines {
+            if name == own.name {
+                directory.seats.extend(seats.into_iter().map(|(at, port)| (at, Seat::Here(port))));
+                continue;
+            }
+            let new = || MachineLink::new(&name, cluster, own.wire.clone());
+            let Some(link) = before.links.remove(&name).or_else(new) else { continue };
+            let there = |(at, port)| (at, Seat::There(Arc::clone(&link), port));
+            directory.seats.extend(seats.into_iter().map(there));
+            directory.links.insert(name, link);
+        }
+    }
+
+    /// `None`: the node is called at its own port.
+    pub(super) fn seat(&self, address: &str) -> Option<Seat> {
+        let seat = self.0.directory.read().seats.get(address).cloned();
+        seat.filter(|seat| !matches!(seat, Seat::Here(port) if self.is_foreign(*port)))
+    }
+
+    fn is_foreign(&self, port: u16) -> bool {
+        *self.0.foreign.read() == Some(port)
+    }
+
+    /// Serves a node's peer port within the process and on the machine's port, until the result is dropped. Calls that
+    /// are under way end when `owner` stops.
+    pub fn open(
+        &self,
+        number: u16,
+        routes: Routes,
+        groups: Groups,
+        owner: Supervisor,
+    ) -> Arc<Port> {
+        let is_carried = self.0.own.get().is_some();
+        let port = Arc::new(Port { routes: routes.prepare(), groups, owner, is_carried });
+        self.0.ports.write().insert(number, port.service());
+        port
+    }
+
+    pub(super) fn port(&self, number: u16) -> PortService {
+        self.0.ports.read().get(&number).cloned().unwrap_or_default()
+    }
+
+    /// The service of the machine's port: the calls for its nodes, and `routes` for itself.
+    pub fn service(&self, routes: Routes) -> MachinePort {
+        let routes = routes.add_service(HubServer::new(self.clone())).prepare();
+        MachinePort { hub: self.clone(), routes }
+    }
+}
+
+/// See [`Hub::service`].
+#[derive(Clone)]
+pub struct MachinePort {
+    hub: Hub,
+    routes: Routes,
+}
+
+impl Service<http::Request<Body>> for MachinePort {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let refuse = |why| std::future::ready(Ok(Status::unavailable(why).into_http())).boxed();
+        let Some(meant) = request.headers().get(MACHINE_KEY) else {
+            return self.routes.call(request).boxed();
+        };
+        let is_meant = self.hub.0.own.get().is_some_and(|own| own.name.id == *meant);
+        // A node that refuses a caller hangs up, so that names are resolved again. The other nodes need this connection.
+        let peer = request.extensions_mut().get_mut::<tls::Peer>();
+        let hangup = peer.map(|peer| std::mem::take(&mut peer.hangup));
+        if !is_meant {
+            hangup.inspect(tls::Hangup::request);
+            return refuse("another machine answers at this address");
+        }
+        let Some(port) = request.headers().get(PORT_KEY) else {
+            return self.routes.call(request).boxed();
+        };
+        let port = port.to_str().ok().and_then(|text| text.parse().ok());
+        let Some(port) = port.filter(|port| !self.hub.is_foreign(*port)) else {
+            return refuse("the node runs in another process");
+        };
+        let answering = self.hub.port(port).answer(request);
+        Box::pin(async {
+            let mut response = answering.await;
+            mark_carried(&mut response);
+            Ok(response)
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl pb::hub_server::Hub for Hub {
+    type HeartbeatsStream = BoxStream<'static, Result<pb::HeartbeatAnswers, Status>>;
+
+    async fn ports(
+        &self,
+        _: Request<pb::PortsRequest>,
+    ) -> Result<Response<pb::PortsReply>, Status> {
+        let foreign = self.0.foreign.read().iter().map(|port| u32::from(*port)).collect();
+        Ok(Response::new(pb::PortsReply { foreign }))
+    }
+
+    async fn heartbeats(
+        &self,
+        request: Request<Streaming<pb::HeartbeatBatch>>,
+    ) -> Result<Response<Self::HeartbeatsStream>, Status> {
+        let peer = request.extensions().get::<tls::Peer>().cloned();
+        Ok(Response::new(heartbeat_stream::answer(self.clone(), peer, request.into_inner())))
+    }
+}
