@@ -49,6 +49,23 @@ spec:
             summary: Pod {{ $labels.pod }} does not answer
             description: >-
               Its shard tolerates fewer failures meanwhile. Check: kubectl describe pod {{ $labels.pod }}
+        # A replica that has left reports nothing, and nothing tries to scrape it.
+        - alert: RingfortReplicasMissing
+          expr: >-
+            max by (namespace, ringfort_dev_store, shard) (ringfort_replicas_wanted)
+            - count by (namespace, ringfort_dev_store, shard) (ringfort_raft_has_leader == 1) > 0
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: Shard {{ $labels.shard }} of {{ $labels.ringfort_dev_store }} lacks {{ $value }} replica(s)
+            description: It tolerates fewer failures meanwhile. ringfort admin status says what the cluster waits for.
+        - alert: RingfortCertificateExpires
+          expr: ringfort_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          for: 10m
+          labels: { severity: warning }
+          annotations:
+            summary: The certificate of pod {{ $labels.pod }} expires in {{ $value | humanizeDuration }}
+            description: The nodes then refuse each other. Check whatever renews it.
         - alert: RingfortReplicaLags
           # Older nodes do not have the first metric.
           expr: >-
