@@ -1,7 +1,7 @@
 //! Requests to a node's HTTP port, which serves probes and metrics.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddrV4, TcpStream};
 use std::time::Duration;
 
 use crate::ports;
@@ -16,7 +16,12 @@ pub fn get(port: u16, path: &str) -> Option<String> {
 
 /// The same with further headers, each with its line's end.
 pub fn request(port: u16, path: &str, headers: &str) -> Option<String> {
-    let mut stream = TcpStream::connect(ports::address(port, 20_000)).ok()?;
+    request_at(ports::address(port, 20_000), path, headers)
+}
+
+/// The same at any address.
+pub fn request_at(address: SocketAddrV4, path: &str, headers: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(LIMIT)).ok()?;
     stream
         .write_all(format!("GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n{headers}\r\n").as_bytes())

@@ -2,6 +2,7 @@
 //!
 //! Every file but the password's is written by a command of Ringfort.
 
+use std::collections::BTreeMap;
 use std::net::UdpSocket;
 use std::path::PathBuf;
 use std::process::Command;
@@ -30,6 +31,9 @@ pub struct Machines {
     name_server: Option<UdpSocket>,
     /// The port of all machines, if they have the same.
     common_port: Option<u16>,
+    /// The program of each host, if it is not this version.
+    programs: BTreeMap<usize, PathBuf>,
+    environment: Vec<(&'static str, String)>,
     network: Network,
     dir: TempDir,
 }
@@ -46,6 +50,8 @@ impl Machines {
             listed: (0..listed).collect(),
             name_server: None,
             common_port: None,
+            programs: BTreeMap::new(),
+            environment: Vec::new(),
             network,
             dir,
         };
@@ -74,6 +80,18 @@ impl Machines {
         self
     }
 
+    /// Gives all machines a variable.
+    #[must_use]
+    pub fn with_variable(mut self, name: &'static str, value: impl ToString) -> Machines {
+        self.environment.push((name, value.to_string()));
+        self
+    }
+
+    /// Chooses a host's program, for later starts; `None`: this version.
+    pub fn install(&mut self, host: usize, other: Option<PathBuf>) {
+        self.programs.insert(host, other.unwrap_or_else(program));
+    }
+
     /// From now on every lookup of a name times out.
     pub fn lose_dns(&self) {
         self.write("hosts", "");
@@ -94,12 +112,13 @@ impl Machines {
     }
 
     /// The server's program behind a prefix, with the test's names if there are any.
-    fn command(&self, mut words: Vec<String>) -> Command {
+    fn command(&self, mut words: Vec<String>, host: Option<usize>) -> Command {
         if self.name_server.is_some() {
             let mounts = r#"for f in hosts resolv.conf; do mount --bind $f /etc/$f || exit; done; exec "$@""#;
             words.extend(["unshare", "--mount", "sh", "-c", mounts, "sh"].map(String::from));
         }
-        words.push(program().display().to_string());
+        let installed = host.and_then(|host| self.programs.get(&host).cloned());
+        words.push(installed.unwrap_or_else(program).display().to_string());
         process::command(&words)
     }
 
@@ -163,7 +182,8 @@ impl Machines {
     }
 
     fn spawn(&self, name: &str, host: usize, words: &[&str]) -> Process {
-        let mut command = self.command(self.network.on(host));
+        let mut command = self.command(self.network.on(host), Some(host));
+        command.envs(self.environment.iter().cloned());
         command.args(words).arg("--data-dir").arg(self.data_dir(host)).current_dir(self.dir.path());
         Process::start(&format!("{name}-{host}"), &mut command, self.dir.path())
     }
@@ -231,7 +251,8 @@ impl Machines {
     }
 
     fn run(&self, words: &[&str]) -> (bool, String) {
-        let output = self.command(Vec::new()).args(words).current_dir(self.dir.path()).output();
+        let output =
+            self.command(Vec::new(), None).args(words).current_dir(self.dir.path()).output();
         let output = output.expect("the server's program runs");
         (
             output.status.success(),
@@ -252,6 +273,19 @@ impl Machines {
         };
         let is_so = crate::wait::within(LIMIT, is_so).is_some();
         assert!(is_so, "timed out, waiting until {what}:\n{}", self.try_admin(host, "status").1);
+    }
+
+    /// Status line and body of a page on a machine's own HTTP port.
+    pub fn page(&self, host: usize, path: &str) -> Option<String> {
+        crate::http::request_at(ports::address(self.port(host), 19_999), path, "")
+    }
+
+    /// Waits until a machine's `/readyz` says so.
+    #[track_caller]
+    pub fn wait_until_ready(&self, host: usize) {
+        let is_ready = || self.page(host, "/readyz").filter(|page| page.contains(" 200 "));
+        let is_ready = crate::wait::within(LIMIT, is_ready).is_some();
+        assert!(is_ready, "machine {host}: {:?}", self.page(host, "/readyz"));
     }
 
     /// A client at a host's first port that has logged in.

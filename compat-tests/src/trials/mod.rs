@@ -12,6 +12,7 @@ mod large;
 pub mod resends;
 pub mod restores;
 pub mod upgrade;
+mod upgrade_machines;
 
 use std::time::Duration;
 

@@ -64,6 +64,7 @@ pub(super) fn run(options: TrialOptions) -> String {
     if Release::of(&older).version == "0.3.0" {
         join_unfinished_cluster(&older);
     }
+    println!("{}", super::upgrade_machines::run(&older));
     let mut upgrade = Upgrade::start(&older, options.seed);
     for round in 0..options.rounds {
         for (pass, to) in [program(), older.clone(), program()].iter().enumerate() {

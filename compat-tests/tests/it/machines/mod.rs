@@ -2,6 +2,8 @@
 
 mod changes;
 mod copies;
+mod disks;
+mod hosting;
 mod outages;
 mod queue;
 mod refusals;
