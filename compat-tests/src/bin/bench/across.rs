@@ -30,10 +30,7 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
                 goals,
                 rounds,
                 |side| {
-                    let server = Endpoint {
-                        port: cluster.nodes[cluster.leader(0)].port,
-                        appends_wait: false,
-                    };
+                    let server = Endpoint::at(cluster.nodes[cluster.leader(0)].port);
                     patterns[side].run(server, clients, None, &processes)
                 },
             )?);

@@ -24,6 +24,10 @@ pub(crate) enum Measure {
     /// CPU time of a tracer that runs at the same time, per command.
     TracerUs,
     TracerMib,
+    /// CPU time of the busiest machine per command of the whole cluster.
+    BusiestUs,
+    /// Cores that the servers use without any client.
+    IdleCores,
     PerSecond,
     P50Ms,
     P99Ms,
@@ -60,6 +64,8 @@ impl Measure {
             Measure::BothUs => "server and client CPU us/command",
             Measure::TracerUs => "tracer CPU us/command",
             Measure::TracerMib => "tracer memory MiB",
+            Measure::BusiestUs => "busiest machine's CPU us/command",
+            Measure::IdleCores => "idle cores",
             Measure::PerSecond => "per second",
             Measure::P50Ms => "p50 ms",
             Measure::P99Ms => "p99 ms",

@@ -35,6 +35,7 @@ mod report;
 mod restart;
 mod rivals;
 mod server;
+mod shards;
 mod single;
 mod summary;
 mod system_calls;
@@ -56,11 +57,21 @@ struct Scenario {
     run: fn(usize) -> BenchResult<Vec<Case>>,
 }
 
-const SCENARIOS: [Scenario; 22] = [
+const SCENARIOS: [Scenario; 24] = [
     Scenario {
         name: summary::NAME,
         about: "the page about performance: against Redis 8.8, Valkey 9.1 and etcd",
         run: summary::run,
+    },
+    Scenario {
+        name: shards::NAME,
+        about: "three machines with TLS and a password, clients at all of them: 3 and 12 shards, against one",
+        run: shards::on_three_machines,
+    },
+    Scenario {
+        name: "machines",
+        about: "nine machines with nine shards and three times the clients, against three with three",
+        run: shards::on_more_machines,
     },
     Scenario {
         name: "programs",
@@ -215,6 +226,8 @@ fn run(arguments: &[String]) -> BenchResult {
         println!("written to {} and {}", file.display(), chart.display());
         if is_blessing() && scenario.name == summary::NAME {
             page::write(rounds, &machine, &cases)?;
+        } else if is_blessing() && scenario.name == shards::NAME {
+            shards::write_table(&cases);
         }
     }
     Ok(())

@@ -39,6 +39,7 @@ const TAKE: &str = "local job = redis.call('ZPOPMIN', KEYS[1])[1] \
 /// What a client does in a turn.
 #[derive(Clone, Copy)]
 pub(crate) enum Pattern {
+    Get,
     Set,
     Limiter,
     /// One of the two above, at random.
@@ -64,11 +65,21 @@ pub(crate) struct Endpoint {
     pub(crate) port: u16,
     /// Whether every write is sent together with `WAIT 1`.
     pub(crate) appends_wait: bool,
+    pub(crate) password: Option<&'static str>,
+    /// The keys of GET and SET begin with it.
+    pub(crate) prefix: &'static str,
+}
+
+impl Endpoint {
+    pub(crate) fn at(port: u16) -> Endpoint {
+        Endpoint { port, appends_wait: false, password: None, prefix: "" }
+    }
 }
 
 impl Pattern {
     pub(crate) fn name(self) -> String {
         match self {
+            Pattern::Get => "GET".into(),
             Pattern::Set => "SET".into(),
             Pattern::Limiter => "a rate limiter's script".into(),
             Pattern::Mixed => "scripts and SETs mixed".into(),
@@ -112,13 +123,24 @@ impl Pattern {
         pause: Option<Duration>,
         processes: &[u32],
     ) -> BenchResult<Sample> {
-        let control = runtime()?;
-        let mut connection = control.block_on(Connection::open(server))?;
+        self.run_spread(&[server], clients, pause, processes)
+    }
+
+    /// The same with the clients spread over the nodes of a cluster.
+    pub(crate) fn run_spread(
+        self,
+        servers: &[Endpoint],
+        clients: usize,
+        pause: Option<Duration>,
+        processes: &[u32],
+    ) -> BenchResult<Sample> {
+        let (control, servers) = (runtime()?, servers.to_vec());
+        let mut connection = control.block_on(Connection::open(servers[0]))?;
         let mut load = |script| control.block_on(connection.read(&["SCRIPT", "LOAD", script]));
         let (limiter, take) = (load(LIMITER)?.text(), load(TAKE)?.text());
         let (cpu_time, load_before) = (CpuTime::start(processes)?, load_seconds());
         let started = Instant::now();
-        let round = Arc::new(Round { pattern: self, server, pause, limiter, take, started });
+        let round = Arc::new(Round { pattern: self, servers, pause, limiter, take, started });
         let ids: Vec<usize> = (0..clients).collect();
         // A client that pauses has its own thread: tokio's timers would wake several in the same millisecond.
         let groups = ids.chunks(if pause.is_some() { 1 } else { clients });
@@ -144,7 +166,7 @@ impl Pattern {
 /// What the clients of a round share.
 struct Round {
     pattern: Pattern,
-    server: Endpoint,
+    servers: Vec<Endpoint>,
     pause: Option<Duration>,
     /// The digests of the scripts.
     limiter: String,
@@ -168,7 +190,7 @@ impl Round {
     }
 
     async fn client(self: Arc<Round>, id: usize) -> BenchResult<Vec<Duration>> {
-        let mut connection = Connection::open(self.server).await?;
+        let mut connection = Connection::open(self.servers[id % self.servers.len()]).await?;
         let (name, end) = (format!("client:{id}"), self.started + ROUND);
         let mut random = Random::new(unix_us() + id as u64);
         let (mut latencies, mut is_adding) = (Vec::new(), false);
@@ -206,7 +228,12 @@ impl Round {
         };
         match pattern {
             Pattern::Set | Pattern::Mixed => {
-                connection.write(&["SET", &random_key("", random), VALUE], is_ok).await?
+                connection
+                    .write(&["SET", &random_key(connection.prefix, random), VALUE], is_ok)
+                    .await?
+            }
+            Pattern::Get => {
+                connection.read(&["GET", &random_key(connection.prefix, random)]).await?
             }
             Pattern::Limiter => {
                 let key = format!("limit:{}", random.index(KEYS));
@@ -272,6 +299,7 @@ impl Round {
 struct Connection {
     stream: TcpStream,
     appends_wait: bool,
+    prefix: &'static str,
     requests: Vec<u8>,
     /// The replies that the pushed commands have to get.
     statuses: Vec<&'static str>,
@@ -279,12 +307,19 @@ struct Connection {
 }
 
 impl Connection {
-    async fn open(Endpoint { port, appends_wait }: Endpoint) -> BenchResult<Connection> {
+    async fn open(
+        Endpoint { port, appends_wait, password, prefix }: Endpoint,
+    ) -> BenchResult<Connection> {
         let stream = TcpStream::connect(("127.0.0.1", port)).await;
         let stream = stream.map_err(|error| format!("port {port}: {error}"))?;
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         let (requests, statuses, unread) = (Vec::new(), Vec::new(), Vec::with_capacity(1024));
-        Ok(Connection { stream, appends_wait, requests, statuses, unread })
+        let mut connection =
+            Connection { stream, appends_wait, prefix, requests, statuses, unread };
+        if let Some(password) = password {
+            connection.read(&["AUTH", password]).await?;
+        }
+        Ok(connection)
     }
 
     /// Adds a command to the pipeline of the next one.

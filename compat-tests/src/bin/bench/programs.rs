@@ -40,7 +40,7 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
 
 fn one_node(rivals: &mut Rivals) -> BenchResult {
     let servers = Server::start_all(WITH_FSYNC);
-    let at = servers.each_ref().map(|server| Endpoint { port: server.port(), appends_wait: false });
+    let at = servers.each_ref().map(|server| Endpoint::at(server.port()));
     for (pattern, goal, _) in ROWS {
         let name = format!("One node, turns/s: {}", pattern.name());
         if is_wanted(&name) {
@@ -56,8 +56,9 @@ fn one_node(rivals: &mut Rivals) -> BenchResult {
 fn three_replicas(rivals: &mut Rivals) -> BenchResult {
     let mut ours = Replicas::start(1, 3)?;
     let theirs = [Redis::start_newer, Redis::start_valkey].map(replicated_redis);
-    let leader = |port| Endpoint { port, appends_wait: false };
-    let master = |rival: usize| Endpoint { port: theirs[rival][0].port, appends_wait: true };
+    let leader = |port| Endpoint::at(port);
+    let master =
+        |rival: usize| Endpoint { appends_wait: true, ..Endpoint::at(theirs[rival][0].port) };
     for (pattern, _, goal) in ROWS {
         let name = format!("Three replicas, turns/s: {}", pattern.name());
         if is_wanted(&name) {

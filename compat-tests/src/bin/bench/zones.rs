@@ -42,7 +42,7 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
         Site { through: vec!["sh".into(), "-c".into(), script], ..Site::default() }
     });
     let leader = || cluster.nodes[cluster.leader(0)].port;
-    let at = |port| Endpoint { port, appends_wait: false };
+    let at = |port| Endpoint::at(port);
     let mut cases = Vec::new();
     for pattern in PATTERNS {
         let name = format!("Three zones, median latency in ms: {}", pattern.name());
