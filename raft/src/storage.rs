@@ -164,7 +164,7 @@ impl Storage {
         self.log.check(move || own.is_in_place()).await
     }
 
-    /// Syncs the log, and ends its use of the machine's journal. Nothing is written to it afterwards. Blocks on the disk.
+    /// Syncs the log, and ends its use of the machine's journal. Nothing is written afterwards. Blocks on the disk.
     pub fn close(&self) {
         self.log.close();
     }

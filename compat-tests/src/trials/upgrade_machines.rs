@@ -1,4 +1,4 @@
-//! Machines of an older release are upgraded one by one, go back, and are upgraded again, while a client writes to each.
+//! Machines of an older release are upgraded one by one, go back, and are upgraded again, while a client writes.
 //!
 //! No acknowledged write may be lost, and no command may fail at a machine that is not being restarted.
 

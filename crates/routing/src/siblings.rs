@@ -49,8 +49,8 @@ impl Siblings {
         self.leaders.changes()
     }
 
-    /// A node's status, which `ask` fetches unless another router has just done that. At a cluster's birth, all nodes ask
-    /// all others.
+    /// A node's status, which `ask` fetches unless another router has just done that. At a cluster's birth, all
+    /// nodes ask all others.
     pub(crate) async fn status(
         &self,
         (asker, node): (NodeId, NodeId),

@@ -52,7 +52,8 @@ pub(crate) async fn share(router: Arc<Router>) {
 /// Follows the topology for as long as the node exists. Its sources are the replicas of the meta group, of
 /// which the newest topology wins, the other replicas of the shard, since the whole meta group may have been
 /// replaced while this node was away, and `others`. A node that gets no topology from these, or has a
-/// replica of the meta group, follows all nodes. They send only the epoch, and one node of the process fetches the rest.
+/// replica of the meta group, follows all nodes. They send only the epoch, and one node of the process fetches
+/// the rest.
 pub(crate) async fn follow(router: Arc<Router>, others: Vec<NodeId>) {
     let mut changes = router.meta.topology.changes();
     let mut followers: BTreeMap<NodeId, AbortOnDropHandle<()>> = BTreeMap::new();

@@ -164,7 +164,7 @@ impl Service<http::Request<Body>> for MachinePort {
             return self.routes.call(request).boxed();
         };
         let is_meant = self.hub.0.own.get().is_some_and(|own| own.name.id == *meant);
-        // A node that refuses a caller hangs up, so that names are resolved again. The other nodes need this connection.
+        // A node that refuses a caller hangs up, so that names are resolved again. But others need this connection.
         let peer = request.extensions_mut().get_mut::<tls::Peer>();
         let hangup = peer.map(|peer| std::mem::take(&mut peer.hangup));
         if !is_meant {

@@ -1,6 +1,6 @@
 //! The connections to another machine's port, and whether that port carries the calls for its nodes.
 //!
-//! A machine of 0.3.0 does not, and may be upgraded or downgraded at any time. So it is asked again after every failure.
+//! A machine of 0.3.0 does not, and may be upgraded or downgraded at any time. So every failure asks it again.
 
 use std::sync::Arc;
 

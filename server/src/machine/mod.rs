@@ -266,7 +266,7 @@ impl Machine {
                 });
                 if !own.any_is_ready || asked_at.elapsed() > ASK_INTERVAL {
                     asked_at = Instant::now();
-                    // Only so that it is known where its own name leads, for `ringfort admin` and for a start without DNS.
+                    // Learns where its own name leads, for `ringfort admin` and for a start without DNS.
                     let _ = self.describe(&self.identity.address).await;
                     self.ask_other_machines(own.all_are_ready)
                         .await?

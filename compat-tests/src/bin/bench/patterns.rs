@@ -226,15 +226,13 @@ impl Round {
             Pattern::Mixed => *random.pick(&[Pattern::Set, Pattern::Limiter]),
             pattern => pattern,
         };
+        let prefix = connection.prefix;
+        let mut key = || random_key(prefix, random);
         match pattern {
             Pattern::Set | Pattern::Mixed => {
-                connection
-                    .write(&["SET", &random_key(connection.prefix, random), VALUE], is_ok)
-                    .await?
+                connection.write(&["SET", &key(), VALUE], is_ok).await?
             }
-            Pattern::Get => {
-                connection.read(&["GET", &random_key(connection.prefix, random)]).await?
-            }
+            Pattern::Get => connection.read(&["GET", &key()]).await?,
             Pattern::Limiter => {
                 let key = format!("limit:{}", random.index(KEYS));
                 connection.write(&["EVALSHA", &self.limiter, "1", &key], is_positive).await?

@@ -1,5 +1,5 @@
-//! What shards and machines cost, as the manual sets them up: `ringfort start` with TLS between the machines, a password,
-//! no hash tags, and clients at all machines.
+//! What shards and machines cost, as the manual sets them up: `ringfort start` with TLS between the machines, a
+//! password, no hash tags, and clients at all machines.
 //!
 //! One cluster runs at a time, since an idle one takes processor time too.
 

@@ -1,4 +1,5 @@
-//! The thread that frees, for all shards of a process, the memory of large discarded values: big collections, flushed databases.
+//! The thread that frees, for all shards of a process, the memory of large discarded values: big collections, flushed
+//! databases.
 
 use std::io;
 use std::sync::Arc;

@@ -11,8 +11,8 @@
 //! Invariants:
 //! - A log's link is durable before its first patch, and is removed only after its files were synced.
 //! - A half is overwritten only after every log was synced since the half's last patch.
-//! - After any failure, of the journal or of a linked log, the file is never written again. The logs then sync their own
-//!   files, until there is a new journal. A journal is deleted when no link names it.
+//! - After any failure, of the journal or of a linked log, the file is never written again. The logs then sync their
+//!   own files, until there is a new journal. A journal is deleted when no link names it.
 
 mod link;
 mod patch;
