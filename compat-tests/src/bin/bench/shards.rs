@@ -182,7 +182,7 @@ impl Fleet {
             let reply = client.call(&["GET", &tag]);
             let moved = reply
                 .is_error()
-                .then(|| reply.text())
+                .then(|| reply.to_string())
                 .and_then(|text| text.rsplit(':').next()?.parse().ok());
             leaders.entry(moved.unwrap_or(first)).or_insert(tag);
         }
