@@ -32,6 +32,18 @@ impl Topology {
         other.replicas().map(|(_, replica)| replica.node_id).find(|id| self.given_up.contains(id))
     }
 
+    /// The nodes of shard 0, which has the meta group.
+    pub fn meta_nodes(&self) -> Vec<u64> {
+        self.shards[0].replicas.iter().map(|replica| replica.node_id).collect()
+    }
+
+    /// The same as [`Topology::given_up_in`] for another topology of this epoch, as after two recoveries in one second.
+    /// Of the two, exactly one gets a node, and has to yield.
+    pub fn yields_to(&self, epoch: u64, meta_nodes: &[u64]) -> Option<u64> {
+        let given_up = meta_nodes.iter().copied().find(|id| self.given_up.contains(id));
+        given_up.filter(|_| epoch == self.epoch && *self.meta_nodes() < *meta_nodes)
+    }
+
     /// Returns whether anything has changed.
     pub(super) fn recover(&mut self, recovery: &Recovery) -> Result<bool, Refused> {
         let Recovery { shard, given_up, newest, replacement, at_ms } = recovery;
@@ -118,6 +130,11 @@ mod tests {
         assert!(later.epoch() > earlier.epoch());
         assert_eq!(earlier.given_up_in(&later), Some(2));
         assert_eq!(two_shards(1).given_up_in(&later), None);
+
+        let at_once = recovered(vec![1, 3], 9, 7_999);
+        let yields = |one: &Topology, to: &Topology| one.yields_to(to.epoch(), &to.meta_nodes());
+        assert_eq!((yields(&earlier, &at_once), yields(&at_once, &earlier)), (Some(2), None));
+        assert_eq!(yields(&earlier, &earlier), None);
     }
 
     #[test]

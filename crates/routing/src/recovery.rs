@@ -36,7 +36,13 @@ impl Router {
 
 /// On the survivor, once it has restarted as the only member of its groups: changes the topology, and takes the slots
 /// that the topology gives the shard. Fails if the topology refuses.
-pub async fn complete(router: &Router, recovery: Recovery) -> Result<(), String> {
+pub async fn complete(router: &Router, mut recovery: Recovery) -> Result<(), String> {
+    if recovery.newest.is_some() {
+        // Recoveries of shard 0 are ordered by their seconds. One that begins after this has ended gets a later one.
+        let rest_ms = 1_000 - recovery.at_ms % 1_000;
+        tokio::time::sleep(Duration::from_millis(rest_ms)).await;
+        recovery.at_ms += rest_ms;
+    }
     let change = Change::Recover(recovery);
     let epoch = loop {
         match router.meta.change(&change).await {

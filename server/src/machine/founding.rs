@@ -113,6 +113,8 @@ impl Answers {
             damaged_shards: broken.shards(Breakdown::Damaged),
             shards_without_space: broken.shards(Breakdown::NoSpace),
             lacks_space: broken.lacks_space(),
+            epoch: folder.topology().map_or(0, Topology::epoch),
+            meta_nodes: folder.topology().map(Topology::meta_nodes).unwrap_or_default(),
         }
     }
 

@@ -201,6 +201,12 @@ impl Machine {
             };
         }
         for (other, answer) in ours {
+            if let Some(node) = folder
+                .topology()
+                .and_then(|known| known.yields_to(answer.epoch, &answer.meta_nodes))
+            {
+                return Err(MachineError::RecoveredTwice(node, (*other).clone()));
+            }
             let Ok(topology) = Topology::decode(&answer.topology) else { continue };
             let older = folder.topology().filter(|known| known.epoch() < topology.epoch());
             if let Some(node) = older.and_then(|known| known.given_up_in(&topology)) {

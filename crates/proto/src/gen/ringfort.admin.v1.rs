@@ -3243,6 +3243,11 @@ pub struct DescribeResponse {
     /// A replica has lately run out of space here.
     #[prost(bool, tag = "9")]
     pub lacks_space: bool,
+    /// The epoch of its topology, and the nodes of shard 0 there.
+    #[prost(uint64, tag = "10")]
+    pub epoch: u64,
+    #[prost(uint64, repeated, tag = "11")]
+    pub meta_nodes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimRequest {
