@@ -23,6 +23,10 @@ use super::{COMMIT_TIMEOUT, MOVES_IN_FLIGHT_MAX, MigrationShard, MoveError};
 /// Interval at which leadership and the plan are checked. A change of the plan wakes the driver sooner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Slots without keys move while fewer moves than this are in flight. They need no memory, and their steps share syncs,
+/// messages and changes of the topology.
+const EMPTY_MOVES_IN_FLIGHT_MAX: usize = 64;
+
 /// Longest wait for the meta group, including the search for its leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -78,7 +82,11 @@ async fn lead(local: &MigrationShard, host: &dyn MigrationHost, moving: &MoveTra
         // The time goes back only between moves, and a move would carry it to the other shard.
         let is_ahead = local.keyspace.is_ahead_of(local.now_ms());
         for planned in plan.moves {
-            let has_room = !is_ahead && in_flight.len() < MOVES_IN_FLIGHT_MAX + unresponsive.len();
+            let is_empty =
+                || planned.slots.iter().all(|slot| local.keyspace.slot_len_of_all(slot) == 0);
+            let busy = in_flight.len().saturating_sub(unresponsive.len());
+            let has_room = !is_ahead
+                && (busy < MOVES_IN_FLIGHT_MAX || (busy < EMPTY_MOVES_IN_FLIGHT_MAX && is_empty()));
             let is_unresponsive = is_active && unresponsive.contains(&planned.to);
             // An earlier leader began the move. Continue at once, since its slots may be frozen.
             let (_, standing) = local.slots.look(|group| last_attempt(group, migration, &planned));
