@@ -295,15 +295,14 @@ impl Shard {
 impl Shard {
     /// On the follower: expects a request in the log, if that needs a receipt.
     pub fn expect(&self, request: &Request) -> Option<Expectation<'_>> {
-        self.needs_receipt(request)
-            .then(|| self.batcher.receipts().expect(request, self.group.term()))
+        self.needs_receipt(request).then(|| self.receipts.expect(request, self.group.term()))
     }
 
     /// An id for a request to another shard, if that needs a receipt and its outline fits into the log.
     pub fn id_for_witnesses(&self, request: &Request) -> Option<RequestId> {
         let fits =
             request.scripts().is_some() || request.outline_bytes() <= witness::OUTLINE_BYTES_MAX;
-        (fits && self.needs_receipt(request)).then(|| self.batcher.receipts().next_id())
+        (fits && self.needs_receipt(request)).then(|| self.receipts.next_id())
     }
 
     /// Not if it can simply be sent again. Large requests do without, since the leader would have to copy them to put

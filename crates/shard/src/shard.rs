@@ -1,7 +1,7 @@
 //! A running replica, and what its node can ask of it besides executing requests (`execute`).
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use cluster::topology::Topology;
 use keyspace::command::Flags;
@@ -21,6 +21,7 @@ use crate::moving::{MoveProgress, MoveTracker};
 use crate::propose::Batcher;
 use crate::psync::{PsyncFeed, PsyncPosition};
 use crate::reading::Reader;
+use crate::receipts::Receipts;
 use crate::replica_lag::ReplicaLag;
 use crate::scripts::{Runner, ScriptServer, Scripts};
 use crate::slots::{SlotGate, Slots};
@@ -35,6 +36,8 @@ pub struct Shard {
     pub(crate) settings: Arc<Settings>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) batcher: Arc<Batcher>,
+    pub(crate) receipts: Arc<Receipts>,
+    pub(crate) scripts: Arc<OnceLock<Scripts>>,
     pub(crate) across: Arc<Across>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) watches: Arc<Watches>,
@@ -135,24 +138,24 @@ impl Shard {
             difference: self.consistency.difference(),
             comparisons: self.consistency.compared(),
             digested_slots: self.consistency.digested(),
-            script_memory_bytes: self.batcher.scripts().map_or([0; 2], Scripts::memory_bytes),
+            script_memory_bytes: self.scripts.get().map_or([0; 2], Scripts::memory_bytes),
         }
     }
 
     /// What scripts use of the server; `None`: the node is still starting.
     pub fn script_server(&self) -> Option<&dyn ScriptServer> {
-        self.batcher.scripts().map(Scripts::server)
+        self.scripts.get().map(Scripts::server)
     }
 
     /// Starts a thread for requests across shards; `None`: the node is still starting, or has no more threads.
     pub fn start_runner(&self) -> Option<Runner> {
-        self.batcher.scripts()?.start_runner(self.metrics.clone()).ok()
+        self.scripts.get()?.start_runner(self.metrics.clone()).ok()
     }
 
     /// Lets no time pass while scripts run, so that a simulation does not depend on the scheduler.
     #[cfg(feature = "sim")]
     pub fn run_scripts_in_lockstep(&self) {
-        self.batcher.scripts().expect("the node has started").run_in_lockstep();
+        self.scripts.get().expect("the node has started").run_in_lockstep();
     }
 
     /// The commands for servers that follow by PSYNC.

@@ -98,6 +98,8 @@ impl Shard {
             settings,
             metrics,
             batcher: machine.batcher.clone(),
+            receipts: machine.receipts.clone(),
+            scripts: machine.scripts.clone(),
             across: machine.across.clone(),
             reader: Arc::new(reader),
             watches: machine.watches.clone(),
@@ -135,7 +137,7 @@ impl Shard {
         let data = (self.keyspace.clone(), self.slots.clone(), self.across.locks.clone());
         let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
         let scripts = Scripts::start(host, self.metrics.clone()).map_err(StartError::Thread)?;
-        self.batcher.run_scripts(scripts);
+        assert!(self.scripts.set(scripts).is_ok(), "a node has one script thread");
         Ok(())
     }
 

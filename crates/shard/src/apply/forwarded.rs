@@ -31,7 +31,7 @@ impl<'a> Applying<'a> {
         index: u64,
         meter: &mut Meter,
     ) -> Result<(), Unreadable> {
-        let receipts = self.machine.batcher.receipts();
+        let receipts = &self.machine.receipts;
         let (mut plain, mut scripts) = (Vec::new(), Vec::new());
         while let Some((id, witnessed, execution)) = table.next_receipt().map_err(of_entry)? {
             let request = match witnessed {
@@ -82,7 +82,7 @@ impl<'a> Applying<'a> {
     ) -> Result<(), Unreadable> {
         match request {
             Forwarded::Own(number) => {
-                let receipts = self.machine.batcher.receipts();
+                let receipts = &self.machine.receipts;
                 let Some(mut segment) = receipts.take(number) else { return Ok(()) };
                 match self.run_segment(&mut segment, meter)? {
                     Disposition::Deliver => self.settle(request, Some(segment.response), index),
@@ -112,7 +112,7 @@ impl<'a> Applying<'a> {
     /// The protocol for the reply of a blocked request; `None`: it wants none.
     pub(super) fn encoding(&self, request: Forwarded<'a>) -> Option<Protocol> {
         match request {
-            Forwarded::Own(number) => self.machine.batcher.receipts().encoding(number),
+            Forwarded::Own(number) => self.machine.receipts.encoding(number),
             Forwarded::Witnessed(_, outline) => {
                 let (request, _) = Request::of_outline(outline)?;
                 (!request.is_silent()).then_some(request.protocol)
@@ -128,10 +128,7 @@ impl<'a> Applying<'a> {
                 let executed = |response| {
                     Verdict::Executed(Response { outcome: Outcome::Done, index, seen, ..response })
                 };
-                self.machine
-                    .batcher
-                    .receipts()
-                    .settle(number, response.map_or(Verdict::Lost, executed));
+                self.machine.receipts.settle(number, response.map_or(Verdict::Lost, executed));
             }
             Forwarded::Witnessed(subject, _) => {
                 self.machine.witness.note(subject, response.as_ref(), index)

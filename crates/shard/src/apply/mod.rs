@@ -4,8 +4,8 @@
 //! replies and the leader's reads differ, and these change nothing. An entry that cannot be decoded
 //! stops the node, since skipping it would make this replica differ from the others.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
 use base::level;
 use base::long_work;
@@ -27,9 +27,11 @@ use crate::across::{Across, LEDGER_UNIT, Ledger, Stored};
 use crate::blocked::{Blocked, Listed};
 use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
-use crate::propose::{Batcher, InFlight};
+use crate::propose::{Batcher, InFlight, Parts, Quorum};
 use crate::psync::PsyncFeed;
+use crate::receipts::Receipts;
 use crate::request::{Deliveries, Outcome};
+use crate::scripts::Scripts;
 use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
 use crate::watch::Watches;
@@ -53,6 +55,10 @@ pub(crate) struct ShardMachine {
     pub witness: Arc<Witness>,
     /// The batches in flight, whose clients wait for replies.
     pub batcher: Arc<Batcher>,
+    /// This node's segments that are on their way into the log through another node.
+    pub receipts: Arc<Receipts>,
+    /// Where scripts run, once the node has started.
+    pub scripts: Arc<OnceLock<Scripts>>,
     /// Transactions across shards.
     pub across: Arc<Across>,
     /// The watched keys.
@@ -106,7 +112,8 @@ impl Machine for ShardMachine {
         self.consistency.begin_replacing();
         self.slots.begin_restoring();
         self.watches.break_all();
-        self.batcher.begin_restoring();
+        self.batcher.flights.begin_restoring();
+        self.receipts.lose_all();
         self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
@@ -159,12 +166,24 @@ impl ShardMachine {
     ) -> ShardMachine {
         let (keyspace, slots) = (Arc::new(Keyspace::new(databases)), Arc::new(slots));
         let blocked = Arc::new(Blocked::new(metrics.clone()));
-        let shared = (keyspace.clone(), slots.clone(), blocked.clone());
-        let batcher = Arc::new(Batcher::new(boot, shared, settings.clone(), metrics.clone()));
+        let (across, scripts) = (Arc::<Across>::default(), Arc::<OnceLock<Scripts>>::default());
+        let batcher = Batcher::new(Parts {
+            boot,
+            keyspace: keyspace.clone(),
+            slots: slots.clone(),
+            blocked: blocked.clone(),
+            across: across.clone(),
+            settings: settings.clone(),
+            metrics: metrics.clone(),
+            quorum: Arc::new(Quorum::new(settings.clone())),
+            scripts: scripts.clone(),
+        });
         ShardMachine {
             pacing: Pacing::new(settings),
-            across: batcher.across.clone(),
-            batcher,
+            across,
+            batcher: Arc::new(batcher),
+            receipts: Arc::new(Receipts::new(boot)),
+            scripts,
             consistency: Arc::new(Consistency::new(keyspace.clone(), slots.clone())),
             keyspace,
             blocked,
@@ -185,10 +204,10 @@ impl ShardMachine {
         count(&self.metrics.stats.entries, 1);
         self.witness.sees_term(entry.term);
         if reader.fence().is_some_and(|term| term != entry.term) {
-            self.batcher.skipped(origin);
+            self.batcher.flights.skipped(origin);
             return Ok(());
         }
-        let mut flight = self.batcher.take(origin);
+        let mut flight = self.batcher.flights.take(origin);
         let records =
             flight.as_mut().map(|flight| std::mem::take(&mut flight.records)).unwrap_or_default();
         let is_ours = flight.is_some();
@@ -248,7 +267,7 @@ impl ShardMachine {
         if !applied.client_events.is_empty() {
             self.notifier.notify(&applied.client_events, is_ours);
         }
-        self.batcher.publish(&published);
+        self.scripts.get().inspect(|scripts| scripts.publish(&published));
         drop(ending_locks);
         records.into_iter().for_each(|queued| queued.answer(Stored::Applied));
         deliveries.flush();

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::apply::ShardMachine;
-use crate::propose::{Batch, Contents, Preamble};
+use crate::propose::{Batch, Closer, Contents, Preamble};
 use crate::receipts::{Receipts, Verdict};
 use crate::request::SegmentReceiver;
 use crate::request::Transaction;
@@ -27,6 +27,7 @@ fn machine(boot: u64) -> ShardMachine {
 }
 
 struct TestShard {
+    closer: Closer,
     leader: ShardMachine,
     follower: ShardMachine,
     batch: u64,
@@ -101,12 +102,8 @@ impl TestShard {
         segment.request.receipt = Some(expectation.receipt);
         self.batch += 1;
         let batch = Batch { number: self.batch, fence: Some(TERM) };
-        let payload = self.leader.batcher.close(
-            batch,
-            Contents::of_plain(vec![segment]),
-            NOW_MS,
-            Preamble::None,
-        );
+        let payload =
+            self.closer.close(batch, Contents::of_plain(vec![segment]), NOW_MS, Preamble::None);
         self.apply((self.batch, payload.unwrap()));
         let replies = expectation.verdict().map(|verdict| match verdict {
             Verdict::Executed(response) => response.out.escape_ascii().to_string(),
@@ -116,7 +113,9 @@ impl TestShard {
     }
 
     fn new() -> TestShard {
-        let shard = TestShard { leader: machine(1), follower: machine(2), batch: 0 };
+        let leader = machine(1);
+        let closer = Closer::new(leader.batcher.clone());
+        let shard = TestShard { leader, closer, follower: machine(2), batch: 0 };
         shard.leader.blocked.set_leading_term(Some(TERM));
         shard
     }
@@ -126,7 +125,7 @@ impl TestShard {
         let made = lines.iter().map(|line| segment(&self.leader.blocked, line));
         let (segments, clients): (Vec<_>, Vec<_>) = made.unzip();
         self.batch += 1;
-        let payload = self.leader.batcher.close(
+        let payload = self.closer.close(
             Batch { number: self.batch, fence: Some(TERM) },
             Contents::of_plain(segments),
             NOW_MS,
@@ -185,11 +184,11 @@ fn texts(clients: &mut [Client]) -> Vec<String> {
 #[test]
 fn a_forwarded_pop_is_executed_only_in_the_term_of_its_receipt() {
     let mut shard = TestShard::new();
-    let follower = shard.follower.batcher.clone();
+    let receipts = shard.follower.receipts.clone();
     shard.run_one("rpush k a");
-    let (mut late, replies) = shard.forward("blpop k 0", follower.receipts(), TERM - 1);
+    let (mut late, replies) = shard.forward("blpop k 0", &receipts, TERM - 1);
     assert_eq!((late.text().as_str(), replies), ("NotLeader", None));
-    let (mut client, replies) = shard.forward("blpop k 0", follower.receipts(), TERM);
+    let (mut client, replies) = shard.forward("blpop k 0", &receipts, TERM);
     assert_eq!(client.text(), "*2 $1 k $1 a");
     assert_eq!(replies.as_deref(), Some("*2\\r\\n$1\\r\\nk\\r\\n$1\\r\\na\\r\\n"));
     shard.expect_equal_replicas();
@@ -199,7 +198,7 @@ fn a_forwarded_pop_is_executed_only_in_the_term_of_its_receipt() {
 fn a_snapshot_makes_the_outcome_of_a_forwarded_pop_unknown() {
     let follower = machine(2);
     let (segment, _) = segment(&follower.blocked, "blpop k 0");
-    let expectation = follower.batcher.receipts().expect(&segment.request, TERM);
+    let expectation = follower.receipts.expect(&segment.request, TERM);
     follower.restore(&mut std::iter::empty()).unwrap();
     assert!(matches!(expectation.verdict(), Some(Verdict::Lost)));
 }
@@ -270,7 +269,7 @@ fn a_reader_claims_an_entry_when_it_has_been_pending_for_long_enough() {
     leader.blocked.mark_due(&leader.keyspace, 0, NOW_MS + 999);
     assert!(!leader.blocked.has_ready_keys());
     leader.blocked.mark_due(&leader.keyspace, 0, NOW_MS + 1000);
-    let entry = leader.batcher.close(
+    let entry = shard.closer.close(
         Batch { number: 100, fence: Some(TERM) },
         Contents::default(),
         NOW_MS + 1000,
@@ -478,7 +477,7 @@ fn after_an_entry_that_was_not_executed_its_waiters_and_ready_keys_remain() {
     let mut waiting = shard.run(&["blpop k 0", "blpop j 0", "rpush k a"]);
     let (entry, mut pushes) = shard.close(&["rpush j b"]);
     let not_leader = Err(ProposeError::NotLeader { leader: None });
-    shard.leader.batcher.completed(entry.unwrap().0, not_leader);
+    shard.closer.completed(entry.unwrap().0, not_leader);
     assert_eq!(texts(&mut pushes), ["NotLeader"]);
     assert_eq!(texts(&mut waiting[..2]), ["waits", "waits"]);
     assert_eq!(shard.run_until_idle(), 1);
@@ -491,7 +490,7 @@ fn an_entry_with_an_unknown_outcome_ends_the_waits_that_it_lists() {
     let mut waiting = shard.run(&["blpop k 0", "blpop j 0"]);
     let (entry, mut pushes) = shard.close(&["rpush j b"]);
     let entry = entry.unwrap();
-    shard.leader.batcher.completed(entry.0, Err(ProposeError::Unknown));
+    shard.closer.completed(entry.0, Err(ProposeError::Unknown));
     assert_eq!(texts(&mut pushes), ["Unknown(Leadership)"]);
     assert_eq!(texts(&mut waiting), ["waits", "Unknown(Leadership)"]);
     // The entry is committed after all: every replica pops the element for the client that got

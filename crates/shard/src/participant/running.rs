@@ -111,7 +111,7 @@ impl Shard {
             Refusal::Conflict => Status::Conflict,
             Refusal::InDoubt => Status::InDoubt,
         })?;
-        let in_flight_ms = self.batcher.wait_for_writes_to(&scope, &self.group).await;
+        let in_flight_ms = self.batcher.wait_for_writes_to(scope, &self.group).await;
         let in_flight_ms = in_flight_ms.ok_or(Status::Unavailable)?;
         // An entry that sets the time back would change locked keys.
         if self.group.term() != term || self.slots.sets_time_back(&self.keyspace, self.now_ms()) {

@@ -1,14 +1,19 @@
 //! Encodes a batch as an entry: a fence with receipts, evictions, the waiters that it may serve, and its segments.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use keyspace::Clock;
 use keyspace::entry::{
-    Effects, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies, Trailer, Witnessed,
+    Effects, EntriesInFlight, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies,
+    Trailer, Witnessed,
 };
 use keyspace::script::Published;
 use keyspace::slot::slot_of;
+use raft::ProposeError;
 
-use super::across::TakenRecords;
+use super::across::{TakenRecords, entry_time, take_records};
+use super::pipeline::Pipeline;
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
 use crate::blocked::Listed;
 use crate::eviction::{Evictor, growth_max};
@@ -71,28 +76,50 @@ impl Contents {
     }
 }
 
-impl Batcher {
+/// Makes the entries of a proposer, and knows those in flight.
+pub(crate) struct Closer {
+    batcher: Arc<Batcher>,
+    pipeline: Pipeline,
+}
+
+impl Closer {
+    pub(crate) fn new(batcher: Arc<Batcher>) -> Closer {
+        Closer { batcher, pipeline: Pipeline::default() }
+    }
+
+    /// The entries in flight, if there are `count` and they can be examined.
+    pub(super) fn entries(&self, count: usize) -> Option<EntriesInFlight> {
+        self.pipeline.entries(count)
+    }
+
+    /// Called when a batch came back. Returns its segments, unless apply has.
+    pub(crate) fn completed(&mut self, batch: u64, result: Result<(), ProposeError>) {
+        self.pipeline.remove(batch);
+        self.batcher.flights.completed(batch, result);
+    }
+
     /// Encodes segments as one entry and keeps them as a batch in flight. `None`: there is nothing to propose.
     pub(crate) fn close(
-        &self,
+        &mut self,
         batch: Batch,
         mut contents: Contents,
         now_ms: u64,
         preamble: Preamble,
     ) -> Option<Bytes> {
-        let Batch { number, fence } = batch;
+        let (Batch { number, fence }, parts) = (batch, &*self.batcher.parts);
         let bytes: usize = contents.writes().map(EntryWriter::bytes).sum();
         debug_assert!(
             contents.plain.iter().all(|segment| segment.request.scripts().is_none()),
             "scripts run before their entry, which has only their writes"
         );
         let term = fence.filter(|_| preamble != Preamble::None);
-        let records = term.map(|term| self.take_records(term, bytes)).unwrap_or_default();
-        let now_ms = self.entry_time(now_ms, &records);
-        let is_locked = |key: &[u8]| self.across.locks.blocks_write(key, &records.ending);
-        let is_open = |slot| self.slots.gate().takes_writes(slot, number);
-        let seed = seed(self.boot, number);
-        let evictor = Evictor { keyspace: &self.keyspace, settings: &self.settings, now_ms, seed };
+        let records = term.map(|term| take_records(parts, term, bytes)).unwrap_or_default();
+        let now_ms = entry_time(parts, now_ms, &records);
+        let is_locked = |key: &[u8]| parts.across.locks.blocks_write(key, &records.ending);
+        let is_open = |slot| parts.slots.gate().takes_writes(slot, number);
+        let seed = seed(parts.boot, number);
+        let evictor =
+            Evictor { keyspace: &parts.keyspace, settings: &parts.settings, now_ms, seed };
         let mut before = EntryWriter::default();
         let evictions = match preamble {
             Preamble::None => 0,
@@ -102,15 +129,15 @@ impl Batcher {
             }
         };
         let sets_time_back =
-            preamble != Preamble::None && self.slots.sets_time_back(&self.keyspace, now_ms);
+            preamble != Preamble::None && parts.slots.sets_time_back(&parts.keyspace, now_ms);
         let has_writes = contents.writes().next().is_some() || !records.queued.is_empty();
         let is_needed = has_writes || evictions > 0 || sets_time_back;
-        if !is_needed && !self.blocked.has_ready_keys() {
+        if !is_needed && !parts.blocked.has_ready_keys() {
             return None;
         }
         let is_closed = |key: &[u8]| preamble == Preamble::None || !is_open(slot_of(key));
         let filters = (&is_closed as _, &is_locked as _);
-        let listed = self.blocked.list_waiters(number, contents.writes(), filters, &mut before);
+        let listed = parts.blocked.list_waiters(number, contents.writes(), filters, &mut before);
         if !is_needed && listed.is_empty() {
             return None;
         }
@@ -137,29 +164,22 @@ impl Batcher {
         };
         let payload = self.finish(writer, batch, Clock { now_ms, seed });
         let moved_into = moves_segment.then(|| payload.clone());
-        let Contents { drafted, plain, messages, .. } = contents;
-        let in_flight = InFlight {
-            evictions,
-            drafted,
-            plain,
-            messages,
-            listed,
-            records: records.queued,
-            moved_into,
-        };
-        self.in_flight.lock().push((number, in_flight));
+        let in_flight = InFlight::new(contents, (evictions, listed), records.queued, moved_into);
+        self.batcher.flights.add(number, in_flight);
         Some(payload)
     }
 
     /// Ends an entry. One with a fence says what it follows, and joins the pipeline.
-    fn finish(&self, mut writer: EntryWriter, batch: Batch, clock: Clock) -> Bytes {
-        let last_seed = || self.pipeline.lock().last_seed();
-        let follows = batch.fence.map(|_| last_seed().unwrap_or_else(|| self.keyspace.last_seed()));
-        let trailer = Trailer { growth_max: growth_max(&self.settings, &self.keyspace), follows };
+    fn finish(&mut self, mut writer: EntryWriter, batch: Batch, clock: Clock) -> Bytes {
+        let parts = &*self.batcher.parts;
+        let last_seed = || self.pipeline.last_seed();
+        let follows =
+            batch.fence.map(|_| last_seed().unwrap_or_else(|| parts.keyspace.last_seed()));
+        let trailer = Trailer { growth_max: growth_max(&parts.settings, &parts.keyspace), follows };
         let payload =
-            writer.finish_with(Origin { boot: self.boot, batch: batch.number }, clock, trailer);
+            writer.finish_with(Origin { boot: parts.boot, batch: batch.number }, clock, trailer);
         if follows.is_some() {
-            self.pipeline.lock().push(batch.number, clock.seed, payload.clone());
+            self.pipeline.push(batch.number, clock.seed, payload.clone());
         }
         payload
     }

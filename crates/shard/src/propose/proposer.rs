@@ -1,32 +1,31 @@
-//! The task that decides when a batch closes, proposes its entry, and waits for the outcome.
+//! The task that owns a shard's batches: it takes segments and events, begins a batch when `pace` allows one, and
+//! returns the segments of those that were not applied. It waits in one place only.
 
+use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base::Supervisor;
 use base::level;
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use keyspace::entry::{EntriesInFlight, EntryReader};
-use raft::{Group, ProposeError};
-use tokio::time::{Instant, sleep, timeout};
+use futures::future::{BoxFuture, OptionFuture};
+use keyspace::across::KeyId;
+use keyspace::entry::EntriesInFlight;
+use raft::Group;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
-use super::drafting::DraftedEntry;
-use super::linger::Linger;
-use super::pipeline::{IN_FLIGHT_MAX, SPACING_MAX, spacing};
-use super::taking::Selection;
-use super::{Batch, Batcher, Contents, Preamble};
+use super::drafting::{self, Draft};
+use super::inbox::Event;
+use super::pace::{Pace, Wait};
+use super::proposals::{Proposals, Returned};
+use super::queue::Queue;
+use super::revoked::Revoked;
+use super::taking::{Selection, Taking};
+use super::{Batch, Batcher, Closer, Contents, HeldWrites, Parts, Preamble};
+use crate::across::Scope;
 use crate::clock::shard_ms;
-use crate::request::Deliveries;
-use crate::request::Segment;
-
-/// Interval of the check whether a proposal may still get an answer.
-const PROPOSAL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Interval of the check whether a later leader's entry was applied, after this node has lost its term.
-const LATER_TERM_POLL: Duration = Duration::from_millis(10);
+use crate::request::{Deliveries, Receipt, Segment};
 
 /// Entries that may precede waiting scripts. After a large cut of `maxmemory`, neither the scripts
 /// nor the writes behind them wait until all of that memory is freed.
@@ -35,316 +34,372 @@ const BEFORE_SCRIPTS_MAX: usize = 2;
 /// Interval of the check whether this node still leads, while segments are held back.
 const HELD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Interval of the check how far away the quorum is.
-const SPACING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Pause after an entry without a client's segment has failed. Its evictions, waiters or change of the time are still
-/// due, and a leader without a lease, or one that hands over, refuses the next entry at once too.
-const REFUSAL_PAUSE: Duration = Duration::from_millis(10);
-
-/// A batch that has come back.
-struct Returned {
-    number: u64,
-    /// Number of its clients' segments.
-    segments: usize,
-    result: Result<(), ProposeError>,
-}
-
-/// What a batch begins with.
-enum Opening {
-    /// An entry with this many segments.
-    Entry(Bytes, usize),
-    /// Segments with scripts, which have to run before there is an entry.
-    Scripts(Vec<Box<Segment>>, EntriesInFlight),
-}
-
-impl Batcher {
-    /// Starts to propose batches, and to watch the quorum.
-    pub(crate) fn start(self: &Arc<Batcher>, group: &Group, tasks: &Supervisor) {
-        tasks.spawn(self.clone().run(group.clone()));
-        tasks.spawn(self.quorum.clone().watch(group.clone()));
-    }
-
-    async fn run(self: Arc<Batcher>, group: Group) {
-        let mut proposer = Proposer {
-            batcher: self.clone(),
-            group,
-            ready: None,
-            spacing: SPACING_MAX,
-            spaced_at: Instant::now(),
-            before_scripts: 0,
-        };
-        let mut in_flight = FuturesUnordered::new();
-        let mut linger = Linger::new(Instant::now());
-        let mut proposed_at = Instant::now();
-        loop {
-            let has_held = self.return_held(&proposer.group);
-            let now = Instant::now();
-            proposer.update_spacing(now);
-            if in_flight.is_empty() {
-                self.must_drain.store(false, Ordering::Relaxed);
-            }
-            // While a segment waits for the batches in flight, propose nothing, not even evictions, or it could starve.
-            let is_opening = self.opening.load(Ordering::Relaxed) > 0;
-            let has_room =
-                in_flight.len() < IN_FLIGHT_MAX && !self.must_drain.load(Ordering::Relaxed);
-            let next_at = proposed_at + proposer.spacing;
-            let may_propose = in_flight.is_empty() || (has_room && !is_opening && now >= next_at);
-            let is_distant = proposer.spacing < SPACING_MAX;
-            let lingers = in_flight.is_empty() && self.queue.lock().lingers(&mut linger, now);
-            if may_propose
-                && !lingers
-                && proposer.is_ready().await
-                && let Some(proposal) = proposer.propose_next(in_flight.len())
-            {
-                in_flight.push(proposal);
-                proposed_at = Instant::now();
-                continue;
-            }
-            // The last attempt may have held some back.
-            let has_held = has_held || self.queue.lock().has_held();
-            let deadlines = [
-                lingers.then_some(linger.until),
-                (!may_propose && now < next_at).then_some(next_at),
-                has_held.then(|| now + HELD_CHECK_INTERVAL),
-            ];
-            let next_check = deadlines.into_iter().flatten().min();
-            tokio::select! {
-                biased;
-                Some(Returned { number, segments, result }) = in_flight.next() => {
-                    self.completed(number, result);
-                    // With several entries in flight, nobody waits for a whole round.
-                    if !is_distant {
-                        let (waiting, now) = (self.queue.lock().len(), Instant::now());
-                        linger.completed(segments, waiting, now - proposed_at, now);
-                    }
-                }
-                // Timers are late by up to a millisecond, so an arrival may find that the spacing is over.
-                () = self.arrived.notified(), if may_propose || (is_distant && !is_opening) => {}
-                () = self.opened.notified(), if is_opening && (is_distant || now >= next_at) => {}
-                () = self.quorum.changed() => {}
-                () = tokio::time::sleep_until(next_check.unwrap_or(proposed_at)),
-                    if next_check.is_some() => {}
-            }
-        }
-    }
-
-    /// Proposes an entry, and waits until it is applied here, is certain never to be, or is given up.
-    async fn propose(
-        self: &Arc<Batcher>,
-        batch: u64,
-        payload: Bytes,
-        group: &Group,
-        opening: OpeningGuard,
-    ) -> Result<(), ProposeError> {
-        let fence = EntryReader::new(&payload).ok().and_then(|entry| entry.fence());
-        let restores = self.restores.load(Ordering::SeqCst);
-        let mut should_give_up = self.give_up_check(batch, group);
-        let leader = group.clone();
-        let mut proposing = Box::pin(async move {
-            let submitted = leader.submit(payload).await;
-            drop(opening);
-            submitted?.await
-        });
-        let Some(proposed) = wait(&mut proposing, &mut should_give_up).await else {
-            self.abandoned.fetch_add(1, Ordering::Relaxed);
-            let batcher = self.clone();
-            base::spawn(async move {
-                // The outcome does not matter: applying the entry has already broken the affected watches.
-                let _ = proposing.await;
-                batcher.abandoned.fetch_sub(1, Ordering::Relaxed);
-            });
-            return Err(ProposeError::Unknown);
-        };
-        let (Err(ProposeError::Unknown), Some(term)) = (&proposed, fence) else { return proposed };
-        // The entry has left this node's log, but another replica may still have it. If it is committed after all,
-        // apply answers its segments before it reaches a later term.
-        let mut term_is_over = Box::pin(async {
-            while group.applied_term() <= term {
-                sleep(LATER_TERM_POLL).await;
-            }
-        });
-        match wait(&mut term_is_over, &mut should_give_up).await {
-            Some(()) if self.restores.load(Ordering::SeqCst) == restores => {
-                Err(ProposeError::NotLeader { leader: group.leader() })
-            }
-            _ => proposed,
-        }
-    }
-
-    /// Returns a check whether to give up a proposal. While this node leads, a proposal waits as
-    /// long as a quorum answers. After that, it waits as long as a command may be without a leader.
-    /// A batch with blocking commands may be kept longer (`keeping`).
-    fn give_up_check(&self, batch: u64, group: &Group) -> impl FnMut() -> bool {
-        let mut without_leadership = Duration::ZERO;
-        move || {
-            let is_due = if group.leads() {
-                self.quorum.is_lost()
-            } else {
-                without_leadership += PROPOSAL_CHECK_INTERVAL;
-                without_leadership >= Duration::from_millis(self.quorum.limit())
-            };
-            is_due && !self.keep_blocking(batch)
-        }
-    }
-}
-
-/// Keeps other batches from beginning, until the place of this one in the log is settled or it needs none.
-struct OpeningGuard(Arc<Batcher>);
-
-impl OpeningGuard {
-    fn new(batcher: Arc<Batcher>) -> OpeningGuard {
-        batcher.opening.fetch_add(1, Ordering::Relaxed);
-        OpeningGuard(batcher)
-    }
-}
-
-impl Drop for OpeningGuard {
-    fn drop(&mut self) {
-        self.0.opening.fetch_sub(1, Ordering::Relaxed);
-        self.0.opened.notify_one();
-    }
-}
-
-/// Waits for a proposal's outcome until `should_give_up`; `None`: given up, though it may still be
-/// committed. This thread may have been stalled for longer than the limit, so the outcome is
-/// checked first.
-async fn wait<F: Future + Unpin>(
-    proposing: &mut F,
-    should_give_up: &mut impl FnMut() -> bool,
-) -> Option<F::Output> {
-    loop {
-        if let Ok(outcome) = timeout(PROPOSAL_CHECK_INTERVAL, &mut *proposing).await {
-            return Some(outcome);
-        }
-        if should_give_up() {
-            return None;
-        }
-    }
-}
-
-/// The state of the task that proposes batches.
-struct Proposer {
+/// See the module's documentation.
+pub(super) struct Proposer {
     batcher: Arc<Batcher>,
     group: Group,
+    queue: Queue,
+    revoked: Revoked,
+    pace: Pace,
+    closer: Closer,
+    proposals: Proposals,
+    /// What the next entry waits for. No other batch begins meanwhile.
+    preparing: Option<BoxFuture<'static, Prepared>>,
+    /// What is to happen when all batches below a number have come back, in the order of these.
+    barriers: VecDeque<(u64, Then)>,
     /// The term in which an entry of this leader was applied, and its stall epoch (`quorum`) at that time.
-    ready: Option<(u64, u64)>,
-    /// The time between two entries in flight, and when it was determined.
-    spacing: Duration,
-    spaced_at: Instant,
+    confirmed: Option<(u64, u64)>,
     /// Entries that preceded the waiting scripts.
     before_scripts: usize,
 }
 
+enum Prepared {
+    /// A quorum has confirmed this leader.
+    Confirmed(Option<(u64, u64)>),
+    NotConfirmed,
+    Drafted(Box<Draft>),
+}
+
+/// What is known of this node's leadership when the proposer wakes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leadership {
+    AsBefore,
+    JustConfirmed,
+    /// It is asked again when there is more to propose.
+    JustRefused,
+}
+
+/// The rest of an [`Event`].
+enum Then {
+    Quiet(oneshot::Sender<()>),
+    Locked(oneshot::Sender<Option<u64>>),
+    /// A batch in flight may have blocked the request.
+    Unblock(Receipt, oneshot::Sender<bool>),
+    /// Or listed it.
+    Revoked(oneshot::Sender<bool>),
+}
+
+enum Woken {
+    Proposal(Option<Returned>),
+    Prepared(Prepared),
+    Alarm,
+    News,
+}
+
 impl Proposer {
-    /// Whether batches may be proposed. A node that does not lead may propose: its batches come
-    /// back at once. A leader first has to apply all entries of earlier leaders, and to confirm its
-    /// leadership after the process was stalled.
-    async fn is_ready(&mut self) -> bool {
-        let (term, era) = (self.group.term(), self.batcher.quorum.stall_epoch());
-        let now = era.map(|era| (term, era));
-        if (now.is_some() && now == self.ready) || !self.group.leads() {
-            return true;
-        }
-        if self.batcher.quorum.confirm(&self.group).await.is_ok() && self.group.term() == term {
-            self.ready = now;
-            return true;
-        }
-        let mut deliveries = Deliveries::default();
-        self.batcher.queue.lock().return_segments(false, &mut deliveries);
-        deliveries.flush();
-        false
-    }
-
-    fn update_spacing(&mut self, now: Instant) {
-        if now >= self.spaced_at + SPACING_CHECK_INTERVAL {
-            (self.spacing, self.spaced_at) = (spacing(self.group.quorum_round_trip()), now);
+    pub(super) fn new(batcher: Arc<Batcher>, group: Group) -> Proposer {
+        Proposer {
+            closer: Closer::new(batcher.clone()),
+            batcher,
+            group,
+            queue: Queue::default(),
+            revoked: Revoked::default(),
+            pace: Pace::new(Instant::now()),
+            proposals: Proposals::default(),
+            preparing: None,
+            barriers: VecDeque::new(),
+            confirmed: None,
+            before_scripts: 0,
         }
     }
 
-    /// Closes the open batch and proposes it; `None`: nothing can be proposed now.
-    fn propose_next(&mut self, in_flight: usize) -> Option<impl Future<Output = Returned> + use<>> {
-        let number = self.batcher.queue.lock().begin(self.batcher.slots.gate());
-        let is_fenced =
-            !self.batcher.slots.is_standalone() && self.group.level() >= level::TRANSACTIONS;
-        let batch = Batch { number, fence: is_fenced.then(|| self.group.term()) };
-        let before = match in_flight {
-            0 => Some(EntriesInFlight::default()),
-            // A proposal that was given up may still get in between.
-            _ if self.batcher.has_abandoned() => None,
-            _ => self.batcher.pipeline.lock().entries(in_flight),
-        };
-        let Some(content) = self.content(batch, before) else {
-            self.batcher.completed(number, Ok(()));
-            return None;
-        };
-        let (group, batcher) = (self.group.clone(), self.batcher.clone());
-        let opening = OpeningGuard::new(batcher.clone());
-        Some(async move {
-            let DraftedEntry { payload, segments } = match content {
-                Opening::Entry(payload, segments) => {
-                    DraftedEntry { payload: Some(payload), segments }
-                }
-                Opening::Scripts(scripts, before) => {
-                    batcher.draft(batch, scripts, before, &group).await
-                }
-            };
-            let Some(payload) = payload else {
-                return Returned { number, segments, result: Ok(()) };
-            };
-            let result = batcher.propose(number, payload, &group, opening).await;
-            if result.is_err() && segments == 0 {
-                sleep(REFUSAL_PAUSE).await;
+    pub(super) async fn run(mut self) {
+        let (batcher, mut leadership) = (self.batcher.clone(), Leadership::AsBefore);
+        let (mut alarm, mut is_set) = (pin!(sleep_until(Instant::now())), true);
+        loop {
+            let now = Instant::now();
+            self.return_held();
+            let wait = self.begin_batches(leadership, now);
+            self.pass_barriers();
+            let is_holding = self.queue.has_held() || batcher.quorum().is_silent();
+            let held_at = is_holding.then(|| now + HELD_CHECK_INTERVAL);
+            let due =
+                [wait.until, held_at, self.proposals.check_at(now)].into_iter().flatten().min();
+            // An alarm that is too early does no harm, and setting one for each entry would cost more.
+            if let Some(due) = due.filter(|due| !is_set || *due < alarm.deadline()) {
+                alarm.as_mut().reset(due);
+                is_set = true;
             }
-            Returned { number, segments, result }
-        })
+            let woken = tokio::select! {
+                biased;
+                returned = self.proposals.progress() => Woken::Proposal(returned),
+                Some(prepared) = OptionFuture::from(self.preparing.as_mut()) => Woken::Prepared(prepared),
+                () = &mut alarm, if is_set => Woken::Alarm,
+                () = batcher.inbox.arrived(wait.segments) => Woken::News,
+                () = batcher.quorum().changed() => Woken::News,
+            };
+            batcher.inbox.take(&mut self.queue).into_iter().for_each(|event| self.handle(event));
+            leadership = Leadership::AsBefore;
+            match woken {
+                Woken::Proposal(returned) => returned.into_iter().for_each(|it| self.returned(it)),
+                Woken::Prepared(prepared) => leadership = self.prepared(prepared),
+                Woken::Alarm => {
+                    is_set = false;
+                    let ended = self.proposals.check(&batcher, &self.group, &mut self.queue);
+                    ended.into_iter().for_each(|it| self.returned(it));
+                }
+                Woken::News => {}
+            }
+        }
     }
 
-    fn now_ms(&self) -> u64 {
-        shard_ms(&self.group, &self.batcher.keyspace)
+    fn parts(&self) -> &Parts {
+        &self.batcher.parts
     }
 
-    /// Takes the segments that a batch begins with; `None`: there is nothing to propose.
-    fn content(&mut self, batch: Batch, before: Option<EntriesInFlight>) -> Option<Opening> {
-        if let Some(before) = &before
-            && self.batcher.queue.lock().has_scripts()
+    /// An error of `send` means that the sender of the event no longer waits.
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Hold { slots, held, is_quiet } => {
+                let number = self.parts().slots.gate().hold_writes(&slots, self.queue.next_batch());
+                let _ = held.send(HeldWrites { batcher: self.batcher.clone(), number });
+                self.after_earlier_batches(Then::Quiet(is_quiet));
+            }
+            Event::Released => self.queue.recheck_held(),
+            Event::Locked { scope, answer } => match self.time_in_flight(&scope) {
+                Some(time_ms) => _ = answer.send(self.is_all_known().then_some(time_ms)),
+                None => self.after_earlier_batches(Then::Locked(answer)),
+            },
+            Event::Revoke { receipt, answer } => {
+                self.revoked.add(receipt);
+                self.after_earlier_batches(Then::Unblock(receipt, answer));
+            }
+            Event::Drain => self.pace.drain(),
+            Event::Busy => {
+                let (Parts { keyspace, metrics, .. }, mut deliveries) =
+                    (&*self.batcher.parts, Deliveries::default());
+                self.queue.refuse(&keyspace.busy_error(), &metrics.errors, &mut deliveries);
+                deliveries.flush();
+            }
+        }
+    }
+
+    fn after_earlier_batches(&mut self, then: Then) {
+        self.barriers.push_back((self.queue.next_batch(), then));
+        self.pass_barriers();
+    }
+
+    fn pass_barriers(&mut self) {
+        while let Some((_, then)) =
+            self.barriers.pop_front_if(|(batch, _)| self.queue.all_completed_before(*batch))
         {
-            let scripts = self.batcher.take_segments(batch, Selection::Scripts, Some(before));
-            if !scripts.is_empty() {
-                return Some(self.precede_scripts(batch, scripts, before));
+            match then {
+                Then::Quiet(answer) => _ = answer.send(()),
+                Then::Locked(answer) => _ = answer.send(self.is_all_known().then_some(0)),
+                Then::Unblock(receipt, answer) => {
+                    let is_revoked = |segment: &Segment| {
+                        segment.request.receipt.is_some_and(|own| own.id == receipt.id)
+                    };
+                    let mut deliveries = Deliveries::default();
+                    self.parts().blocked.reroute_segments(is_revoked, &mut deliveries);
+                    deliveries.flush();
+                    self.barriers.push_back((self.queue.next_batch(), Then::Revoked(answer)));
+                }
+                Then::Revoked(answer) => _ = answer.send(self.is_all_known()),
             }
         }
-        let segments = self.batcher.take_segments(batch, Selection::Plain, before.as_ref());
-        let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
-        let count = segments.len();
-        let payload =
-            self.batcher.close(batch, Contents::of_plain(segments), self.now_ms(), preamble)?;
-        Some(Opening::Entry(payload, count))
     }
 
-    /// Encodes the entry that has to precede scripts, if there is one; the scripts wait meanwhile. Evictions,
-    /// served waiters and setting the time back change the data that scripts see. In the same entry they would
-    /// invalidate the scripts' effects, each time anew.
-    fn precede_scripts(
+    /// Whether no entry but those in flight can get into the log.
+    fn is_all_known(&self) -> bool {
+        !self.proposals.has_abandoned()
+    }
+
+    /// The latest time of the entries in flight, or 0. `None`: one of them may change these keys.
+    fn time_in_flight(&self, scope: &Scope) -> Option<u64> {
+        let entries = self.closer.entries(self.queue.batches_in_flight())?;
+        let may_change = entries.may_change(&|_, key| scope.contains(KeyId::of(key)));
+        (!may_change && !self.proposals.is_submitting()).then(|| entries.now_ms())
+    }
+
+    /// Returns segments to the router, which looks for another leader: those held back for too long
+    /// and, while no quorum answers, all waiting ones.
+    fn return_held(&mut self) {
+        let is_silent = self.batcher.quorum().is_silent();
+        if self.queue.has_held() || is_silent {
+            self.return_segments(self.group.leads() && !is_silent);
+        }
+    }
+
+    fn return_segments(&mut self, leads: bool) {
+        let mut deliveries = Deliveries::default();
+        self.queue.return_segments(leads, &mut deliveries);
+        deliveries.flush();
+    }
+
+    /// Begins as many batches as it may, and returns what the next one waits for.
+    fn begin_batches(&mut self, leadership: Leadership, now: Instant) -> Wait {
+        const WORK: Wait = Wait { segments: Some(1), until: None };
+        self.pace.measure(&self.group, now);
+        loop {
+            let waiting = self.queue.len();
+            if self.preparing.is_some() || self.proposals.is_submitting() {
+                return Wait::default();
+            } else if let Some(wait) = self.pace.wait(waiting, self.queue.batches_in_flight(), now)
+            {
+                return wait;
+            } else if leadership == Leadership::JustRefused {
+                return WORK;
+            } else if leadership == Leadership::AsBefore && self.confirm_if_needed() {
+                return Wait::default();
+            } else if self.begin_batch() {
+                self.pace.begun(now);
+            } else if self.queue.len() >= waiting {
+                return WORK;
+            }
+        }
+    }
+
+    /// A node that does not lead may propose: its batches come back at once. A leader first has to apply all entries of
+    /// earlier leaders, and to confirm its leadership after the process was stalled. Returns whether it does that now.
+    fn confirm_if_needed(&mut self) -> bool {
+        let term = self.group.term();
+        let now = self.batcher.quorum().stall_epoch().map(|era| (term, era));
+        if (now.is_some() && now == self.confirmed) || !self.group.leads() {
+            return false;
+        }
+        let (quorum, group) = (self.parts().quorum.clone(), self.group.clone());
+        self.preparing = Some(Box::pin(async move {
+            match quorum.confirm(&group).await.is_ok() && group.term() == term {
+                true => Prepared::Confirmed(now),
+                false => Prepared::NotConfirmed,
+            }
+        }));
+        true
+    }
+
+    fn prepared(&mut self, prepared: Prepared) -> Leadership {
+        self.preparing = None;
+        match prepared {
+            Prepared::Confirmed(confirmed) => {
+                self.confirmed = confirmed;
+                Leadership::JustConfirmed
+            }
+            Prepared::NotConfirmed => {
+                self.return_segments(false);
+                Leadership::JustRefused
+            }
+            Prepared::Drafted(draft) => {
+                self.close_draft(*draft);
+                Leadership::AsBefore
+            }
+        }
+    }
+
+    /// Returns whether there was anything to begin with.
+    fn begin_batch(&mut self) -> bool {
+        let before = match self.queue.batches_in_flight() {
+            0 => Some(EntriesInFlight::default()),
+            in_flight => self.closer.entries(in_flight).filter(|_| self.is_all_known()),
+        };
+        let slots = &self.batcher.parts.slots;
+        let is_fenced = !slots.is_standalone() && self.group.level() >= level::TRANSACTIONS;
+        let batch = Batch {
+            number: self.queue.begin(slots.gate()),
+            fence: is_fenced.then(|| self.group.term()),
+        };
+        if let Some(before) = before.as_ref().filter(|_| self.queue.has_scripts()) {
+            let scripts = self.take(batch, Selection::Scripts, Some(before));
+            if !scripts.is_empty() {
+                self.begin_with_scripts(batch, scripts, before);
+                return true;
+            }
+        }
+        let segments = self.take(batch, Selection::Plain, before.as_ref());
+        let preamble = if self.group.leads() { Preamble::WithRoomFor(0) } else { Preamble::None };
+        let (count, now_ms) = (segments.len(), self.now_ms());
+        match self.closer.close(batch, Contents::of_plain(segments), now_ms, preamble) {
+            Some(payload) => self.propose(batch, count, payload),
+            None => {
+                self.queue.completed(batch.number);
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Evictions, served waiters and setting the time back change the data that scripts see. In the same entry they
+    /// would invalidate the scripts' effects, each time anew. So they get the batch, and the scripts wait meanwhile.
+    fn begin_with_scripts(
         &mut self,
         batch: Batch,
         scripts: Vec<Box<Segment>>,
-        in_flight: &EntriesInFlight,
-    ) -> Opening {
-        let may_wait = self.before_scripts < BEFORE_SCRIPTS_MAX && self.group.leads();
-        let close = || {
+        before: &EntriesInFlight,
+    ) {
+        if self.before_scripts < BEFORE_SCRIPTS_MAX && self.group.leads() {
             // The entry of the scripts evicts nothing for the plain writes in it.
-            let waiting_bytes = self.batcher.queue.lock().bytes();
-            let room =
-                Preamble::WithRoomFor(waiting_bytes.min(self.batcher.settings.batch_bytes_max()));
-            self.batcher.close(batch, Contents::default(), self.now_ms(), room)
+            let room = self.queue.bytes().min(self.parts().settings.batch_bytes_max());
+            let (now_ms, room) = (self.now_ms(), Preamble::WithRoomFor(room));
+            if let Some(payload) = self.closer.close(batch, Contents::default(), now_ms, room) {
+                self.before_scripts += 1;
+                self.queue.put_back(scripts);
+                return self.propose(batch, 0, payload);
+            }
+        }
+        self.before_scripts = 0;
+        let (batcher, group) = (self.batcher.clone(), self.group.clone());
+        let draft = Draft::begin(batch, before.clone(), &self.queue, &batcher, &group);
+        self.preparing = Some(Box::pin(async move {
+            Prepared::Drafted(drafting::run(draft, scripts, &batcher, &group).await)
+        }));
+    }
+
+    /// Proposes the effects of scripts, with the plain writes that wait by now.
+    fn close_draft(&mut self, mut draft: Draft) {
+        if !draft.deferred.is_empty() {
+            self.pace.drain();
+        }
+        self.queue.put_back(std::mem::take(&mut draft.deferred));
+        let followers = draft.followers(&self.batcher, &self.group);
+        let Draft { batch, before, segments, effects, .. } = draft;
+        let plain = followers.map_or_else(Vec::new, |them| self.take(batch, them, Some(&before)));
+        let segments = segments + plain.len();
+        let payload = match effects {
+            // A record before the effects would change the data that the scripts saw.
+            Some((effects, now_ms)) => {
+                self.closer.close(batch, Contents { plain, ..effects }, now_ms, Preamble::None)
+            }
+            None if draft.has_run => {
+                let now_ms = self.now_ms();
+                self.closer.close(
+                    batch,
+                    Contents::of_plain(plain),
+                    now_ms,
+                    Preamble::WithRoomFor(0),
+                )
+            }
+            None => None,
         };
-        let Some(before) = may_wait.then(close).flatten() else {
-            self.before_scripts = 0;
-            return Opening::Scripts(scripts, in_flight.clone());
-        };
-        self.before_scripts += 1;
-        self.batcher.queue.lock().put_back(scripts);
-        Opening::Entry(before, 0)
+        match payload {
+            Some(payload) => self.propose(batch, segments, payload),
+            None => self.returned(Returned { number: batch.number, segments, result: Ok(()) }),
+        }
+    }
+
+    fn take(
+        &mut self,
+        batch: Batch,
+        selection: Selection,
+        before: Option<&EntriesInFlight>,
+    ) -> Vec<Box<Segment>> {
+        let has_abandoned = self.proposals.has_abandoned();
+        let taking =
+            Taking { parts: &self.batcher.parts, revoked: &self.revoked, batch, has_abandoned };
+        taking.take(&mut self.queue, &mut self.pace, selection, before)
+    }
+
+    fn propose(&mut self, batch: Batch, segments: usize, payload: Bytes) {
+        self.proposals.add(batch.number, segments, payload, self.group.clone());
+    }
+
+    fn returned(&mut self, batch: Returned) {
+        self.queue.completed(batch.number);
+        self.pace.returned(&batch, self.queue.len(), Instant::now());
+        self.closer.completed(batch.number, batch.result);
+        self.pass_barriers();
+    }
+
+    fn now_ms(&self) -> u64 {
+        shard_ms(&self.group, &self.parts().keyspace)
     }
 }

@@ -13,7 +13,6 @@ use metrics::errors::ErrorCounts;
 use resp::Reply;
 use tokio::time::Instant;
 
-use super::linger::Linger;
 use crate::request::Deliveries;
 use crate::request::{Admission, Outcome, Segment};
 use crate::slots::{SlotGate, SlotState};
@@ -26,8 +25,6 @@ const HELD_MAX: Duration = Duration::from_millis(1_500);
 #[derive(Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Box<Segment>>,
-    /// Number of segments that the next batch lingers for.
-    wanted: usize,
     held: VecDeque<(Instant, Box<Segment>)>,
     /// The gate's admission when the held segments were last checked; [`Admission::NONE`]: a hold
     /// has ended since.
@@ -38,10 +35,9 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Appends segments. Returns whether there are enough for the next batch.
-    pub(super) fn extend(&mut self, segments: impl IntoIterator<Item = Box<Segment>>) -> bool {
+    /// Appends segments.
+    pub(super) fn extend(&mut self, segments: impl IntoIterator<Item = Box<Segment>>) {
         self.waiting.extend(segments);
-        self.waiting.len() >= self.wanted
     }
 
     /// Number of waiting segments.
@@ -67,12 +63,6 @@ impl Queue {
     /// Removes the first segment unchecked, to be put back later.
     pub(super) fn pass(&mut self) -> Option<Box<Segment>> {
         self.waiting.pop_front()
-    }
-
-    /// Whether the next batch lingers for more segments.
-    pub(super) fn lingers(&mut self, linger: &mut Linger, now: Instant) -> bool {
-        self.wanted = linger.wanted(self.waiting.len(), now);
-        self.wanted > 0
     }
 
     /// Puts segments that were taken but not run back at the front.

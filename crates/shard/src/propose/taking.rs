@@ -8,7 +8,10 @@ use std::time::Duration;
 use keyspace::entry::EntriesInFlight;
 use raft::uptime;
 
-use super::{Batch, Batcher};
+use super::pace::Pace;
+use super::queue::Queue;
+use super::revoked::Revoked;
+use super::{Batch, Parts, across};
 use crate::request::Deliveries;
 use crate::request::{Outcome, Request, Segment};
 
@@ -23,28 +26,37 @@ pub(super) enum Selection {
     Plain,
 }
 
-impl Batcher {
+/// What decides whether a segment may be in a batch.
+pub(super) struct Taking<'a> {
+    pub parts: &'a Parts,
+    pub revoked: &'a Revoked,
+    pub batch: Batch,
+    /// A proposal that was given up may still change watched keys.
+    pub has_abandoned: bool,
+}
+
+impl Taking<'_> {
     /// Takes waiting segments for a batch. Answers those that must not run any more. `before` are the entries
     /// in flight; `None`: there are some, but they are not known.
-    pub(super) fn take_segments(
+    pub(super) fn take(
         &self,
-        batch: Batch,
+        queue: &mut Queue,
+        pace: &mut Pace,
         selection: Selection,
         before: Option<&EntriesInFlight>,
     ) -> Vec<Box<Segment>> {
         let (mut taken, mut passed) = (Vec::new(), Vec::new());
         let (mut bytes, mut commands) = (0, 0);
-        let bytes_max = self.settings.batch_bytes_max();
-        let commands_max = self.settings.batch_commands_max();
+        let bytes_max = self.parts.settings.batch_bytes_max();
+        let commands_max = self.parts.settings.batch_commands_max();
         let mut deliveries = Deliveries::default();
         let now = uptime();
-        let mut queue = self.queue.lock();
         while let Some(next) = queue.front() {
             if selection == Selection::AfterScripts(taken.len()) {
                 break;
             }
             if has_to_wait(&next.request, before) {
-                self.drain();
+                pace.drain();
                 break;
             }
             let is_wanted = next.request.scripts().is_some() == (selection == Selection::Scripts);
@@ -63,9 +75,10 @@ impl Batcher {
             let (own_bytes, own_commands) =
                 (next.request.writes.bytes(), next.request.writes.records());
             let before = taken.len();
-            if let Some(mut segment) = queue.take(batch.number, self.slots.gate(), &mut deliveries)
+            if let Some(mut segment) =
+                queue.take(self.batch.number, self.parts.slots.gate(), &mut deliveries)
             {
-                match self.ends_unexecuted(&mut segment, batch, now) {
+                match self.ends_unexecuted(&mut segment, now) {
                     true => deliveries.deliver(segment),
                     false => taken.push(segment),
                 }
@@ -75,13 +88,12 @@ impl Batcher {
             }
         }
         queue.put_back(passed);
-        drop(queue);
         deliveries.flush();
         taken
     }
 
     /// Gives a segment its outcome if it must not run any more, and returns whether it did.
-    fn ends_unexecuted(&self, segment: &mut Segment, batch: Batch, now: Duration) -> bool {
+    fn ends_unexecuted(&self, segment: &mut Segment, now: Duration) -> bool {
         let ticket = segment.request.blocking().map(|blocking| &blocking.ticket);
         // Its client may have sent the command again elsewhere.
         let has_left =
@@ -89,13 +101,13 @@ impl Batcher {
                 || ticket.is_some_and(|ticket| ticket.ending().is_some());
         // So may the node that forwarded it.
         let is_outdated = segment.request.receipt.is_some_and(|receipt| {
-            Some(receipt.term) != batch.fence || self.revoked.lock().contains(receipt)
+            Some(receipt.term) != self.batch.fence || self.revoked.contains(receipt)
         });
         if has_left || is_outdated {
             segment.response.outcome = Outcome::NotLeader;
             return true;
         }
-        if let Some(obstacle) = self.obstacle(&segment.request) {
+        if let Some(obstacle) = across::obstacle(self.parts, &segment.request) {
             segment.response.outcome = obstacle;
             return true;
         }
@@ -104,7 +116,7 @@ impl Batcher {
             segment.claim = None;
         }
         let watch = segment.request.watch();
-        let is_broken = watch.is_some_and(|watch| !watch.holds_before_entry(self.has_abandoned()));
+        let is_broken = watch.is_some_and(|watch| !watch.holds_before_entry(self.has_abandoned));
         if is_broken {
             segment.abort();
         }

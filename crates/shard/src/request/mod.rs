@@ -15,6 +15,8 @@ mod segment;
 mod ticket;
 mod user;
 
+use std::sync::Arc;
+
 use base::long_work;
 use bytes::BytesMut;
 use keyspace::Args;
@@ -190,6 +192,16 @@ impl Request {
         assert!(self.is_empty(), "a blocking command is alone in its request");
         self.write(db, args, silent);
         self.kind = Kind::Blocking(blocking);
+    }
+
+    /// A blocking request whose wait has ended without an answer, for another node of this process to go on with.
+    #[must_use]
+    pub fn waiting_on(mut self, ticket: Arc<Ticket>) -> Request {
+        let Kind::Blocking(blocking) = &mut self.kind else {
+            unreachable!("only such a request waits")
+        };
+        blocking.ticket = ticket;
+        Request { admission: Admission::NONE, receipt: None, alias: 0, ..self }
     }
 
     /// Adds a transaction. A watched one needs an empty request, and always goes through the log.
