@@ -17,8 +17,8 @@ use crate::machine::{MACHINE_PORT_OFFSET, MachineClient};
 
 /// A node that does not accept a connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection that was not used for this long is closed: its node has probably left.
-const UNUSED_MAX: Duration = Duration::from_secs(600);
+/// A connection that was not used for this long is closed. Those who ask regularly do so more often.
+const UNUSED_MAX: Duration = Duration::from_secs(40);
 
 /// See the module's documentation. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +47,11 @@ impl Connections {
         self.get(&machine.higher(MACHINE_PORT_OFFSET), wire).await.map(MachineClient::over)
     }
 
+    /// Closes the connections that nobody has asked for lately.
+    pub fn close_unused(&self) {
+        self.0.lock().retain(|_, (_, used_at)| used_at.elapsed() < UNUSED_MAX);
+    }
+
     async fn get(&self, address: &Address, wire: &Wire) -> Result<Connection, AdminError> {
         let is_usable =
             |(known, _): &&mut (Connection, Instant)| !known.is_broken.load(Ordering::Relaxed);
@@ -55,9 +60,8 @@ impl Connections {
             return Ok(known.clone());
         }
         let new = Connection::open(address, wire).await?;
-        let mut all = self.0.lock();
-        all.retain(|_, (_, used_at)| used_at.elapsed() < UNUSED_MAX);
-        all.insert(address.clone(), (new.clone(), Instant::now()));
+        self.close_unused();
+        self.0.lock().insert(address.clone(), (new.clone(), Instant::now()));
         Ok(new)
     }
 }

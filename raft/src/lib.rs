@@ -63,8 +63,8 @@ pub use level::{LEVEL_MAX, Level};
 pub use log::{Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{
-    Caller, Channel, Groups, Hub, Identity, MachineName, MachinePort, Peers, Port, PortService,
-    peer_server, service,
+    Caller, Channel, Groups, Hub, Identity, MachineChannel, MachineEntry, MachineName, MachinePort,
+    Peers, Port, PortService, peer_server, service,
 };
 pub use record::{Encoded, Life, NodeRecord, NodeState};
 pub use recovery::refill::starts_over;

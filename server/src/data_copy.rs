@@ -5,6 +5,9 @@ use shard::Admission;
 
 use crate::node::Node;
 
+/// Why a gateway makes no copy.
+pub(crate) const NO_REPLICA: &str = "this machine has no replica: ask another one";
+
 /// Notices whether slots move while the data are pinned.
 pub(crate) struct Copying(Admission);
 
@@ -20,6 +23,9 @@ impl Copying {
         let owned = (0..SLOTS).map(|slot| !node.mode().is_clustered() || shard.gate().serves(slot));
         let owned = owned.collect();
         // A restore or move that has ended since the pin has outdated the admission.
+        if node.router.is_gateway() {
+            return Err(NO_REPLICA);
+        }
         if shard.is_restoring() {
             return Err("the replica is being restored from a snapshot: try again later");
         }

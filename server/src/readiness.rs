@@ -7,7 +7,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cluster::fleet::GATEWAY_SHARD;
 use raft::Group;
+use routing::{Presence, upgrade};
 
 use crate::node::host::{Hosted, Phase};
 use crate::node::{Host, Node};
@@ -43,6 +45,8 @@ pub(crate) enum NotReady {
     NoQuorum,
     #[error("receives no heartbeats from a leader")]
     NoLeader,
+    #[error("reaches no node of the cluster")]
+    CutOff,
     #[error("is {0} entries behind")]
     Behind(u64),
 }
@@ -65,6 +69,16 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
     if node.drain.has_begun() {
         return Err(NotReady::Stopping);
     }
+    if node.router.is_gateway() {
+        let (topology, leaders) = (node.router.topology(), node.router.leaders());
+        let mut presences =
+            topology.replicas().map(|(_, replica)| leaders.presence(replica.node_id));
+        return if presences.any(|it| it == Presence::Reachable) {
+            Ok(())
+        } else {
+            Err(NotReady::CutOff)
+        };
+    }
     if node.mode().is_clustered() && !node.router.is_in_cluster() {
         return Err(NotReady::Removed);
     }
@@ -86,23 +100,41 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
     check_follower(is_led, node.shard.group().lag())
 }
 
-/// Why a machine is not ready, as a line for each reason: none if every replica that the cluster relies on is.
+/// Why a machine is not ready, as a line for each reason: none if every node that the cluster relies on is.
+///
+/// Nobody relies on a replica that is added to a complete machine, or that moves away. But a machine that starts may
+/// be the replacement of one that was lost, and the next one must not stop before it has its data.
 pub(crate) async fn of_machine(host: &Host) -> Vec<String> {
-    let nodes = host.nodes().into_iter().filter(|(_, hosted)| !hosted.is_new);
+    let was_complete = host.was_complete.load(Ordering::Relaxed);
+    let nodes = host.nodes().into_iter();
+    let nodes = nodes.filter(|(_, hosted)| !(was_complete && (hosted.is_new || hosted.is_leaving)));
     let checks = nodes.map(|(shard, hosted)| async move {
-        Some(format!("its replica of shard {shard} {}", of_hosted(&hosted).await?))
+        let why = of_hosted(&hosted).await?;
+        Some(match shard {
+            GATEWAY_SHARD => format!("its gateway {why}"),
+            _ => format!("its replica of shard {shard} {why}"),
+        })
     });
     let lines = futures::future::join_all(checks).await.into_iter().flatten();
     host.obstacle.lock().map(str::to_owned).into_iter().chain(lines).collect()
 }
 
+/// Whether a node is a gateway that serves only once the upgrade is finished. Its machine must not hold that up.
+pub(crate) fn awaits_level(node: &Node) -> bool {
+    node.router.is_gateway()
+        && (upgrade::SERVED_MIN..upgrade::GATEWAY_MIN).contains(&node.shard.group().level())
+}
+
 async fn of_hosted(hosted: &Hosted) -> Option<String> {
     match (&hosted.phase, hosted.node()) {
-        (_, Some(node)) => check(&node)
-            .await
-            .err()
-            .filter(|why| *why != NotReady::Removed)
-            .map(|why| why.to_string()),
+        (_, Some(node)) if awaits_level(&node) => None,
+        (_, Some(node)) => match check(&node).await {
+            Ok(()) if !hosted.is_leaving && !node.shard.group().votes() => {
+                Some("does not vote yet".into())
+            }
+            Ok(()) | Err(NotReady::Removed) => None,
+            Err(why) => Some(why.to_string()),
+        },
         (Phase::Starting(starting), _) if starting.is_loading() => Some(starting.state()),
         (Phase::Stopped(why), _) => Some(format!("has stopped: {why}")),
         (Phase::Starting(_) | Phase::Running(_), _) => Some(NotReady::Starting.to_string()),

@@ -21,6 +21,15 @@ use crate::plan::{self, Cluster, Occupant, Situation};
 /// Most machines of a cluster. The planner asks each of them every few seconds.
 pub const MACHINES_MAX: usize = 256;
 
+/// Up to this many machines, each stays connected to all others.
+const ALL_CLOSE_MAX: usize = 16;
+
+/// The shard of a *gateway*: the node that serves a machine's clients while it has no replica. No topology lists it.
+pub const GATEWAY_SHARD: u32 = u32::MAX - 1;
+
+/// The ids of gateways begin here. Those of a fleet's replicas count up from 1.
+const GATEWAY_ID_MIN: u64 = 1 << 48;
+
 /// See the module's documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fleet {
@@ -93,6 +102,12 @@ impl Machine {
         }
     }
 
+    /// The node id of its gateway.
+    pub fn gateway_id(&self) -> u64 {
+        let digits = self.id.chars().filter_map(|letter| letter.to_digit(16));
+        GATEWAY_ID_MIN + digits.fold(0, |id, digit| (id * 16 + u64::from(digit)) % GATEWAY_ID_MIN)
+    }
+
     /// Its seats.
     pub fn seat_ids(&self) -> impl Iterator<Item = (SeatId, Seat)> {
         self.seats.iter().map(|(shard, seat)| ((*shard, self.address.higher(seat.offset)), *seat))
@@ -108,6 +123,19 @@ impl Fleet {
     /// The machine with this id.
     pub fn machine(&self, id: &str) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.id == id)
+    }
+
+    /// Whether a node of this cluster is a machine's gateway.
+    pub fn is_gateway(&self, node: u64) -> bool {
+        node >= GATEWAY_ID_MIN
+    }
+
+    /// Whether two machines stay connected while nothing happens. In a large fleet, they need a common shard for that,
+    /// or one needs shard 0.
+    pub fn are_close(&self, one: &Machine, other: &Machine) -> bool {
+        self.machines.len() <= ALL_CLOSE_MAX
+            || other.seats.contains_key(&0)
+            || one.seats.keys().any(|shard| *shard == 0 || other.seats.contains_key(shard))
     }
 
     /// The machines that stay.

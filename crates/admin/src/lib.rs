@@ -66,16 +66,19 @@ pub fn run(args: &AdminArgs, location: Location) -> Result<()> {
         .enable_all()
         .build()
         .map_err(|error| Error::context("cannot start", error))?;
-    runtime.block_on(async {
-        match effect(&args.command) {
-            // There is no node to look for yet.
-            _ if matches!(args.command, AdminCommand::Init(_)) => {
-                execute(&discovery::without_asking(args, &location)?).await
-            }
-            Some(effect) => execute(&discovery::resolve(args, location, effect).await?).await,
-            None => execute(args).await,
+    runtime.block_on(perform(args, location))
+}
+
+/// The same on the caller's runtime.
+pub async fn perform(args: &AdminArgs, location: Location) -> Result<()> {
+    match effect(&args.command) {
+        // There is no node to look for yet.
+        _ if matches!(args.command, AdminCommand::Init(_)) => {
+            execute(&discovery::without_asking(args, &location)?).await
         }
-    })
+        Some(effect) => execute(&discovery::resolve(args, location, effect).await?).await,
+        None => execute(args).await,
+    }
 }
 
 /// Exits quietly when the reader of the output closes the pipe, as `head` does. Otherwise `println!` would

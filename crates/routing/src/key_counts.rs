@@ -28,7 +28,8 @@ const STALE_WAIT: Duration = Duration::from_millis(50);
 impl Router {
     /// Whether INFO covers other shards than this node's.
     pub fn counts_all_shards(&self) -> bool {
-        self.mode().is_single_redis() && self.topology().shards().len() > 1
+        (self.mode().is_single_redis() && self.topology().shards().len() > 1)
+            || (self.is_gateway() && self.mode().forwards())
     }
 
     /// Asks all shards, for the next [`Router::key_counts`].

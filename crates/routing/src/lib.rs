@@ -28,7 +28,7 @@
 //!
 //! | topic | where |
 //! |---|---|
-//! | who leads, and the nodes' zones | `leaders` |
+//! | who leads, and the nodes' zones | `leaders`; in a large fleet, shard 0 relays that (`leaders::relay`) |
 //! | the topology | `meta`: the meta group replicates it, every node follows it, and any may request a change |
 //! | several nodes in one process | `siblings` share both |
 //! | WATCH | `watch` places keys at the leader, which keeps them with the stream (`forward_service::sessions`) |
@@ -78,7 +78,7 @@ pub use self::limits::set_limits;
 pub use self::local_clients::{LocalClients, RequestGrouping};
 pub use self::meta::{
     ChangeError, META_GROUP, META_SHARD, Meta, MetaHost, MetaMachine, TopologyCache,
-    UPGRADE_UNFINISHED, register_machines,
+    UPGRADE_UNFINISHED, machine_name, register_machines,
 };
 pub use self::peer_error::PeerError;
 pub use self::router::Router;

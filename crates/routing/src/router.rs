@@ -15,7 +15,7 @@ use crate::any_slots::AnySlots;
 use crate::coordinator::Coordinator;
 use crate::lanes::Lanes;
 use crate::last_counts::LastCounts;
-use crate::leaders::Leaders;
+use crate::leaders::{Leaders, distant_replicas};
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};
 use crate::meta::Meta;
@@ -78,6 +78,11 @@ impl Router {
         self.node_id
     }
 
+    /// Whether this node serves the clients of a machine that has no replica. Its own shard never has slots.
+    pub fn is_gateway(&self) -> bool {
+        self.shard.id() == cluster::fleet::GATEWAY_SHARD
+    }
+
     /// What the node is to its clients.
     #[inline]
     pub fn mode(&self) -> Mode {
@@ -131,6 +136,14 @@ impl Router {
         // Assume so until the meta group confirms the topology: a stored or configured one may be outdated.
         !self.meta.topology.is_confirmed()
             || topology.replica(self.node_id).is_some_and(|(shard, _)| shard.id == self.shard.id())
+    }
+
+    /// The nodes of the topology. In a large fleet, only those of the machines that are close to this one.
+    pub fn close_nodes(&self) -> Vec<NodeId> {
+        let topology = self.topology();
+        let distant = distant_replicas(&topology, self.peers.hub().own_id());
+        let replicas = topology.replicas().map(|(shard, replica)| (shard.id, replica.node_id));
+        replicas.filter(|replica| !distant.contains(replica)).map(|(_, node)| node).collect()
     }
 
     /// How many databases clients can use. Every replica of a cluster has room for more.

@@ -113,9 +113,14 @@ impl Router {
         contacts: Vec<NodeId>,
         tasks: &Supervisor,
     ) {
+        across::start(self, tasks);
+        tasks.spawn(topology_tasks::share(self.clone()));
+        tasks.spawn(topology_tasks::follow(self.clone(), contacts.clone()));
+        if self.is_gateway() {
+            return tasks.spawn(upgrade::follow_cluster(self.clone()));
+        }
         self.shard.start_cluster_upkeep(Arc::new(moves::TopologyHost(self.clone())), tasks);
         tasks.spawn(upgrade::run(self.clone()));
-        across::start(self, tasks);
         tasks.spawn(moves::claim(self.clone()));
         tasks.spawn(self.meta.topology.clone().persist());
         tasks.spawn(replicas::notice_removal(self.clone()));
@@ -129,8 +134,6 @@ impl Router {
             }
             tasks.spawn(topology_tasks::form(self.clone(), configured));
         }
-        tasks.spawn(topology_tasks::share(self.clone()));
-        tasks.spawn(topology_tasks::follow(self.clone(), contacts));
     }
 
     /// Adds the gRPC services for other nodes' requests, for the topology, and those of the shard.
@@ -150,7 +153,9 @@ impl Router {
         self.has_data.wait().await;
         self.wait_for_leaders().await;
         upgrade::wait_for_first_rise(self).await;
-        databases::wait_at_start(self).await;
+        if !self.is_gateway() {
+            databases::wait_at_start(self).await;
+        }
     }
 
     /// Some clients keep the first slot map that they receive until a redirect contradicts it.

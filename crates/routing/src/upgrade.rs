@@ -88,12 +88,32 @@ pub async fn run(router: Arc<Router>) {
         let mut raised = raise_to_served(&router).await;
         let is_too_low = router.groups().any(|group| group.level() < SERVED_MIN);
         if !is_too_low || raised.is_err() {
-            raised = raise(&router, |status| status.stays).await;
+            raised = raise(&router, Reason::Periodic).await;
         }
         let takes_long =
             matches!(raised, Err(UpgradeError::NotUpgraded(..) | UpgradeError::MayDowngrade(_)));
         is_urgent = is_too_low || (router.shard.group().began_empty() && !takes_long);
         if let Err(why) = raised {
+            tracing::debug!("the feature level is not raised yet: {why}");
+        }
+    }
+}
+
+/// The level from which a gateway serves. Older nodes send it no messages, and do not wait until it has new users.
+pub const GATEWAY_MIN: Level = level::INCARNATIONS;
+
+/// On a gateway: keeps its own group at the level of shard 0, so that it admits the same commands.
+pub(crate) async fn follow_cluster(router: Arc<Router>) {
+    const DELAY_MAX: Duration = Duration::from_secs(2);
+    let (group, mut backoff) = (router.shard.group(), Backoff::new(FIRST_RISE_POLL, DELAY_MAX));
+    while group.level() < LEVEL_MAX {
+        tokio::time::sleep(backoff.next_delay()).await;
+        let Some(leader) = router.leader_of(META_SHARD) else { continue };
+        let level =
+            ask_status(&router, leader).await.map_or(0, |status| status.level.min(LEVEL_MAX));
+        if level > group.level()
+            && let Err(why) = group.raise_level(level).await
+        {
             tracing::debug!("the feature level is not raised yet: {why}");
         }
     }
@@ -172,7 +192,7 @@ pub async fn wait_for_first_rise(router: &Router) {
             tokio::time::sleep(FIRST_RISE_POLL).await;
         }
     };
-    reached(SERVED_MIN).await;
+    reached(if router.is_gateway() { GATEWAY_MIN } else { SERVED_MIN }).await;
     if group.began_empty() {
         // A node may be absent, or run the previous release.
         let _ = tokio::time::timeout(FIRST_RISE_TIMEOUT, reached(LEVEL_MAX)).await;
@@ -236,7 +256,7 @@ async fn raise_to_served(router: &Router) -> Result<(), UpgradeError> {
 async fn answering(router: &Router) -> Vec<(NodeId, UpgradeStatus)> {
     let mut nodes: BTreeSet<NodeId> =
         router.groups().flat_map(|group| group.status().voters).collect();
-    nodes.extend(router.topology().replicas().map(|(_, replica)| replica.node_id));
+    nodes.extend(router.close_nodes());
     let asked =
         nodes.into_iter().map(|id| tokio::time::timeout(ADMISSION_TIMEOUT, ask(router, id)));
     join_all(asked).await.into_iter().flatten().flatten().collect()
@@ -245,12 +265,19 @@ async fn answering(router: &Router) -> Vec<(NodeId, UpgradeStatus)> {
 /// Raises the groups that this node leads now, if every node understands a higher level. Downgrades are then
 /// impossible.
 pub async fn finish(router: &Router) -> Result<(), UpgradeError> {
-    raise(router, |_| true).await
+    raise(router, Reason::Asked).await
 }
 
-/// Raises the groups that this node leads to the highest level that all nodes understand, if all are `ready` for
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    /// The level rises only if no node is likely to be downgraded.
+    Periodic,
+    Asked,
+}
+
+/// Raises the groups that this node leads to the highest level that all nodes understand, if all are ready for
 /// that. Otherwise the error names a node that is not.
-async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(), UpgradeError> {
+async fn raise(router: &Router, reason: Reason) -> Result<(), UpgradeError> {
     let led: Vec<&Group> =
         router.groups().filter(|group| group.leads() && group.level() < LEVEL_MAX).collect();
     if led.is_empty() {
@@ -262,15 +289,24 @@ async fn raise(router: &Router, ready: fn(&UpgradeStatus) -> bool) -> Result<(),
     {
         return Err(UpgradeError::NoTopology);
     }
-    let nodes = topology.shards().iter().flat_map(|shard| &shard.replicas);
-    let asked = join_all(nodes.map(|replica| ask(router, replica.node_id))).await;
+    let mut nodes: Vec<NodeId> = topology.replicas().map(|(_, replica)| replica.node_id).collect();
+    let close = router.close_nodes();
+    // In a large fleet, shard 0 asks all nodes and the others follow it.
+    if close.len() < nodes.len() && reason == Reason::Periodic {
+        let leader = router.leader_of(META_SHARD).ok_or(UpgradeError::NoTopology)?;
+        if ask(router, leader).await?.1.level < LEVEL_MAX {
+            return Err(UpgradeError::NotRaised(router.shard.id(), "it waits for shard 0".into()));
+        }
+        nodes = close;
+    }
+    let asked = join_all(nodes.into_iter().map(|node| ask(router, node))).await;
     let mut target = LEVEL_MAX;
     for answer in asked {
         let (id, status) = answer?;
         if led.iter().any(|group| status.level_max <= group.level()) {
             return Err(UpgradeError::NotUpgraded(id, status.version));
         }
-        if !ready(&status) {
+        if reason == Reason::Periodic && !status.stays {
             return Err(UpgradeError::MayDowngrade(id));
         }
         target = target.min(status.level_max);

@@ -103,6 +103,8 @@ pub struct Settings {
     numbers: [AtomicU64; table::COUNT],
     /// See [`Settings::mode`].
     has_peers: AtomicBool,
+    /// See [`Settings::forward_anyway`].
+    forwards_anyway: AtomicBool,
     /// The rows that the configuration names.
     configured: RwLock<Vec<Id>>,
     /// By `OutputClass`.
@@ -171,6 +173,7 @@ impl Default for Settings {
         let settings = Settings {
             numbers: std::array::from_fn(|_| AtomicU64::new(0)),
             has_peers: AtomicBool::new(false),
+            forwards_anyway: AtomicBool::new(false),
             configured: RwLock::default(),
             output_limits: RwLock::default(),
             password: RwLock::default(),

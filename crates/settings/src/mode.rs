@@ -49,11 +49,18 @@ impl Settings {
             Mode::SingleRedis { has_peers }
         } else if !has_peers {
             Mode::Standalone
-        } else if self.redirect() == Redirect::Forward {
+        } else if self.redirect() == Redirect::Forward
+            || self.forwards_anyway.load(Ordering::Relaxed)
+        {
             Mode::Forwarding
         } else {
             Mode::Redirecting
         }
+    }
+
+    /// Whether the node forwards whatever `redirect` says: a gateway does so for a cluster of one shard, as followers do.
+    pub fn forward_anyway(&self, forwards: bool) {
+        self.forwards_anyway.store(forwards, Ordering::Relaxed);
     }
 
     /// From now on the node belongs to a cluster.

@@ -64,12 +64,14 @@ impl PeerMessage {
             (Method::Execute, true) => PeerMessage::Execute(decode(message)?),
             (Method::Execute, false) => PeerMessage::Executed(decode(message)?),
             (Method::FollowLeader, false) => PeerMessage::Leader(decode(message)?),
-            (Method::Publish, true) => PeerMessage::Publish(decode(message)?),
+            (Method::Publish | Method::PublishToMachine, true) => {
+                PeerMessage::Publish(decode(message)?)
+            }
             (Method::Steps, true) => PeerMessage::Step(decode(message)?),
             (Method::Steps, false) => PeerMessage::StepAnswer(decode(message)?),
             (Method::Watch, false) => PeerMessage::Topology(decode(message)?),
             (Method::FollowLeader | Method::Watch, true)
-            | (Method::Publish, false)
+            | (Method::Publish | Method::PublishToMachine, false)
             | (Method::Heartbeats | Method::Other(_), _) => PeerMessage::Opaque,
         })
     }

@@ -29,6 +29,8 @@ pub enum Method {
     FollowLeader,
     /// Forward/Publish
     Publish,
+    /// Clients/Publish, whose messages are those of Forward/Publish.
+    PublishToMachine,
     /// Migrate/Steps
     Steps,
     /// Meta/Watch
@@ -38,7 +40,7 @@ pub enum Method {
 }
 
 /// The methods that are decoded, with their paths.
-const PATHS: [(&str, Method); 12] = [
+const PATHS: [(&str, Method); 13] = [
     ("/ringfort.raft.v1.Hub/Heartbeats", Method::Heartbeats),
     ("/ringfort.raft.v1.Raft/Append", Method::Append),
     ("/ringfort.raft.v1.Raft/Heartbeat", Method::Heartbeat),
@@ -49,6 +51,7 @@ const PATHS: [(&str, Method); 12] = [
     ("/ringfort.forward.v1.Forward/Execute", Method::Execute),
     ("/ringfort.forward.v1.Forward/FollowLeader", Method::FollowLeader),
     ("/ringfort.forward.v1.Forward/Publish", Method::Publish),
+    ("/ringfort.forward.v1.Clients/Publish", Method::PublishToMachine),
     ("/ringfort.migrate.v1.Migrate/Steps", Method::Steps),
     ("/ringfort.meta.v1.Meta/Watch", Method::Watch),
 ];
@@ -78,7 +81,7 @@ impl Method {
             (is_snapshot(&shape, message), Method::Snapshot),
             (is_heartbeats(message), Method::Heartbeats),
             (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),
-            (shape.fits("1s 2s 3v", "1s") && !is_heartbeats(message), Method::Publish),
+            (shape.fits("1s 2s 3v 30v 31v 32s", "1s") && !is_heartbeats(message), Method::Publish),
             (shape.fits("1v 2s", "2s") && !is_snapshot(&shape, message), Method::Steps),
         ])
     }
@@ -90,7 +93,7 @@ impl Method {
             (is_append_reply(&shape, message), Method::Append),
             (is_executed(&shape, message), Method::Execute),
             (is_heartbeat_answers(message), Method::Heartbeats),
-            (shape.fits("1v 2v 9s", "1v"), Method::FollowLeader),
+            (shape.fits("1v 2v 9s 31v", "1v"), Method::FollowLeader),
             (is_topology(&shape, message), Method::Watch),
             (is_step_answer(&shape, message), Method::Steps),
         ])
@@ -258,7 +261,8 @@ mod tests {
         let publish = forward::PublishRequest {
             channel: "news".into(),
             message: "hello".into(),
-            shard: false,
+            except_nodes: vec![7],
+            ..Default::default()
         };
         assert_eq!(request(publish.encode_to_vec()), Some(Method::Publish));
         let step = migrate::StepRequest { shard: 1, step: "x".into() };
@@ -305,7 +309,8 @@ mod tests {
         let matched = raft::append_reply::Outcome::Matched(raft::Matched { upto: id });
         let reply = raft::AppendReply { outcome: Some(matched), patience_ms: 450, unix_ms: None };
         assert_eq!(response(reply.encode_to_vec()), Some(Method::Append));
-        let leader = forward::Leader { term: 3, node: 1, availability_zone: "a".into() };
+        let leader =
+            forward::Leader { term: 3, node: 1, availability_zone: "a".into(), is_hosted: true };
         assert_eq!(response(leader.encode_to_vec()), Some(Method::FollowLeader));
     }
 

@@ -1,10 +1,12 @@
 //! The way to one node: within the process, on its machine's port, or on its own. Each call takes the best one.
 
 use std::future::poll_fn;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tls::{ExpectedPeer, Wire};
 use tokio::runtime::Handle;
 use tonic::body::Body;
@@ -34,7 +36,8 @@ pub(super) struct Connections {
     endpoint: Endpoint,
     wire: Wire,
     whom: ExpectedPeer,
-    channels: [OnceLock<tonic::transport::Channel>; 3],
+    channels: Mutex<[Option<tonic::transport::Channel>; 3]>,
+    was_used: AtomicBool,
     /// It carries the connections, whichever thread first uses them.
     pub(super) runtime: Handle,
 }
@@ -42,7 +45,15 @@ pub(super) struct Connections {
 impl Connections {
     pub(super) fn new(address: &str, wire: Wire, whom: ExpectedPeer) -> StorageResult<Connections> {
         let (endpoint, runtime) = (endpoint(address)?, Handle::current());
-        Ok(Connections { endpoint, wire, whom, channels: Default::default(), runtime })
+        let (channels, was_used) = Default::default();
+        Ok(Connections { endpoint, wire, whom, channels, was_used, runtime })
+    }
+
+    /// Lets each connection end with its last stream, unless a call has begun since the last time.
+    pub(super) fn close_if_unused(&self) {
+        if !self.was_used.swap(false, Ordering::Relaxed) {
+            *self.channels.lock() = Default::default();
+        }
     }
 
     pub(super) fn of(&self, class: Class) -> tonic::transport::Channel {
@@ -56,7 +67,8 @@ impl Connections {
             let _entered = self.runtime.enter();
             self.wire.channel(&self.endpoint, self.whom.clone(), limits::CONNECT_TIMEOUT)
         };
-        self.channels[index].get_or_init(new).clone()
+        self.was_used.store(true, Ordering::Relaxed);
+        self.channels.lock()[index].get_or_insert_with(new).clone()
     }
 
     pub(super) async fn send(&self, class: Class, request: http::Request<Body>) -> Sent {

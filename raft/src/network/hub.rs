@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::machine_link::MachineLink;
 use super::port::{Port, PortService, mark_carried};
-use super::{Groups, heartbeat_stream};
+use super::{Groups, heartbeat_stream, stamp};
 use crate::pb;
 use crate::pb::hub_server::HubServer;
 
@@ -56,10 +56,23 @@ pub struct MachineName {
     pub address: String,
 }
 
+/// A machine of the cluster.
+pub struct MachineEntry {
+    /// Who it is.
+    pub name: MachineName,
+    /// The peer addresses of its seats, with their ports.
+    pub seats: Vec<(String, u16)>,
+    /// Whether the connections to it stay while they are not used.
+    pub is_close: bool,
+}
+
 #[derive(Default)]
 struct Directory {
+    cluster: String,
     epoch: u64,
     links: BTreeMap<MachineName, Arc<MachineLink>>,
+    /// Those to the machines that are not close.
+    distant: Vec<Arc<MachineLink>>,
     /// By peer address.
     seats: HashMap<String, Seat>,
 }
@@ -82,18 +95,17 @@ impl Hub {
         *self.0.foreign.write() = port;
     }
 
-    /// Notes the machines of a topology, unless a newer one is known. Each has the addresses of its seats, with their
-    /// ports.
+    /// Notes the machines of a topology, unless a newer one is known.
     pub fn set_machines(
         &self,
         (cluster, epoch): (&str, u64),
-        machines: impl Iterator<Item = (MachineName, Vec<(String, u16)>)>,
+        machines: impl Iterator<Item = MachineEntry>,
     ) {
         let mut directory = self.0.directory.write();
         let Some(own) = self.0.own.get().filter(|_| epoch > directory.epoch) else { return };
-        let mut before =
-            std::mem::replace(&mut *directory, Directory { epoch, ..Directory::default() });
-        for (name, seats) in machines {
+        let next = Directory { cluster: cluster.to_owned(), epoch, ..Directory::default() };
+        let mut before = std::mem::replace(&mut *directory, next);
+        for MachineEntry { name, seats, is_close } in machines {
             if name == own.name {
                 directory.seats.extend(seats.into_iter().map(|(at, port)| (at, Seat::Here(port))));
                 continue;
@@ -102,7 +114,42 @@ impl Hub {
             let Some(link) = before.links.remove(&name).or_else(new) else { continue };
             let there = |(at, port)| (at, Seat::There(Arc::clone(&link), port));
             directory.seats.extend(seats.into_iter().map(there));
+            directory.distant.extend((!is_close).then(|| Arc::clone(&link)));
             directory.links.insert(name, link);
+        }
+    }
+
+    /// The id of the machine that this process is.
+    pub fn own_id(&self) -> Option<&str> {
+        self.0.own.get().map(|own| &*own.name.id)
+    }
+
+    /// Closes the connections to distant machines on which no call has begun since the last time.
+    pub fn close_unused(&self) {
+        self.0.directory.read().distant.iter().for_each(|link| link.close_if_unused());
+    }
+
+    pub(super) fn link(&self, name: &MachineName) -> Option<Arc<MachineLink>> {
+        self.0.directory.read().links.get(name).cloned()
+    }
+
+    /// Admits a call on the machine's port if a node of its cluster has made it, through [`super::Peers::machine`].
+    pub fn admit<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let (stamp, directory) = (stamp::read(request.metadata()), self.0.directory.read());
+        let peer = request.extensions().get::<tls::Peer>();
+        let certificate = peer.and_then(|peer| peer.certificate.as_ref());
+        let is_node =
+            |from| certificate.is_none_or(|shown| shown.is_node(&directory.cluster, from));
+        // The port has compared it with this machine's id.
+        let is_meant = request.metadata().contains_key(MACHINE_KEY);
+        match is_meant
+            && stamp.cluster.as_ref() == Some(&directory.cluster)
+            && stamp.from.is_some_and(is_node)
+        {
+            true => Ok(()),
+            false => {
+                Err(Status::permission_denied("the caller is no node of this machine's cluster"))
+            }
         }
     }
 

@@ -3,13 +3,16 @@
 //! A machine of 0.3.0 does not, and may be upgraded or downgraded at any time. So every failure asks it again.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tls::{ExpectedPeer, Wire};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderValue};
+use tonic::codegen::{Service, StdError};
 use tonic::{Code, Request, Status};
 
 use super::channel::{Class, Connections, Sent};
@@ -55,6 +58,10 @@ impl MachineLink {
             knowledge: Mutex::default(),
             heartbeats: HeartbeatQueue::default(),
         }))
+    }
+
+    pub(super) fn close_if_unused(&self) {
+        self.connections.close_if_unused();
     }
 
     pub(super) fn runtime(&self) -> &Handle {
@@ -141,5 +148,25 @@ impl MachineLink {
         if sent.as_ref().is_ok_and(|response| response.headers().contains_key(CARRIED_KEY)) {
             self.ask();
         }
+    }
+}
+
+/// What a gRPC client needs to call a machine itself. Cheap to clone.
+#[derive(Clone)]
+pub struct MachineChannel(pub(super) Arc<MachineLink>);
+
+impl Service<http::Request<Body>> for MachineChannel {
+    type Response = http::Response<Body>;
+    type Error = StdError;
+    type Future = BoxFuture<'static, Sent>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let link = Arc::clone(&self.0);
+        request.headers_mut().insert(MACHINE_KEY, link.id.clone());
+        Box::pin(async move { link.connections.send(Class::Other, request).await })
     }
 }

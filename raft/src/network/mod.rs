@@ -45,9 +45,10 @@ pub(crate) use distances::Distances;
 pub(crate) use folders::{
     Formation, LeaderState, ask_acceptance, ask_formation, introduce, last_entry,
 };
-pub use hub::{Hub, MachineName, MachinePort};
+pub use hub::{Hub, MachineEntry, MachineName, MachinePort};
 pub(crate) use identity::of_another_founding;
 pub use identity::{Caller, Identity};
+pub use machine_link::MachineChannel;
 pub use peers::{Peers, peer_server};
 pub use port::{Port, PortService};
 pub(crate) use reversions::Reversions;

@@ -8,7 +8,8 @@ use tls::{ExpectedPeer, Wire};
 
 use super::channel::{Channel, Class, Connections, Route};
 use super::identity::Identity;
-use super::{Hub, limits};
+use super::machine_link::{MachineChannel, MachineLink};
+use super::{Hub, MachineName, limits};
 use crate::{NodeId, StorageResult};
 
 /// The address book with its connections; cheap to clone, shared by all groups of a node.
@@ -117,6 +118,13 @@ impl Peers {
     /// The way to a peer for other services than Raft.
     pub fn channel(&self, node: NodeId) -> Option<Channel> {
         self.channel_for(node, Class::Other)
+    }
+
+    /// The way to a machine itself. Must be called on a runtime, which carries the connection if this process is no
+    /// machine.
+    pub fn machine(&self, name: &MachineName) -> Option<MachineChannel> {
+        let new = || MachineLink::new(name, self.identity.cluster(), self.wire());
+        self.hub.link(name).or_else(new).map(MachineChannel)
     }
 
     pub(super) fn urgent_channel(&self, node: NodeId) -> Option<Channel> {

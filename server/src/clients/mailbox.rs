@@ -26,7 +26,7 @@ pub struct Message {
 }
 
 /// The channel for invalidations in RESP2.
-const INVALIDATE: &[u8] = b"__redis__:invalidate";
+pub const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
 impl Message {
     /// For subscribers of a channel.

@@ -23,7 +23,7 @@ use shard::{Ticket, UserName};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-pub use self::mailbox::{Mailbox, Message};
+pub use self::mailbox::{INVALIDATE, Mailbox, Message};
 pub use self::monitor::Monitors;
 pub use self::pause::{Pause, Paused};
 use self::totals::{Counted, Totals};
@@ -112,6 +112,10 @@ pub struct Client {
     mailbox: OnceLock<Arc<Mailbox>>,
     /// Whether this node has closed it. Its task may notice that much later, if it waits to write.
     is_closed: AtomicBool,
+    /// It was asked to move to another node of its machine, and has not looked at that yet.
+    is_asked_to_move: AtomicBool,
+    /// It has something that only this node can keep.
+    pub cannot_move: AtomicBool,
     /// Wakes its connection's task.
     waker: OnceLock<Waker>,
     /// Whether it sent READONLY.
@@ -292,6 +296,22 @@ impl Client {
         self.waker.get_or_init(|| waker.clone());
     }
 
+    /// Asks its connection to move to another node of the machine.
+    pub fn ask_to_move(&self) {
+        self.is_asked_to_move.store(true, Ordering::Release);
+        self.waker.get().inspect(|waker| waker.wake_by_ref());
+    }
+
+    /// Whether it was asked since [`Client::take_request_to_move`].
+    pub fn is_asked_to_move(&self) -> bool {
+        self.is_asked_to_move.load(Ordering::Acquire)
+    }
+
+    /// The same, once for each request.
+    pub fn take_request_to_move(&self) -> bool {
+        self.is_asked_to_move() && self.is_asked_to_move.swap(false, Ordering::AcqRel)
+    }
+
     /// Sends it a message, if it has a mailbox.
     pub fn send(&self, message: &Message) {
         if let Some(mailbox) = self.mailbox.get() {
@@ -369,13 +389,19 @@ impl Client {
 /// All connected clients, by id.
 #[derive(Default)]
 pub struct Clients {
-    next_id: AtomicU64,
+    /// Shared by the nodes of a process, so that a client keeps its id when it moves.
+    next_id: Arc<AtomicU64>,
     count: AtomicU64,
     totals: Arc<Totals>,
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
 impl Clients {
+    /// Without clients, whose ids come from this counter.
+    pub fn new(next_id: Arc<AtomicU64>) -> Clients {
+        Clients { next_id, ..Clients::default() }
+    }
+
     /// Registers a connection, with its remote and its local address.
     pub fn add(
         &self,
@@ -385,6 +411,37 @@ impl Clients {
         now_ms: u64,
     ) -> Arc<Client> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
+        self.insert(id, stream, (addr, laddr, listener), now_ms)
+    }
+
+    /// Registers the connection of another node's client, with all that it has chosen.
+    pub fn adopt(&self, old: &Client) -> Arc<Client> {
+        let addresses = (old.addr, old.laddr, old.listener);
+        let new = self.insert(old.id, old.stream.clone(), addresses, old.connected_at_ms);
+        (*new.names.lock(), *new.user.lock()) = (old.names(), old.user());
+        new.note_turn(old.last_active_ms.load(Ordering::Relaxed), old.last_command());
+        new.note_queued(old.multi_len.load(Ordering::Relaxed));
+        for (to, from) in [(&new.db, &old.db), (&new.resp, &old.resp)] {
+            to.store(from.load(Ordering::Relaxed), Ordering::Relaxed);
+        }
+        let flags = |it: &Client| {
+            [&it.readonly, &it.no_evict, &it.no_touch].map(|flag| flag.load(Ordering::Relaxed))
+        };
+        for (to, is_set) in
+            [&new.readonly, &new.no_evict, &new.no_touch].into_iter().zip(flags(old))
+        {
+            to.store(is_set, Ordering::Relaxed);
+        }
+        new
+    }
+
+    fn insert(
+        &self,
+        id: u64,
+        stream: Arc<TcpStream>,
+        (addr, laddr, listener): (SocketAddr, SocketAddr, ListenerOptions),
+        now_ms: u64,
+    ) -> Arc<Client> {
         let client = Arc::new(Client {
             id,
             addr,
@@ -401,6 +458,8 @@ impl Clients {
             redirect: AtomicU64::new(0),
             paused: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            is_asked_to_move: AtomicBool::new(false),
+            cannot_move: AtomicBool::new(false),
             monitors: AtomicBool::new(false),
             mailbox: OnceLock::new(),
             waker: OnceLock::new(),

@@ -91,6 +91,7 @@ impl<'a> View<'a> {
         if let Some(own) = own {
             view.shards[own].has_leader = readiness::has_working_leader(node.shard.group());
         }
+        view.shards.extend(gateway_view(node, topology));
         view
     }
 
@@ -280,6 +281,23 @@ impl<'a> View<'a> {
         }
         line
     }
+}
+
+/// A gateway shows itself as a master without slots, since some clients need a node called `myself`.
+fn gateway_view<'a>(node: &Node, topology: &'a Topology) -> Option<ShardView<'a>> {
+    let id = node.router.peers().hub().own_id().filter(|_| node.router.is_gateway())?;
+    let client = &topology.fleet()?.machine(id)?.address;
+    let own = NodeView {
+        name: topology.node_name(node.router.node_id()),
+        client,
+        peer_port: client.higher(cluster::PEER_PORT_OFFSET).port,
+        myself: true,
+        offset: 0,
+        unreachable: false,
+        zone: node.config.settings.availability_zone().borrow().clone(),
+    };
+    let is_free = topology.replicas().all(|(_, replica)| replica.client != *client);
+    is_free.then(|| ShardView { ranges: &[], has_leader: true, nodes: vec![own] })
 }
 
 /// Whether a majority of a shard's replicas is reachable. Replicas that were never seen are not

@@ -12,7 +12,6 @@ use keyspace::limits::{LIMITS, Limit, Limits};
 use keyspace::{Args, Spec};
 use proto::forward::ConfigureRequest;
 use resp::Reply;
-use routing::configure_others;
 use settings::{CheckedValues, Id, SetError, Settings, limits as names, shared};
 use tokio::sync::oneshot;
 
@@ -201,7 +200,7 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
         if shared.settings.is_empty() {
             return Reply::OK;
         }
-        configure_others(&node.router, shared).await.err().unwrap_or(Reply::OK)
+        crate::shared_config::configure_all(&node, shared).await.err().unwrap_or(Reply::OK)
     }
     .boxed()
 }
@@ -246,7 +245,9 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.mode().is_single_redis() {
                 scope.node.tasks.spawn(async move {
-                    if let Err(Reply::Error(why)) = configure_others(&node.router, shared).await {
+                    if let Err(Reply::Error(why)) =
+                        crate::shared_config::configure_all(&node, shared).await
+                    {
                         tracing::warn!("CONFIG SET in a transaction: {why}");
                     }
                 });

@@ -9,7 +9,7 @@ use resp::Reply;
 
 use super::{Scope, ServerCommand, ServerRun, errors, registry};
 use crate::node::Node;
-use crate::pubsub::{Kind, Subscriptions};
+use crate::pubsub::{Audience, Kind, Subscriptions};
 use crate::session::Session;
 
 const ANYTIME: Flags = Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE);
@@ -307,23 +307,20 @@ pub fn subscribe_mode_error(spec: &Spec) -> Option<Reply<'static>> {
 /// this node got the message.
 pub fn publish(node: &Node, to_shard: bool, channel: &[u8], message: &[u8]) -> usize {
     let kind = if to_shard { Kind::Shard } else { Kind::Channel };
-    let receivers = node.pubsub.publish(kind, channel, message);
-    if node.mode().is_clustered() {
-        // With `redirect` set to forward, any node may have subscribers of any shard's channels.
-        let everywhere = kind != Kind::Shard || node.mode().forwards();
-        let topology = node.router.topology();
-        let owner = topology.owner(keyspace::slot::slot_of(channel));
-        let others = topology.replicas().filter(|(shard, replica)| {
-            replica.node_id != node.router.node_id() && (everywhere || shard.id == owner)
-        });
-        node.cluster_broadcast.publish(
-            others.map(|(_, other)| other.node_id),
-            kind,
-            channel,
-            message,
-        );
+    if !node.mode().is_clustered() {
+        return node.pubsub.publish(kind, channel, message);
     }
-    receivers
+    // A node that forwards may have subscribers of any shard's channels.
+    let audience = match kind != Kind::Shard || node.serves_any_client() {
+        true => Audience::All,
+        false => Audience::Shard(node.router.topology().owner(keyspace::slot::slot_of(channel))),
+    };
+    node.cluster_broadcast.publish(
+        (&node.router, node.shard.id()),
+        audience,
+        kind,
+        (channel, message),
+    )
 }
 
 fn channels(node: &Node, kind: Kind, args: Args<'_>) -> Reply<'static> {

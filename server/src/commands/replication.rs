@@ -112,8 +112,7 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
     let deadline = (timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(timeout_ms));
     async move {
         loop {
-            let count =
-                replicas_with(&node.shard.group().status(), node.shard.group().leads(), index);
+            let count = replicas_at(&node, index);
             let timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
             if count >= wanted || timed_out || client.has_left() {
                 return count;
@@ -124,8 +123,18 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
 }
 
 fn replicas_now(scope: &Scope<'_>) -> i64 {
-    let group = scope.node.shard.group();
-    replicas_with(&group.status(), group.leads(), scope.session.last_write_index)
+    replicas_at(scope.node, scope.session.last_write_index)
+}
+
+fn replicas_at(node: &Node, index: u64) -> i64 {
+    let group = node.shard.group();
+    match node.router.is_gateway() {
+        // As on a follower.
+        true => {
+            i64::try_from(node.router.topology().meta_nodes().len() / 2).expect("groups are small")
+        }
+        false => replicas_with(&group.status(), group.leads(), index),
+    }
 }
 
 fn wait_arguments(args: Args<'_>) -> Result<(i64, u64), Reply<'static>> {

@@ -11,6 +11,7 @@ mod blocking;
 mod buffers;
 mod exchange;
 mod latency;
+mod moving;
 mod psync;
 mod stream;
 mod transaction;
@@ -18,6 +19,7 @@ mod transaction;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -40,6 +42,7 @@ use self::buffers::{READ_BYTES, release_buffer, take_buffer};
 use self::exchange::ConnectionReplySink;
 pub use self::exchange::Exchange;
 use self::latency::TurnLatency;
+pub use self::moving::Moved;
 use self::stream::{ClientStream, End};
 use crate::clients::Mailbox;
 use crate::clients::{Client, TlsNeed};
@@ -103,58 +106,85 @@ pub struct Connection {
     latency: TurnLatency,
 }
 
-/// Serves a client until it disconnects.
-pub async fn serve(
-    node: Arc<Node>,
-    exchange: Arc<Exchange>,
-    stream: Arc<TcpStream>,
-    client: Arc<Client>,
-) {
-    let index = exchange.register(client.clone());
-    let user = node.acl.users().default.clone();
-    let settings = &node.config.settings;
-    let required = match client.listener.tls {
-        TlsNeed::AsSet => settings.tls_required(),
-        need => need == TlsNeed::Always,
-    };
-    let asked = settings.tls_auth_clients();
-    let socket = Socket::new(stream, node.config.tls.as_deref(), asked, required);
-    let mut connection = Connection {
-        stream: ClientStream::new(socket),
-        input: BytesMut::new(),
-        parser: Parser::new(),
-        turn_since: None,
-        latency: TurnLatency::start(),
-        turn_max: if long_work::is_raft_thread() { SHARED_TURN_MAX } else { TURN_MAX },
-        sink: ConnectionReplySink(exchange.clone(), index),
-        dispatch: Dispatch::new(node, Session::new(client, user)),
-    };
-    poll_fn(|context| {
-        connection.client().set_waker(context.waker());
-        Poll::Ready(())
-    })
-    .await;
-    // Either way, the client is gone: there is nobody to report to.
-    let (Ok(()) | Err(End::Closed | End::Socket)) = connection.run().await;
-    if connection.dispatch.session.mailbox().is_some_and(|mailbox| mailbox.has_overflowed()) {
-        count(&connection.dispatch.node.metrics.stats.closed_at_output_limit, 1);
-    }
-    connection.stream.close();
-    // Others may still hold the client, such as those that send it invalidations.
-    connection.client().kill();
-    connection.dispatch.unwatch();
-    connection.dispatch.node.tracking.leave(connection.client());
-    connection.dispatch.node.monitors.remove(connection.client());
-    connection.dispatch.node.clients.remove(connection.dispatch.session.client.id);
-    exchange.unregister(index);
-}
-
 impl Connection {
+    /// For a client that has just connected.
+    pub fn new(
+        node: Arc<Node>,
+        exchange: Arc<Exchange>,
+        stream: Arc<TcpStream>,
+        client: Arc<Client>,
+    ) -> Connection {
+        let settings = &node.config.settings;
+        let required = match client.listener.tls {
+            TlsNeed::AsSet => settings.tls_required(),
+            need => need == TlsNeed::Always,
+        };
+        let socket =
+            Socket::new(stream, node.config.tls.as_deref(), settings.tls_auth_clients(), required);
+        let session = Session::new(client, node.acl.users().default.clone());
+        Connection::of(node, exchange, ClientStream::new(socket), session)
+    }
+
+    fn of(
+        node: Arc<Node>,
+        exchange: Arc<Exchange>,
+        stream: ClientStream,
+        session: Session,
+    ) -> Connection {
+        let index = exchange.register(session.client.clone());
+        Connection {
+            stream,
+            input: BytesMut::new(),
+            parser: Parser::new(),
+            turn_since: None,
+            latency: TurnLatency::start(),
+            turn_max: if long_work::is_raft_thread() { SHARED_TURN_MAX } else { TURN_MAX },
+            sink: ConnectionReplySink(exchange, index),
+            dispatch: Dispatch::new(node, session),
+        }
+    }
+
+    /// Serves the client. Returns `true` if it is to go on at another node ([`Connection::move_to`]), and otherwise
+    /// when it is gone ([`Connection::close`]).
+    pub async fn serve(&mut self) -> bool {
+        poll_fn(|context| {
+            self.client().set_waker(context.waker());
+            Poll::Ready(())
+        })
+        .await;
+        // There is nobody to report another end to.
+        matches!(self.run().await, Err(End::Moves))
+    }
+
+    /// Ends the connection.
+    pub fn close(mut self) {
+        if self.dispatch.session.mailbox().is_some_and(|mailbox| mailbox.has_overflowed()) {
+            count(&self.dispatch.node.metrics.stats.closed_at_output_limit, 1);
+        }
+        self.stream.close();
+        // Others may still hold the client, such as those that send it invalidations.
+        self.client().kill();
+        self.leave_node();
+    }
+
+    fn leave_node(&mut self) {
+        self.dispatch.unwatch();
+        let (node, client) = (&self.dispatch.node, self.client());
+        node.tracking.leave(client);
+        node.monitors.remove(client);
+        node.clients.remove(client.id);
+        self.sink.0.unregister(self.sink.1);
+    }
+
     fn client(&self) -> &Arc<Client> {
         &self.dispatch.session.client
     }
 
     async fn run(&mut self) -> Result<(), End> {
+        if !(self.dispatch.out.is_empty() && self.dispatch.segment.request.is_empty()) {
+            // Boxed, or every connection's future would have room for it.
+            Box::pin(self.resume()).await?;
+        }
         while !self.dispatch.session.closing {
             self.read().await?;
             self.latency = TurnLatency::start();
@@ -163,10 +193,9 @@ impl Connection {
             self.end_turn();
             self.release_buffers();
         }
-        match self.dispatch.session.sync.take() {
-            Some(request) => psync::serve(&mut self.stream, &self.dispatch, request).await,
-            None => Ok(()),
-        }
+        let Some(request) = self.dispatch.session.sync.take() else { return Ok(()) };
+        self.client().cannot_move.store(true, Ordering::Relaxed);
+        psync::serve(&mut self.stream, &self.dispatch, request).await
     }
 
     fn end_turn(&self) {
@@ -182,12 +211,15 @@ impl Connection {
     async fn read(&mut self) -> Result<(), End> {
         self.stream.yield_if_buffered().await;
         loop {
-            if let Some(mailbox) = self.dispatch.session.mailbox().cloned() {
+            if self.client().take_request_to_move() && self.can_move() {
+                return Err(End::Moves);
+            } else if let Some(mailbox) = self.dispatch.session.mailbox().cloned() {
                 tokio::select! {
                     // Input comes first: otherwise, a client that gets more messages than it can
                     // read could not unsubscribe.
                     biased;
                     readable = self.stream.readable() => readable?,
+                    () = moving::asked(self.client()) => continue,
                     () = mailbox.arrived() => {
                         self.deliver(&mailbox).await?;
                         continue;
@@ -510,10 +542,10 @@ impl Connection {
     }
 }
 
-/// Waits for input; `false`: the client got a mailbox meanwhile, which has to be watched too.
+/// Waits for input; `false`: the client got a mailbox meanwhile, which has to be watched too, or is asked to move.
 async fn readable(stream: &ClientStream, client: &Client) -> io::Result<bool> {
     let mut readable = std::pin::pin!(stream.readable());
-    poll_fn(|context| match client.has_mailbox() {
+    poll_fn(|context| match client.has_mailbox() || client.is_asked_to_move() {
         true => Poll::Ready(Ok(false)),
         false => readable.as_mut().poll(context).map_ok(|()| true),
     })

@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 
 use super::stream::{ClientStream, End};
 use crate::admin_service;
-use crate::data_copy::Copying;
+use crate::data_copy::{Copying, NO_REPLICA};
 use crate::dispatch::Dispatch;
 use crate::node::Node;
 use crate::session::SyncRequest;
@@ -60,6 +60,9 @@ pub async fn serve(
         }
         _ if session.replica.wants_only_copy => {
             follower.send_only(copy(node.clone(), client, target), request.is_psync).await
+        }
+        _ if node.router.is_gateway() => {
+            return Err(follower.refuse(&CopyError::Unavailable(NO_REPLICA)).await);
         }
         _ if is_clustered_single_redis(node) && lacks_slots(node) && !admit_to_one_shard(node) => {
             return Err(follower.refuse(&CopyError::OneShard).await);

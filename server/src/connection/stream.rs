@@ -35,6 +35,8 @@ pub enum End {
     Closed,
     /// The socket failed.
     Socket,
+    /// It goes on at another node of the machine.
+    Moves,
 }
 
 impl From<io::Error> for End {

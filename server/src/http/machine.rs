@@ -10,13 +10,13 @@ use crate::readiness;
 
 /// The node that shows the dashboard, or why there is none.
 pub(super) fn any_node(host: &Host) -> Result<Arc<Node>, String> {
-    let node = host.nodes().values().find_map(Hosted::node);
+    let node = host.replicas().values().find_map(Hosted::node);
     node.ok_or_else(|| "this machine runs no replica now: the others show the dashboard".into())
 }
 
 /// `tables` renders the rest of a node's metrics.
 pub(super) async fn metrics(host: &Host, tables: fn(&Node) -> String) -> String {
-    let (nodes, is_ready) = (host.nodes(), readiness::of_machine(host).await.is_empty());
+    let (nodes, is_ready) = (host.replicas(), readiness::of_machine(host).await.is_empty());
     let stopped = nodes.values().filter(|hosted| matches!(hosted.phase, Phase::Stopped(_))).count();
     let own = metrics::sample_machine(is_ready, nodes.len(), stopped).with_process();
     let mut pages = vec![metrics::page(&own)];

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use cluster::topology::Side;
 use socket2::Socket;
 
-use super::{BindError, Listener};
+use super::{BindError, Entrances, Listener};
 use crate::clients::{ListenerOptions, TlsNeed};
 use crate::config::{Bound, Config};
 
@@ -42,7 +42,7 @@ impl ClientSocket {
 }
 
 /// Binds the sockets that the configuration names.
-pub fn bind_sockets(config: &Config) -> Result<Sockets, BindError> {
+pub fn bind_sockets(config: &Config, entrances: &Entrances) -> Result<Sockets, BindError> {
     let startup = &config.startup;
     let has_ipv6 = super::has_ipv6();
     if !has_ipv6 && super::available(config.listen, has_ipv6) != config.listen {
@@ -69,12 +69,14 @@ pub fn bind_sockets(config: &Config) -> Result<Sockets, BindError> {
         true => ListenerOptions { tls: TlsNeed::Always, ..ListenerOptions::MAIN },
         false => ListenerOptions::MAIN,
     };
-    let client = bind(config.listen)?;
-    let client_address = client.local_addr().ok().and_then(|address| address.as_socket());
-    let client_address = client_address.ok_or(BindError::NoClientAddress)?;
-    let mut clients = Vec::new();
-    if !startup.is_without_tcp {
-        clients.push(ClientSocket::Tcp(client, options(startup.is_encrypted)));
+    let (mut clients, mut client_address) = (Vec::new(), available(config.listen));
+    if !entrances.is_first_port(config.listen) {
+        let client = bind(config.listen)?;
+        let bound = client.local_addr().ok().and_then(|address| address.as_socket());
+        client_address = bound.ok_or(BindError::NoClientAddress)?;
+        if !startup.is_without_tcp {
+            clients.push(ClientSocket::Tcp(client, options(startup.is_encrypted)));
+        }
     }
     for more in &startup.more_clients {
         match bind(more.address) {

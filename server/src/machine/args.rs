@@ -15,7 +15,7 @@ const PORT_MAX: i64 = (u16::MAX - HTTP_PORT_OFFSET) as i64 - SHARDS_MAX as i64;
 
 /// `ringfort start`.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct StartArgs {
+pub struct StartArgs {
     /// Machines of the cluster, as HOST or HOST:PORT; the list may include this one, and be the same on all.
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', value_parser = cluster::machine::address)]
     pub(super) join: Vec<Address>,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Displays as one sentence for the user.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MachineError {
+pub enum MachineError {
     /// Correct the command line, as the message says.
     #[error("{0}")]
     Usage(String),

@@ -6,6 +6,7 @@
 //! DIR/journal/           what its replicas have written lately: `raft::LogThreads`
 //! DIR/shard-0/           the data of its replica of shard 0
 //! DIR/shard-0.toml       that node's configuration, written at each of its starts
+//! DIR/no-shard/          the folder of its gateway while that runs, with `no-shard.toml`
 //! DIR/removed-5/         the data of node 5, until the cluster has all its replicas without it
 //! DIR/given-up-7/        the data of node 7, which a recovery has given up
 //! ```
@@ -19,6 +20,7 @@ use std::sync::Arc;
 
 use base::random::random_id;
 use cluster::admin::proto::MachineRecord;
+use cluster::fleet::GATEWAY_SHARD;
 use cluster::topology::Topology;
 use raft::{NodeRecord, Storage};
 use routing::META_SHARD;
@@ -177,13 +179,13 @@ impl Folder {
     pub(super) fn replica(&self, shard: u32) -> PathBuf {
         match shard == META_SHARD && self.has_replica_at_root() {
             true => self.dir.clone(),
-            false => self.dir.join(format!("{REPLICA_PREFIX}{shard}")),
+            false => self.dir.join(name_of(shard)),
         }
     }
 
     /// That node's configuration file.
     pub(super) fn configuration(&self, shard: u32) -> PathBuf {
-        self.dir.join(format!("{REPLICA_PREFIX}{shard}.toml"))
+        self.dir.join(name_of(shard)).with_extension("toml")
     }
 
     /// The shards of which it has data.
@@ -193,6 +195,18 @@ impl Folder {
             entry.file_name().to_str()?.strip_prefix(REPLICA_PREFIX)?.parse().ok()
         });
         Ok(shards.chain(self.has_replica_at_root().then_some(META_SHARD)).collect())
+    }
+
+    /// Deletes what a gateway has left.
+    pub(super) fn clear_gateway(&self) -> Result<()> {
+        let (dir, file) = (self.replica(GATEWAY_SHARD), self.configuration(GATEWAY_SHARD));
+        if dir.exists() {
+            fs::remove_dir_all(&dir).map_err(MachineError::file("delete", &dir))?;
+        }
+        if file.exists() {
+            fs::remove_file(&file).map_err(MachineError::file("delete", &file))?;
+        }
+        Ok(())
     }
 
     /// Moves the data of a replica that has left to a folder of this name, and returns that.
@@ -217,4 +231,8 @@ impl Folder {
         let _ = fs::remove_file(self.configuration(shard));
         Ok(to)
     }
+}
+
+fn name_of(shard: u32) -> String {
+    if shard == GATEWAY_SHARD { "no-shard".into() } else { format!("{REPLICA_PREFIX}{shard}") }
 }

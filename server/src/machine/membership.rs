@@ -1,8 +1,6 @@
 //! How a machine finds its cluster, follows the topology, and keeps its own entry in the fleet true.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use cluster::admin::proto::DescribeResponse;
 use cluster::admin::{Admin, AdminError};
@@ -11,13 +9,9 @@ use cluster::machine::MachineClient;
 use cluster::topology::Topology;
 use cluster::{Address, PEER_PORT_OFFSET};
 use futures::future::join_all;
-use routing::META_SHARD;
 
 use super::Machine;
 use super::error::MachineError;
-use crate::node::host::Hosted;
-use crate::process::systemd;
-use crate::readiness::{self, NotReady};
 
 /// Machines of the fleet that are asked for the topology, besides those of `--join`.
 pub(super) const ASKED_MAX: usize = 16;
@@ -25,84 +19,7 @@ pub(super) const ASKED_MAX: usize = 16;
 /// The same while all is well. News then pass from machine to machine, and none is asked by many.
 const NEIGHBOURS: usize = 3;
 
-/// A replica that has no leader for this long waits for other machines, which may be started only after this one.
-const LEADERLESS_MAX: Duration = Duration::from_secs(10);
-
-/// What this machine's own nodes say.
-#[derive(Default)]
-pub(super) struct OwnNodes {
-    /// At least one is ready, so it follows the topology.
-    pub(super) any_is_ready: bool,
-    pub(super) all_are_ready: bool,
-    /// The peer address of the one that leads shard 0.
-    pub(super) meta_leader: Option<Address>,
-}
-
 impl Machine {
-    /// Asks this machine's nodes, and takes a newer topology from them.
-    pub(super) async fn ask_own_nodes(&self) -> Result<OwnNodes, MachineError> {
-        let newest = self.host.siblings.topology().borrow().clone();
-        newest.map_or(Ok(()), |newest| self.folder.lock().learn(newest))?;
-        let mut own = OwnNodes { all_are_ready: true, ..OwnNodes::default() };
-        let nodes = self.host.nodes();
-        let checks = join_all(nodes.values().map(async |hosted| {
-            let node = hosted.node()?;
-            Some((readiness::check(&node).await, node))
-        }));
-        let (mut are_all_up, mut has_started) = (true, true);
-        for ((shard, hosted), checked) in nodes.iter().zip(checks.await) {
-            let is_up = has_come_up(
-                hosted,
-                checked.as_ref().map(|(outcome, node)| (outcome, node.router.uptime_ms())),
-            );
-            (are_all_up, has_started) =
-                (are_all_up && is_up, has_started && (is_up || hosted.has_failed));
-            let Some((Ok(()), node)) = checked else {
-                own.all_are_ready = false;
-                continue;
-            };
-            own.any_is_ready = true;
-            self.host.update(*shard, |hosted| hosted.is_new = false);
-            self.breakdowns.lock().forget(*shard);
-            if *shard == META_SHARD && node.shard.group().leads() {
-                let port = node.bound.client.port() + PEER_PORT_OFFSET;
-                own.meta_leader = Some(Address { port, ..self.identity.address.clone() });
-            }
-        }
-        let foreign = self.foreign.lock().clone();
-        if let Some(peer) = foreign.filter(|_| self.topology().is_some()) {
-            self.ask_foreign_node(peer, &mut own).await?;
-        }
-        self.host.has_started.fetch_or(has_started, Ordering::Relaxed);
-        if are_all_up {
-            self.told_systemd.call_once(|| systemd::notify(systemd::READY));
-        }
-        Ok(own)
-    }
-
-    /// The same for a standalone node that has grown, and still runs in its own process.
-    async fn ask_foreign_node(
-        &self,
-        peer: Address,
-        own: &mut OwnNodes,
-    ) -> Result<(), MachineError> {
-        let asked = async {
-            let mut admin = self.connections.node(&peer, &self.identity.wire).await?;
-            let status = admin.status_since(self.epoch()).await?;
-            let is_newer = status.topology.as_ref().is_some_and(|known| known.epoch > self.epoch());
-            let topology = if is_newer { Some(admin.topology().await?) } else { None };
-            Ok::<_, AdminError>((status, topology))
-        };
-        let (status, topology) = asked.await.unwrap_or_default();
-        topology.map_or(Ok(()), |topology| self.folder.lock().learn(topology))?;
-        own.any_is_ready |= status.ready;
-        own.all_are_ready &= status.ready;
-        if status.ready && status.group.is_some_and(|group| group.leader == Some(status.node_id)) {
-            own.meta_leader = Some(peer);
-        }
-        Ok(())
-    }
-
     /// Asks a machine, over a connection that is kept for as long as its name leads to it.
     pub(super) async fn describe(&self, other: &Address) -> Result<DescribeResponse, AdminError> {
         let mut client = self.connections.machine(other, &self.identity.wire).await?;
@@ -299,16 +216,5 @@ impl Machine {
             Err(()) => self
                 .say("this machine waits for a majority of shard 0, which has to record it".into()),
         }
-    }
-}
-
-/// Whether a node no longer keeps its machine from counting as started. `checked` has its readiness and its uptime.
-fn has_come_up(hosted: &Hosted, checked: Option<(&Result<(), NotReady>, u64)>) -> bool {
-    match checked {
-        _ if hosted.is_new => true,
-        Some((Ok(()) | Err(NotReady::Removed), _)) => true,
-        // It is on its way, or has failed.
-        Some((Err(NotReady::Behind(_) | NotReady::Refilling), _)) | None => false,
-        Some((Err(_), uptime_ms)) => Duration::from_millis(uptime_ms) > LEADERLESS_MAX,
     }
 }

@@ -1,17 +1,20 @@
 //! `ringfort start`: one process on each machine, which hosts that machine's replicas. Decisions 0041 and 0045.
 //!
 //! The cluster's topology says which seats a machine has. The machine learns the newest topology (`membership`), and
-//! starts and stops nodes accordingly (`replicas`, `nodes`). One machine also changes the cluster (`planner`). All this
+//! starts and stops nodes accordingly (`replicas`, `nodes`, `gateway`). One machine also changes the cluster (`planner`). All this
 //! runs on the main thread, which may wait for the disk, and which no client needs.
 
 mod args;
 mod birth;
 mod breakdowns;
+mod clients_service;
+mod condition;
 mod copies;
 mod disposal;
 mod error;
 mod folder;
 mod founding;
+mod gateway;
 mod identity;
 mod membership;
 mod nodes;
@@ -21,6 +24,7 @@ mod record;
 mod replicas;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -32,17 +36,21 @@ use cluster::{Address, Connections};
 use parking_lot::Mutex;
 use raft::LogThreads;
 use tls::{Credentials, Resolver, Wire};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::args::StartArgs;
+pub use self::args::StartArgs;
 use self::breakdowns::Breakdowns;
-pub(crate) use self::error::MachineError;
+use self::condition::OwnNodes;
+pub use self::error::MachineError;
 use self::folder::Folder;
 use self::identity::{Earlier, Identity};
 use self::nodes::{NodeThread, Order};
 use self::replicas::Replicas;
-use crate::node::Host;
+use crate::listener::Entrances;
+use crate::node::host::Prospect;
+use crate::node::{Host, Simulation};
 use crate::process::{Signals, private, systemd, threads};
 use crate::serve::growth;
 
@@ -58,6 +66,9 @@ const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which the replicas' folders are read although nothing is known to have changed.
 const REREAD_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Connections to machines that are not close end if they are not used for one to two such intervals.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// When all nodes wait for the disk at once, each has a thread. These do not stay.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3);
 
@@ -67,6 +78,7 @@ const LOG_JOBS_MIN: usize = 4;
 /// What the machine's tasks share.
 struct Machine {
     host: Arc<Host>,
+    entrances: Arc<Entrances>,
     nodes: NodeThread,
     connections: Connections,
     breakdowns: Mutex<Breakdowns>,
@@ -88,53 +100,45 @@ pub(crate) fn run(args: &StartArgs) -> Result<(), MachineError> {
     threads::stop_on_panic();
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
-    let (earlier, topology) = record::read(&args.data_dir)?.unwrap_or_default();
-    Resolver::current().remember(&earlier.resolved);
-    let identity = Identity::of(args, Earlier::of(&earlier, topology.as_ref()))?;
-    let folder = Folder::open(&args.data_dir, &identity)?;
-    private::close_folder(&args.data_dir, &[]);
+    let (identity, folder) = open(args)?;
     let log_threads = LogThreads::of_machine(folder.dir(), threads::cores().max(LOG_JOBS_MIN));
-    let machine = Arc::new(Machine {
-        host: Arc::new(Host::new(Some(identity.address.clone()), log_threads)),
-        nodes: threads::raft_runtime(identity.workers, THREAD_KEEP_ALIVE)
-            .and_then(NodeThread::start)
-            .map_err(cannot_start)?,
-        connections: Connections::default(),
-        breakdowns: Mutex::default(),
-        foreign: Mutex::default(),
-        changes: Notify::new(),
-        identity,
-        folder: Mutex::new(folder),
-        said: Mutex::default(),
-        warned_of_other_folder: Once::new(),
-        told_systemd: Once::new(),
-    });
+    let host = Host::new(Some(identity.address.clone()), log_threads);
+    let nodes =
+        threads::raft_runtime(identity.workers, THREAD_KEEP_ALIVE).and_then(NodeThread::start);
+    let machine = Machine::new(identity, folder, host, nodes.map_err(cannot_start)?);
     let result = tokio::task::LocalSet::new().block_on(&runtime, async {
         let mut signals =
             Signals::listen().and_then(Signals::ignoring_hangups).map_err(cannot_start)?;
-        machine.begin().await?;
-        let mut replicas = Replicas::default();
-        let signal = tokio::select! {
-            // The nodes end with the process. While they drained, they would acknowledge more writes.
-            error = machine.keep_up(&mut replicas) => return Err(error),
-            signal = signals.next() => signal,
-        };
-        tracing::info!("{signal}: stopping");
-        *machine.host.obstacle.lock() = Some("is stopping");
-        systemd::notify(systemd::STOPPING);
-        tokio::select! {
-            () = replicas.stop(Order::Stop(signal)) => {}
-            signal = signals.next() => tracing::info!("{signal}: stopping at once"),
-        }
-        Ok(())
+        machine.live(async || signals.next().await).await
     });
     // Its shutdown would wait for the deletion of a folder.
     std::mem::forget(runtime);
     result
 }
 
+/// The same in a `LocalSet` of a simulation. `asked` resolves with each request to stop.
+pub async fn simulate(
+    args: &StartArgs,
+    simulation: Arc<dyn Simulation>,
+    asked: impl AsyncFnMut() -> &'static str,
+) -> Result<(), MachineError> {
+    let ((identity, folder), (nodes, running)) = (open(args)?, NodeThread::on(Handle::current()));
+    let host = Host::simulated(identity.address.clone(), simulation);
+    tokio::task::spawn_local(running);
+    Machine::new(identity, folder, host, nodes).live(asked).await
+}
+
+fn open(args: &StartArgs) -> Result<(Identity, Folder), MachineError> {
+    let (earlier, topology) = record::read(&args.data_dir)?.unwrap_or_default();
+    Resolver::current().remember(&earlier.resolved);
+    let identity = Identity::of(args, Earlier::of(&earlier, topology.as_ref()))?;
+    let folder = Folder::open(&args.data_dir, &identity)?;
+    private::close_folder(&args.data_dir, &[]);
+    Ok((identity, folder))
+}
+
 /// How `ringfort admin` reaches the cluster of a machine; `None`: the folder is no machine's.
-pub(crate) fn contacts(dir: &Path) -> Result<Option<Contacts>, MachineError> {
+pub fn contacts(dir: &Path) -> Result<Option<Contacts>, MachineError> {
     let Some((record, topology)) = record::read(dir)? else { return Ok(None) };
     if !record.refusal.is_empty() {
         // Its addresses lead to the original's cluster.
@@ -159,6 +163,48 @@ pub(crate) fn contacts(dir: &Path) -> Result<Option<Contacts>, MachineError> {
 }
 
 impl Machine {
+    fn new(identity: Identity, folder: Folder, host: Host, nodes: NodeThread) -> Arc<Machine> {
+        Arc::new(Machine {
+            host: Arc::new(host),
+            entrances: Arc::new(Entrances::of_machine(SocketAddr::new(
+                identity.listen,
+                identity.address.port,
+            ))),
+            nodes,
+            connections: Connections::default(),
+            breakdowns: Mutex::default(),
+            foreign: Mutex::default(),
+            changes: Notify::new(),
+            identity,
+            folder: Mutex::new(folder),
+            said: Mutex::default(),
+            warned_of_other_folder: Once::new(),
+            told_systemd: Once::new(),
+        })
+    }
+
+    async fn live(
+        self: &Arc<Machine>,
+        mut asked: impl AsyncFnMut() -> &'static str,
+    ) -> Result<(), MachineError> {
+        self.begin().await?;
+        let mut replicas = Replicas::default();
+        let signal = tokio::select! {
+            // The nodes end with the process. While they drained, they would acknowledge more writes.
+            error = self.keep_up(&mut replicas) => return Err(error),
+            signal = asked() => signal,
+        };
+        tracing::info!("{signal}: stopping");
+        (*self.host.obstacle.lock(), *self.host.prospect.lock()) =
+            (Some("is stopping"), Prospect::Stops);
+        systemd::notify(systemd::STOPPING);
+        tokio::select! {
+            () = replicas.stop(Order::Stop(signal)) => {}
+            signal = asked() => tracing::info!("{signal}: stopping at once"),
+        }
+        Ok(())
+    }
+
     /// Refuses a machine that belongs elsewhere, and then answers on the machine's port.
     async fn begin(self: &Arc<Machine>) -> Result<(), MachineError> {
         let Identity { cluster_id, credentials, .. } = &self.identity;
@@ -198,7 +244,13 @@ impl Machine {
     async fn keep_up(self: &Arc<Machine>, replicas: &mut Replicas) -> MachineError {
         let (leader, leads) = watch::channel(None);
         let others = async {
-            tokio::join!(std::future::pending(), planner::run(self, leads), self.dispose()).0
+            tokio::join!(
+                std::future::pending(),
+                planner::run(self, leads),
+                self.dispose(),
+                self.close_unused()
+            )
+            .0
         };
         tokio::select! {
             // The nodes are expected before anybody asks whether they have started.
@@ -240,6 +292,14 @@ impl Machine {
         }
     }
 
+    async fn close_unused(&self) {
+        loop {
+            base::tick(CLOSE_INTERVAL).await;
+            self.host.hub.close_unused();
+            self.connections.close_unused();
+        }
+    }
+
     /// The topology has changed, or a node has ended.
     fn changed(&self) {
         self.changes.notify_one();
@@ -255,12 +315,13 @@ impl Machine {
         let (mut epoch, mut changed_at, mut asked_at) = (0, Instant::now(), Instant::now());
         let (mut topologies, mut nodes) =
             (self.host.siblings.topology(), self.host.siblings.node_changes());
+        let mut own = OwnNodes::default();
         loop {
             let round = async {
                 if self.topology().is_none() {
                     self.folder.lock().read_first_topology()?;
                 }
-                let own = self.ask_own_nodes().await?;
+                own = self.ask_own_nodes(changed_at.elapsed()).await?;
                 leader.send_if_modified(|known| {
                     std::mem::replace(known, own.meta_leader.clone()) != own.meta_leader
                 });
@@ -294,7 +355,7 @@ impl Machine {
                 // Its new nodes are expected from here on.
                 tokio::task::yield_now().await;
             }
-            *self.host.obstacle.lock() = self.obstacle();
+            *self.host.obstacle.lock() = self.obstacle(&own);
             tokio::time::sleep(BUSY_INTERVAL).await;
             if is_calm && changed_at.elapsed() > BUSY_AFTER_CHANGE {
                 // The senders live as long as the host.
@@ -304,16 +365,6 @@ impl Machine {
                     () = base::tick(IDLE_INTERVAL) => {}
                 }
             }
-        }
-    }
-
-    /// Why the machine cannot serve, whatever its nodes do.
-    fn obstacle(&self) -> Option<&'static str> {
-        let folder = self.folder.lock();
-        match (folder.topology(), folder.own_entry()) {
-            (None, _) => Some("belongs to no cluster yet"),
-            (Some(_), None) => Some("is not in the cluster"),
-            (Some(_), Some(_)) => None,
         }
     }
 

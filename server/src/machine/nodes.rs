@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::LocalSet;
 
 use super::Machine;
-use crate::config::{Config, ServeArgs};
+use crate::config::{ClusterConfig, Config, ServeArgs};
 use crate::serve::ServeError;
 use crate::serve::life::Life;
 
@@ -46,18 +46,24 @@ pub(super) struct RunningNode {
 
 impl NodeThread {
     pub(super) fn start(runtime: Runtime) -> io::Result<NodeThread> {
+        let (thread, running) = NodeThread::on(runtime.handle().clone());
+        std::thread::Builder::new()
+            .name("nodes".into())
+            .spawn(move || LocalSet::new().block_on(&runtime, running))?;
+        Ok(thread)
+    }
+
+    /// The same without a thread: the result has to run in a `LocalSet` of that runtime.
+    pub(super) fn on(runtime: Handle) -> (NodeThread, impl Future<Output = ()> + Send) {
         let (starts, mut queue) = mpsc::unbounded_channel::<Start>();
-        let handle = runtime.handle().clone();
-        std::thread::Builder::new().name("nodes".into()).spawn(move || {
-            LocalSet::new().block_on(&runtime, async {
-                while let Some(start) = queue.recv().await {
-                    tokio::task::spawn_local(start());
-                }
-                // The process ends now. The runtime's shutdown would wait for the disk.
-                std::future::pending::<()>().await;
-            });
-        })?;
-        Ok(NodeThread { starts, alive: Mutex::default(), runtime: handle })
+        let running = async move {
+            while let Some(start) = queue.recv().await {
+                tokio::task::spawn_local(start());
+            }
+            // The process ends now. The runtime's shutdown would wait for the disk.
+            std::future::pending::<()>().await;
+        };
+        (NodeThread { starts, alive: Mutex::default(), runtime }, running)
     }
 
     /// Whether anything of this shard's last node is left.
@@ -67,16 +73,21 @@ impl NodeThread {
 }
 
 impl RunningNode {
-    /// Starts the node of a configuration file.
-    pub(super) fn start(machine: &Arc<Machine>, shard: u32, file: PathBuf) -> RunningNode {
+    /// Starts the node of a configuration file. Only a gateway has its place in the cluster beforehand.
+    pub(super) fn start(
+        machine: &Arc<Machine>,
+        shard: u32,
+        file: PathBuf,
+        gateway: Option<ClusterConfig>,
+    ) -> RunningNode {
         let ((orders, ordered), (end, ended)) = (watch::channel(Order::Run), oneshot::channel());
         let own = machine.clone();
         assert!(machine.nodes.alive.lock().insert(shard), "a folder has one node at a time");
         let start = move || -> LocalBoxFuture<'static, ()> {
             Box::pin(async move {
-                let mut life = Life::new(own.host.clone(), Some(shard));
+                let mut life = Life::new(own.host.clone(), own.entrances.clone(), Some(shard));
                 // An error means that the machine no longer waits.
-                let _ = end.send(live(&mut life, &own, file, ordered).await);
+                let _ = end.send(live(&mut life, &own, (file, gateway), ordered).await);
                 own.changed();
                 life.clear().await;
                 own.nodes.alive.lock().remove(&shard);
@@ -99,13 +110,23 @@ impl RunningNode {
 async fn live(
     life: &mut Life,
     machine: &Machine,
-    file: PathBuf,
+    (file, gateway): (PathBuf, Option<ClusterConfig>),
     mut orders: watch::Receiver<Order>,
 ) -> Result<(), ServeError> {
     let args = ServeArgs { config: Some(file), await_place: true, ..ServeArgs::default() };
     let load = || {
         let config = Config::load(&args, crate::commands::catalog())?;
-        Ok(Config { tls: machine.identity.credentials.clone(), ..config })
+        let config = Config { tls: machine.identity.credentials.clone(), ..config };
+        Ok(match gateway.clone() {
+            None => config,
+            cluster => Config {
+                cluster,
+                awaits_assignment: false,
+                peer_listen: None,
+                http_listen: None,
+                ..config
+            },
+        })
     };
     let config =
         load().map_err(|why: crate::config::ConfigError| ServeError::Stopped(why.to_string()))?;

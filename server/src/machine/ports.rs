@@ -11,7 +11,7 @@ use raft::MachineName;
 use tonic::service::Routes;
 
 use super::error::MachineError;
-use super::{Machine, founding};
+use super::{Machine, clients_service, founding};
 use crate::{http, listener};
 
 /// From the first port for clients to the machine's HTTP port, which is just below that of its first replica.
@@ -46,8 +46,8 @@ impl Machine {
         let (hub, wire) = (&self.host.hub, &self.identity.wire);
         let address = self.identity.address.higher(MACHINE_PORT_OFFSET).to_string();
         hub.become_machine(MachineName { id: self.description().id, address }, wire.clone());
-        let service = hub
-            .service(Routes::new(MachineServiceServer::new(founding::Service::new(self.clone()))));
+        let routes = Routes::new(MachineServiceServer::new(founding::Service::new(self.clone())));
+        let service = hub.service(routes.add_service(clients_service::service(self.host.clone())));
         if let Some(socket) = sockets.http {
             self.host
                 .threads

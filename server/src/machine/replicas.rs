@@ -11,7 +11,7 @@ use std::time::Duration;
 use base::Backoff;
 use base::atomic_file::{self, Readers};
 use cluster::PEER_PORT_OFFSET;
-use cluster::fleet::Breakdown;
+use cluster::fleet::{Breakdown, GATEWAY_SHARD, State};
 use cluster::topology::Topology;
 use raft::StorageError;
 use routing::META_SHARD;
@@ -21,8 +21,8 @@ use super::error::MachineError;
 use super::folder::Folder;
 use super::identity::Identity;
 use super::nodes::{Order, RunningNode};
-use super::{Machine, birth, breakdowns, disposal};
-use crate::node::host::Phase;
+use super::{Machine, birth, breakdowns, disposal, gateway};
+use crate::node::host::{Phase, Prospect};
 use crate::serve::{ServeError, assignment};
 
 /// Delays before a node that has ended is started again. They double while it keeps ending.
@@ -117,6 +117,8 @@ impl Replicas {
             let _on_raft_runtime = machine.nodes.runtime.enter();
             routing::register_machines(&machine.host.hub, topology);
         }
+        let stays = folder.own_entry().is_some_and(|own| own.state == State::Active);
+        *machine.host.prospect.lock() = if stays { Prospect::Stays } else { Prospect::Leaves };
         let seats = folder.own_entry().into_iter().flat_map(|own| own.seats.keys());
         let mut shards: BTreeSet<u32> = seats.chain(self.running.keys()).copied().collect();
         let (mut errors, mut expected) = (Vec::new(), BTreeSet::new());
@@ -128,8 +130,16 @@ impl Replicas {
             && !machine.nodes.is_alive(META_SHARD)
             && raft::Storage::is_in_use(folder.dir());
         machine.set_foreign(is_foreign.then(|| machine.identity.address.higher(PEER_PORT_OFFSET)));
+        shards.insert(GATEWAY_SHARD);
+        // The gateway comes last, since it depends on the others.
         for shard in shards.into_iter().filter(|shard| !(is_foreign && *shard == META_SHARD)) {
-            let outcome = self.reconcile_shard(shard, folder, machine);
+            let outcome = match shard {
+                GATEWAY_SHARD => {
+                    machine.host.keep_only(&expected.iter().copied().chain([shard]).collect());
+                    self.reconcile_gateway(is_foreign, folder, machine)
+                }
+                _ => self.reconcile_shard(shard, folder, machine),
+            };
             expected.extend(outcome.as_ref().map_or(true, |is_to_run| *is_to_run).then_some(shard));
             if let Err(error) = outcome {
                 let why = match &error {
@@ -146,12 +156,47 @@ impl Replicas {
         errors
     }
 
-    /// Whether no node waits for its next start.
+    /// Whether no node waits for its next start, and no gateway for a replica.
     pub(super) fn is_calm(&self) -> bool {
         self.restarts.keys().all(|shard| self.running.contains_key(shard))
+            && !(self.running.contains_key(&GATEWAY_SHARD) && self.running.len() > 1)
     }
 
-    /// Returns whether the shard's node is to run.
+    fn is_due(&self, shard: u32) -> bool {
+        self.restarts.get(&shard).is_none_or(|(at, _)| *at <= Instant::now())
+    }
+
+    /// Returns whether the gateway runs, or is to.
+    fn reconcile_gateway(
+        &mut self,
+        has_foreign_node: bool,
+        folder: &Folder,
+        machine: &Arc<Machine>,
+    ) -> Result<bool, MachineError> {
+        let (host, running) = (&machine.host, self.running.get(&GATEWAY_SHARD));
+        let is_wanted = !has_foreign_node && gateway::is_wanted(folder, host, running.is_some());
+        if let Some(running) = running {
+            if !is_wanted {
+                host.update(GATEWAY_SHARD, |hosted| hosted.is_leaving = true);
+                running.node.order(Order::Stop("the gateway is no longer needed"));
+            }
+            return Ok(true);
+        } else if is_wanted {
+            host.expect(GATEWAY_SHARD, true);
+        } else {
+            self.restarts.remove(&GATEWAY_SHARD);
+        }
+        if !machine.nodes.is_alive(GATEWAY_SHARD) && self.is_due(GATEWAY_SHARD) {
+            folder.clear_gateway()?;
+            if is_wanted {
+                host.update(GATEWAY_SHARD, |hosted| hosted.is_leaving = false);
+                self.running.insert(GATEWAY_SHARD, start(GATEWAY_SHARD, 0, folder, machine)?);
+            }
+        }
+        Ok(is_wanted)
+    }
+
+    /// Returns whether the shard's node runs, or is to.
     fn reconcile_shard(
         &mut self,
         shard: u32,
@@ -162,19 +207,27 @@ impl Replicas {
         let (node, fate) = judge(folder, shard)?;
         // Only the one who started it knows the password in its configuration.
         let is_to_run = matches!(fate, Fate::Run(_)) && !folder.has_standalone_data();
-        if let Some(replica) = self.running.get(&shard) {
-            if fate == Fate::GivenUp {
-                // While it drains, it would acknowledge more writes.
-                replica.node.order(Order::StopAtOnce("given up by a recovery"));
-            } else if fate != Fate::Run(replica.offset) {
-                replica.node.order(Order::Stop("the replica leaves its seat"));
-            }
-            return Ok(is_to_run);
-        }
+        let running = self.running.get(&shard);
         if is_to_run {
             machine.host.expect(shard, node.is_none());
         }
-        let is_due = self.restarts.get(&shard).is_none_or(|(at, _)| *at <= Instant::now());
+        let is_to_stop = running.is_some_and(|replica| fate != Fate::Run(replica.offset));
+        let seat = folder.own_entry().and_then(|own| own.seats.get(&shard));
+        let is_leaving = is_to_stop || seat.is_some_and(|seat| seat.is_leaving);
+        machine.host.update(shard, |hosted| {
+            hosted.is_leaving = is_leaving;
+            hosted.is_new |= node.is_none();
+        });
+        if let Some(replica) = running {
+            if fate == Fate::GivenUp {
+                // While it drains, it would acknowledge more writes.
+                replica.node.order(Order::StopAtOnce("given up by a recovery"));
+            } else if is_to_stop {
+                replica.node.order(Order::Stop("the replica leaves its seat"));
+            }
+            return Ok(true);
+        }
+        let is_due = self.is_due(shard);
         match fate {
             // Its last run has not quite ended.
             _ if raft::Storage::is_in_use(&dir) || machine.nodes.is_alive(shard) => {}
@@ -244,11 +297,16 @@ fn start(
             .map_err(MachineError::file("write", &file))?;
     }
     let port = machine.identity.address.higher(offset).port;
-    tracing::info!(of_shard = shard, port, "started a replica");
+    let gateway = folder.topology().zip(folder.own_entry()).filter(|_| shard == GATEWAY_SHARD);
+    let gateway = gateway.map(|(topology, own)| gateway::assignment(topology, own));
+    match gateway {
+        Some(_) => tracing::info!(port, "started a gateway, since no replica serves here"),
+        None => tracing::info!(of_shard = shard, port, "started a replica"),
+    }
     Ok(Replica {
         offset,
         started_at: Instant::now(),
-        node: RunningNode::start(machine, shard, file),
+        node: RunningNode::start(machine, shard, file, gateway),
     })
 }
 

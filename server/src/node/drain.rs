@@ -11,11 +11,28 @@ use tokio::time::Instant;
 /// Whether the node is draining.
 #[derive(Default)]
 pub struct Drain {
+    is_leaving: SetOnce<()>,
     begun: OnceLock<Instant>,
     refuses_clients: SetOnce<()>,
 }
 
 impl Drain {
+    /// Whether the node is to stop. Before it drains, it may hand its clients to another node of its machine.
+    pub fn is_leaving(&self) -> bool {
+        self.is_leaving.initialized()
+    }
+
+    /// Waits for that.
+    pub async fn wait_until_leaving(&self) {
+        self.is_leaving.wait().await;
+    }
+
+    /// The node is to stop.
+    pub fn leave(&self) {
+        // An error means that this is known.
+        let _ = self.is_leaving.set(());
+    }
+
     /// Whether draining has begun.
     pub fn has_begun(&self) -> bool {
         self.begun.get().is_some()

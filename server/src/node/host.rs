@@ -1,18 +1,20 @@
 //! A process as the host of nodes: what they share, and how far each is. Decision 0045.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use cluster::Address;
+use cluster::fleet::GATEWAY_SHARD;
 use parking_lot::Mutex;
-use raft::{Hub, LogThreads};
+use raft::{Hub, LogThreads, Storage, StorageOptions, StorageResult};
 use routing::Siblings;
 use tokio::sync::Semaphore;
 
 use super::Node;
 use super::starting::Starting;
 use crate::process::threads::{ClientThreads, cores};
+use crate::pubsub::Post;
 
 /// See the module's documentation. The default is for one node.
 pub struct Host {
@@ -22,24 +24,54 @@ pub struct Host {
     pub(crate) log_threads: LogThreads,
     pub(crate) siblings: Siblings,
     pub(crate) threads: ClientThreads,
+    pub(crate) post: Arc<Post>,
+    /// The last id of a client.
+    pub(crate) client_ids: Arc<AtomicU64>,
+    /// If there is one, the whole process runs on one thread.
+    pub(crate) simulation: Option<Arc<dyn Simulation>>,
     /// A permit for each node that loads its data.
     pub(crate) loading: Arc<Semaphore>,
     /// Held during periodic work that blocks, so that all nodes together need one thread for it.
     pub(crate) chores: tokio::sync::Mutex<()>,
     /// Each node that a machine had at its start has come as far as it can, or has failed.
     pub(crate) has_started: AtomicBool,
+    /// A machine has been ready with all its nodes. Until then, it may lack replicas that the cluster needs.
+    pub(crate) was_complete: AtomicBool,
+    pub(crate) prospect: Mutex<Prospect>,
     /// Why a machine cannot serve, apart from its nodes: the rest of a sentence about it.
     pub(crate) obstacle: Mutex<Option<&'static str>>,
     /// A machine's nodes, by shard.
     nodes: Mutex<BTreeMap<u32, Hosted>>,
 }
 
+/// What a simulated machine has in place of disks and threads.
+pub trait Simulation: Send + Sync {
+    /// Opens a node's data folder.
+    fn open_storage(&self, options: &StorageOptions) -> StorageResult<Storage>;
+
+    /// A node has loaded its data.
+    fn started(&self, node: &Arc<Node>);
+}
+
+/// What becomes of the clients of a node that stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prospect {
+    /// Another node of the machine takes them, at once or in a moment.
+    Stays,
+    /// The machine is drained. Another node takes them if there is one.
+    Leaves,
+    /// The process ends.
+    Stops,
+}
+
 /// One of a machine's nodes.
 #[derive(Clone)]
 pub(crate) struct Hosted {
     pub(crate) phase: Phase,
-    /// It began without data, and has not been ready yet. Nobody relies on it.
+    /// It began without data, and is no ready voter yet.
     pub(crate) is_new: bool,
+    /// It is to leave its seat.
+    pub(crate) is_leaving: bool,
     /// It has stopped at least once without being asked to.
     pub(crate) has_failed: bool,
 }
@@ -63,6 +95,11 @@ impl Host {
     pub(crate) fn new(machine: Option<Address>, log_threads: LogThreads) -> Host {
         Host {
             has_started: AtomicBool::new(machine.is_none()),
+            was_complete: AtomicBool::new(false),
+            prospect: Mutex::new(Prospect::Stops),
+            post: Arc::default(),
+            client_ids: Arc::default(),
+            simulation: None,
             machine,
             log_threads,
             hub: Hub::default(),
@@ -75,6 +112,12 @@ impl Host {
         }
     }
 
+    /// The same in a simulation.
+    pub(crate) fn simulated(machine: Address, simulation: Arc<dyn Simulation>) -> Host {
+        let (threads, simulation) = (ClientThreads::none(), Some(simulation));
+        Host { threads, simulation, ..Host::new(Some(machine), LogThreads::default()) }
+    }
+
     /// Whether `ringfort start` runs in this process.
     pub(crate) fn is_machine(&self) -> bool {
         self.machine.is_some()
@@ -85,7 +128,23 @@ impl Host {
         self.nodes.lock().clone()
     }
 
-    /// How many these are.
+    /// Those with a replica.
+    pub(crate) fn replicas(&self) -> BTreeMap<u32, Hosted> {
+        self.nodes().into_iter().filter(|(shard, _)| *shard != GATEWAY_SHARD).collect()
+    }
+
+    /// Waits until all of them that serve have the users and settings of this epoch.
+    pub(crate) async fn wait_for_users(&self, epoch: u64) {
+        let nodes = self.nodes().into_values().filter_map(|hosted| hosted.node());
+        for node in nodes.filter(|node| node.is_open.load(Ordering::Relaxed)) {
+            tokio::select! {
+                () = node.acl.wait_until_applied(epoch) => {}
+                () = node.tasks.supervisor().stopping() => {}
+            }
+        }
+    }
+
+    /// How many nodes a machine has.
     pub(crate) fn node_count(&self) -> usize {
         self.nodes.lock().len()
     }
@@ -93,7 +152,8 @@ impl Host {
     /// Notes a node that the machine is to run, unless it is known.
     pub(crate) fn expect(&self, shard: u32, is_new: bool) {
         let phase = Phase::Starting(Arc::default());
-        self.nodes.lock().entry(shard).or_insert(Hosted { phase, is_new, has_failed: false });
+        let new = Hosted { phase, is_new, is_leaving: false, has_failed: false };
+        self.nodes.lock().entry(shard).or_insert(new);
     }
 
     /// Changes what is noted of an expected node.

@@ -23,7 +23,7 @@ use self::archive_times::ArchiveTimes;
 use self::drain::Drain;
 pub(crate) use self::drain::uses_data;
 use self::history::History;
-pub use self::host::Host;
+pub use self::host::{Host, Simulation};
 use self::shared_settings::SharedSettingsState;
 use crate::acl::Acl;
 use crate::clients::{Clients, Monitors, Pause};
@@ -97,6 +97,11 @@ impl Node {
     #[inline]
     pub fn mode(&self) -> settings::Mode {
         self.config.settings.mode()
+    }
+
+    /// Whether it serves a client that knows nothing of shards.
+    pub fn serves_any_client(&self) -> bool {
+        self.mode().forwards() || self.router.topology().shards().len() == 1
     }
 
     /// What the node keeps on disk besides its data.

@@ -47,6 +47,11 @@ pub struct ClientThreads {
 }
 
 impl ClientThreads {
+    /// Without threads: probes are answered on the current runtime.
+    pub fn none() -> ClientThreads {
+        ClientThreads { probes: Mutex::new(Some(Handle::current())), ..ClientThreads::default() }
+    }
+
     /// The first I/O threads, each with the number of its clients.
     pub fn io(&self, count: usize) -> io::Result<Vec<(Handle, Arc<AtomicUsize>)>> {
         let mut threads = self.io.lock();

@@ -9,6 +9,8 @@
 
 mod broadcast;
 mod notifications;
+mod post;
+mod queue;
 mod subscriptions;
 
 use std::collections::BTreeMap;
@@ -18,8 +20,9 @@ use cluster::topology::Side;
 use keyspace::glob;
 use parking_lot::RwLock;
 
-pub use broadcast::ClusterBroadcast;
+pub use broadcast::{Audience, ClusterBroadcast};
 pub use notifications::KeyspaceNotifications;
+pub use post::Post;
 pub use subscriptions::Subscriptions;
 
 use crate::clients::{Client, Mailbox, Message};

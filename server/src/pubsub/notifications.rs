@@ -14,7 +14,7 @@ use routing::Router;
 use settings::Settings;
 use shard::KeyspaceEvent;
 
-use super::{ClusterBroadcast, Kind, PubSub};
+use super::{Audience, ClusterBroadcast, Kind, PubSub};
 use crate::clients::Client;
 
 /// See the module's documentation.
@@ -57,23 +57,29 @@ impl KeyspaceNotifications {
             return;
         }
         let notifies_others = is_ours && self.everywhere.load(Ordering::Relaxed);
-        let others = if notifies_others { self.nodes_of_other_shards() } else { Vec::new() };
+        let sender = self.router.get().filter(|_| notifies_others);
+        let sender = sender.and_then(|(router, shard)| Some((router.upgrade()?, *shard)));
+        let sender = sender.filter(|(router, _)| router.mode().is_clustered());
         for KeyspaceEvent { name, db, key } in events {
             self.publish(name, *db, key, &mut |channel, message| {
-                if !others.is_empty() {
-                    self.broadcast.publish(others.iter().copied(), Kind::Channel, channel, message);
+                if let Some((router, shard)) = &sender {
+                    let (audience, message) = (Audience::OtherShards, (channel, message));
+                    self.broadcast.publish((router, *shard), audience, Kind::Channel, message);
                 }
             });
         }
     }
 
-    fn nodes_of_other_shards(&self) -> Vec<raft::NodeId> {
-        let Some((router, own)) = self.router.get() else { return Vec::new() };
-        let Some(topology) = router.upgrade().map(|router| router.topology()) else {
-            return Vec::new();
-        };
-        let replicas = topology.replicas().filter(|(shard, _)| shard.id != *own);
-        replicas.map(|(_, replica)| replica.node_id).collect()
+    /// Whether a subscriber of this name may get events.
+    pub fn may_reach(&self, kind: Kind, name: &[u8]) -> bool {
+        const START: &[u8] = b"__key";
+        let plain = name
+            .iter()
+            .take_while(|byte| kind != Kind::Pattern || !b"*?[\\".contains(byte))
+            .count();
+        let may_match =
+            name.starts_with(START) || (plain < name.len() && START.starts_with(&name[..plain]));
+        may_match && self.classes.load(Ordering::Relaxed) != 0
     }
 
     /// Disconnects the subscribers of shard channels that have moved to another shard. When they

@@ -44,6 +44,25 @@ impl Subscriptions {
         }
     }
 
+    /// The same subscriptions for the client that has taken this one's place at another node.
+    pub fn moved_to(
+        self,
+        pubsub: Arc<PubSub>,
+        client: Arc<Client>,
+        settings: &Arc<Settings>,
+    ) -> Subscriptions {
+        let mut moved = Subscriptions::new(pubsub, client, settings);
+        self.all().for_each(|(kind, name)| moved.add(kind, name));
+        moved
+    }
+
+    /// All names, with their kinds.
+    pub fn all(&self) -> impl Iterator<Item = (Kind, &[u8])> {
+        let of_kind =
+            |kind: Kind| self.names[kind as usize].iter().map(move |name| (kind, &name[..]));
+        Kind::ALL.into_iter().flat_map(of_kind)
+    }
+
     /// The names of one kind, in order.
     pub fn names(&self, kind: Kind) -> Vec<Vec<u8>> {
         self.names[kind as usize].iter().cloned().collect()

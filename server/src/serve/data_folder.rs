@@ -1,7 +1,8 @@
 //! Opens a node's data folder, unless the node must not run on it.
 
 use cluster::Address;
-use raft::{Site, Storage};
+use cluster::fleet::GATEWAY_SHARD;
+use raft::{LogThreads, Site, Storage};
 
 use super::start::storage_options;
 use super::{ServeError, assignment};
@@ -22,7 +23,14 @@ pub(super) fn open(config: &Config, bound: Bound, host: &Host) -> Result<Storage
             dir.display()
         )));
     }
-    let storage = Storage::open_shared(&storage_options(config), &host.log_threads)?;
+    let is_gateway = config.cluster.as_ref().is_some_and(|it| it.own_shard().id == GATEWAY_SHARD);
+    let options = storage_options(config);
+    let storage = match &host.simulation {
+        Some(simulation) => simulation.open_storage(&options)?,
+        // Its folder is not opened again, so the journal must not wait for it.
+        None if is_gateway => Storage::open_shared(&options, &LogThreads::default())?,
+        None => Storage::open_shared(&options, &host.log_threads)?,
+    };
     if config.cluster.is_none() {
         // The log may refer to any database that ever existed.
         let (wanted, recorded) = (config.settings.databases(), storage.record().get().databases);

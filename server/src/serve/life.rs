@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base::Supervisor;
+use cluster::fleet::GATEWAY_SHARD;
 use futures::future::join_all;
 use raft::{Group, Groups, Storage};
 use settings::files;
@@ -19,7 +20,7 @@ use super::running::run_node;
 use super::start::{Surroundings, start};
 use super::{ServeError, assignment, data_folder, unready, upkeep};
 use crate::config::{Bound, Config, ConfigError};
-use crate::listener::{self, bind_sockets};
+use crate::listener::{Entrance, Entrances, bind_sockets};
 use crate::node::host::Phase;
 use crate::node::starting::Starting;
 use crate::node::{Host, Node};
@@ -39,6 +40,7 @@ pub(crate) type Reload<'a> = &'a dyn Fn() -> Result<Config, ConfigError>;
 /// See the module's documentation.
 pub(crate) struct Life {
     host: Arc<Host>,
+    entrances: Arc<Entrances>,
     /// Its shard, if it is one of a machine's nodes.
     seat: Option<u32>,
     /// What the current run has begun.
@@ -48,9 +50,10 @@ pub(crate) struct Life {
 }
 
 impl Life {
-    pub(crate) fn new(host: Arc<Host>, seat: Option<u32>) -> Life {
-        let supervisor = seat.map_or_else(Supervisor::default, Supervisor::of_shard);
-        Life { host, seat, supervisor, storage: None, node: None }
+    pub(crate) fn new(host: Arc<Host>, entrances: Arc<Entrances>, seat: Option<u32>) -> Life {
+        let shard = seat.filter(|seat| *seat != GATEWAY_SHARD);
+        let supervisor = shard.map_or_else(Supervisor::default, Supervisor::of_shard);
+        Life { host, entrances, seat, supervisor, storage: None, node: None }
     }
 
     /// Runs the node until it fails, or until `asked` resolves, which requests a stop. Restarts it if it needs that.
@@ -87,7 +90,7 @@ impl Life {
         mut asked: impl AsyncFnMut() -> &'static str,
     ) -> Result<(), ServeError> {
         files::adjust_open_files_limit(&config.settings);
-        let sockets = bind_sockets(&config)?;
+        let sockets = bind_sockets(&config, &self.entrances)?;
         daemon::detach();
         let _pidfile = config.startup.pidfile.as_deref().and_then(RunFile::pidfile);
         let _socket = config.startup.unix_socket.as_ref().map(|socket| RunFile::of(&socket.path));
@@ -113,9 +116,17 @@ impl Life {
         drop(unready);
         self.node = Some(node.clone());
         self.note(Phase::Running(Arc::downgrade(&node)));
-        upkeep::start_for_dashboard(&node);
-        let threads = listener::start_threads(&node)?;
-        run_node(&node, groups, sockets, threads, asked).await
+        let entrance = match &self.host.simulation {
+            Some(simulation) => {
+                simulation.started(&node);
+                Entrance::here(&node, self.entrances.clone())
+            }
+            None => {
+                upkeep::start_for_dashboard(&node);
+                Entrance::start(&node, self.entrances.clone())?
+            }
+        };
+        run_node(&node, groups, sockets, entrance, asked).await
     }
 
     /// Opens the data folder and starts the node's components on it, on a thread that may block.
@@ -133,6 +144,9 @@ impl Life {
         let (supervisor, metrics) = (self.supervisor.clone(), starting.metrics.clone());
         let surroundings =
             Surroundings { host: self.host.clone(), supervisor: supervisor.clone(), metrics };
+        if self.host.simulation.is_some() {
+            return start(config, bound, storage, surroundings).await;
+        }
         let loading = move || {
             Handle::current().block_on(supervisor.scope(async {
                 tokio::select! {
@@ -172,8 +186,10 @@ impl Life {
 
     /// Waits until nothing of the last run uses the folder, and frees its data.
     pub(crate) async fn clear(&mut self) {
-        let Life { storage, node, .. } =
-            std::mem::replace(self, Life::new(self.host.clone(), self.seat));
+        let Life { storage, node, .. } = std::mem::replace(
+            self,
+            Life::new(self.host.clone(), self.entrances.clone(), self.seat),
+        );
         let Some(is_used) = storage.as_ref().map(Storage::is_used_check) else { return };
         // Kept to the end: the last owner of gigabytes must not be a task of Raft's thread.
         let keyspace = node.as_ref().map(|node| node.shard.keyspace().clone());

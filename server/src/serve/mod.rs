@@ -6,6 +6,7 @@ mod data_folder;
 mod drain;
 mod error;
 pub(crate) mod growth;
+mod hand_over;
 pub(crate) mod life;
 mod opening;
 mod running;
@@ -40,7 +41,9 @@ pub(crate) fn run(config: Config, reload: Reload<'_>) -> Result<(), ServeError> 
     let result = runtime.block_on(async {
         // Install signal handlers first: the kernel drops signals that PID 1 does not handle.
         let mut signals = Signals::listen()?.ignoring_hangups()?;
-        Life::new(Arc::default(), None).live(config, reload, async || signals.next().await).await
+        Life::new(Arc::default(), Arc::default(), None)
+            .live(config, reload, async || signals.next().await)
+            .await
     });
     // The process ends now. Skip the runtime's shutdown, which would wait for the disk.
     std::mem::forget(runtime);

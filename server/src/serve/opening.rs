@@ -28,6 +28,7 @@ async fn usable(node: &Node) {
     router.wait_until_usable().await;
     // However slow the machine is, the first clients of a new cluster can select its databases.
     while node.config.cluster.is_some()
+        && !router.is_gateway()
         && node.shard.group().began_empty()
         && router.databases() < wanted
     {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use raft::{Group, Groups};
 
-use super::{ServeError, drain, growth, opening, upkeep};
-use crate::listener::{self, ClientSocket, IoThread, Sockets};
+use super::{ServeError, drain, growth, hand_over, opening, upkeep};
+use crate::listener::{ClientSocket, Entrance, Sockets};
 use crate::node::Node;
 use crate::process::systemd;
 use crate::{admin_service, http, recovery, shared_config};
@@ -22,7 +22,7 @@ pub async fn run_node(
     node: &Arc<Node>,
     groups: Groups,
     sockets: Sockets,
-    threads: Vec<IoThread>,
+    entrance: Arc<Entrance>,
     asked: impl AsyncFnMut() -> &'static str,
 ) -> Result<(), ServeError> {
     upkeep::start(node);
@@ -33,7 +33,7 @@ pub async fn run_node(
         match opening::wait(node).await {
             Ok(()) => ended_with(
                 "the client listener",
-                serve_clients(node, sockets.clients, threads).await,
+                serve_clients(node, sockets.clients, &entrance).await,
             ),
             Err(why) => why.to_string(),
         }
@@ -49,7 +49,7 @@ pub async fn run_node(
         ended = peers => stopped(ended_with("the peer listener", ended)),
         ended = http => stopped(ended_with("the HTTP listener", ended)),
         // The node keeps serving while it drains, since the branches above are still polled.
-        () = stop_on_request(node, asked) => Ok(()),
+        () = stop_on_request(node, &entrance, asked) => Ok(()),
     };
     node.tasks.stop().await;
     ended
@@ -59,14 +59,14 @@ pub async fn run_node(
 async fn serve_clients(
     node: &Arc<Node>,
     sockets: Vec<ClientSocket>,
-    threads: Vec<IoThread>,
+    entrance: &Arc<Entrance>,
 ) -> io::Result<()> {
     if node.mode().is_clustered() {
         // A new cluster has reached its feature level only now.
         let _ =
             tokio::time::timeout(REPORT_TIMEOUT, shared_config::settings::report_file(node)).await;
     }
-    let listeners = sockets.into_iter().map(ClientSocket::open).collect::<io::Result<Vec<_>>>()?;
+    let accepting = entrance.open(sockets)?;
     assert!(node.shard.group().level() >= routing::upgrade::SERVED_MIN, "the start has waited");
     node.is_open.store(true, Ordering::Relaxed);
     node.tasks.spawn(crate::protection::compare_with_cluster(node.clone()));
@@ -82,7 +82,7 @@ async fn serve_clients(
         }
         _ => tracing::info!("ready: redis-cli -h {} -p {}", address.ip(), address.port()),
     }
-    listener::run(node.clone(), listeners, threads).await
+    accepting.await
 }
 
 /// Tells systemd, unless a machine speaks for all its nodes.
@@ -161,15 +161,24 @@ async fn serve_peers_on(
 }
 
 /// Waits for a stop request and drains the node. A second request stops it at once.
-async fn stop_on_request(node: &Arc<Node>, mut asked: impl AsyncFnMut() -> &'static str) {
+async fn stop_on_request(
+    node: &Arc<Node>,
+    entrance: &Entrance,
+    mut asked: impl AsyncFnMut() -> &'static str,
+) {
     let signal = tokio::select! {
         signal = asked() => signal,
         () = growth::removed(node) => "removed from the cluster",
     };
     tracing::info!("{signal}: stopping");
     notify(node, systemd::STOPPING);
+    node.drain.leave();
+    let leaving = async {
+        hand_over::run(node, entrance).await;
+        drain::run(node).await;
+    };
     tokio::select! {
-        () = drain::run(node) => {}
+        () = leaving => {}
         signal = asked() => {
             tracing::info!("{signal}: stopping at once");
             drain::shut_down(node).await;

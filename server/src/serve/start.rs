@@ -21,6 +21,7 @@ use shard::{Shard, ShardOptions};
 use super::ServeError;
 use crate::acl::Acl;
 use crate::callbacks::{NodeNotifier, NodeScriptServer};
+use crate::clients::Clients;
 use crate::config::{Bound, Config, ReplicaConfig, STANDALONE_NODE_ID};
 use crate::node::shared_settings::SharedSettingsState;
 use crate::node::{Host, LastCheckpoint, Node};
@@ -69,7 +70,7 @@ pub async fn start(
     let assignment = NodeAssignment::of(&config, bound, &host);
     let (tasks, peers) =
         (Tasks::on_current_runtime(supervisor), peers(&config, &assignment, &storage, &host)?);
-    let messaging = Messaging::new(&config, &peers, &tasks);
+    let messaging = Messaging::new(&config, &assignment, &host, &tasks);
     let options = ShardOptions {
         group: group_options(&config, &assignment),
         data_dir: config.data_dir.clone(),
@@ -100,6 +101,7 @@ pub async fn start(
             started_at_ms: unix_ms(),
             last_save: Mutex::new(LastCheckpoint { at_ms: unix_ms(), ..LastCheckpoint::default() }),
             run_id: format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), std::process::id()),
+            clients: Clients::new(host.client_ids.clone()),
             shard,
             tasks,
             config,
@@ -117,7 +119,6 @@ pub async fn start(
             pause: Default::default(),
             monitors: Default::default(),
             drain: Default::default(),
-            clients: Default::default(),
             throughput: Default::default(),
             backup: Default::default(),
             archives: Default::default(),
@@ -193,10 +194,11 @@ struct Messaging {
 }
 
 impl Messaging {
-    fn new(config: &Config, peers: &Peers, tasks: &Tasks) -> Messaging {
+    fn new(config: &Config, assignment: &NodeAssignment, host: &Host, tasks: &Tasks) -> Messaging {
         let (pubsub, settings) = (Arc::<PubSub>::default(), &config.settings);
+        let registration = host.post.register(assignment.id, assignment.shard, pubsub.clone());
         let broadcast =
-            Arc::new(ClusterBroadcast::new(peers.identity().clone(), peers.clone(), tasks.clone()));
+            Arc::new(ClusterBroadcast::new(host.post.clone(), registration, tasks.clone()));
         let notifications =
             KeyspaceNotifications::new(pubsub.clone(), broadcast.clone(), settings.clone());
         Messaging {

@@ -41,8 +41,10 @@ pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts
 
 /// Starts the tasks that only feed the dashboard. The simulation runs without them.
 pub(super) fn start_for_dashboard(node: &Arc<Node>) {
-    node.tasks.spawn(count_small_store(node.clone()));
-    node.tasks.spawn(record_history(node.clone()));
+    if !node.router.is_gateway() {
+        node.tasks.spawn(count_small_store(node.clone()));
+        node.tasks.spawn(record_history(node.clone()));
+    }
 }
 
 /// Stores the other nodes' addresses, for a start while DNS is down.

@@ -4,8 +4,13 @@ use std::time::Duration;
 
 use cluster::meta::proto::ObeyRequest;
 use cluster::meta::proto::meta_client::MetaClient;
-use raft::NodeId;
-use routing::PeerError;
+use futures::future::join_all;
+use proto::forward::clients_client::ClientsClient;
+use proto::forward::{AwaitUsersRequest, ConfigureRequest};
+use raft::{MachineChannel, NodeId};
+use resp::Reply;
+use routing::{PeerError, configure_others, machine_name};
+use tokio::time::{sleep, timeout};
 
 use crate::node::Node;
 
@@ -33,7 +38,48 @@ pub(super) async fn wait_for_all_nodes(node: &Node, epoch: u64) {
             );
         }
     });
-    futures::future::join_all(asked).await;
+    // For their gateways, and for replicas that have left but still have clients.
+    let machines = other_machines(node).into_iter().map(async |mut machine| {
+        for _ in 0..APPLY_ATTEMPTS {
+            let asked =
+                machine.await_users(node.router.identity().request(0, AwaitUsersRequest { epoch }));
+            match timeout(APPLY_TIMEOUT, asked).await {
+                Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => {
+                    sleep(RETRY_PAUSE).await
+                }
+                _ => break,
+            }
+        }
+    });
+    // An error means that one hangs, and so serves nobody.
+    let _ = tokio::join!(
+        join_all(asked),
+        join_all(machines),
+        timeout(APPLY_TIMEOUT, node.host.wait_for_users(epoch))
+    );
+}
+
+/// Passes what a client has set at a single Redis on to the other replicas, and to the gateways.
+pub async fn configure_all(node: &Node, request: ConfigureRequest) -> Result<(), Reply<'static>> {
+    /// A machine that takes longer counts as down.
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    let machines = if node.mode().is_single_redis() { other_machines(node) } else { Vec::new() };
+    let asked = machines.into_iter().map(async |mut machine| {
+        timeout(TIMEOUT, machine.configure(node.router.identity().request(0, request.clone())))
+            .await
+    });
+    // A gateway refuses only what the replicas refuse too.
+    tokio::join!(configure_others(&node.router, request.clone()), join_all(asked)).0
+}
+
+fn other_machines(node: &Node) -> Vec<ClientsClient<MachineChannel>> {
+    let (topology, peers) = (node.router.topology(), node.router.peers());
+    let machines = topology.fleet().into_iter().flat_map(|fleet| &fleet.machines);
+    let others = machines.filter(|machine| Some(&*machine.id) != peers.hub().own_id());
+    others
+        .filter_map(|machine| peers.machine(&machine_name(machine)))
+        .map(ClientsClient::new)
+        .collect()
 }
 
 async fn request_apply(node: &Node, id: NodeId, epoch: u64) -> Result<(), PeerError> {
@@ -42,11 +88,11 @@ async fn request_apply(node: &Node, id: NodeId, epoch: u64) -> Result<(), PeerEr
         let mut client =
             MetaClient::new(node.router.peers().channel(id).ok_or(PeerError::NoAddress)?);
         let asked = client.obey(node.router.peers().identity().request(id, ObeyRequest { epoch }));
-        match tokio::time::timeout(APPLY_TIMEOUT, asked).await.map_err(|_| PeerError::NoAnswer)? {
+        match timeout(APPLY_TIMEOUT, asked).await.map_err(|_| PeerError::NoAnswer)? {
             Ok(_) => return Ok(()),
             Err(status) => failure = status.into(),
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        sleep(RETRY_PAUSE).await;
     }
     Err(failure)
 }

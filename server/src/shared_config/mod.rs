@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use resp::Reply;
 
+pub use self::acknowledge::configure_all;
 pub use self::users::{change_users, sync_before_serving};
 use crate::node::Node;
 

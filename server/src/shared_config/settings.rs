@@ -53,6 +53,10 @@ fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
     let prevails =
         |name: &str, own: &[u8], in_force: &[u8]| own_setting_prevails(node, name, own, in_force);
     let (own, before) = (node.router.node_id(), topology.settings());
+    if node.router.is_gateway() {
+        // The cluster would never forget its file.
+        return before.clone();
+    }
     let mut next = before.with_file(own, &node.shared_settings.file.lock(), prevails);
     let Some(fleet) = topology.fleet() else { return next };
     let flags = machine_flags(node, fleet);
@@ -98,6 +102,10 @@ pub fn apply(node: &Node, topology: &Topology) {
                 take(node, name, now, at_start);
             }
         }
+    }
+    if node.router.is_gateway() {
+        settings.forward_anyway(topology.shards().len() == 1);
+        node.notifications.channels_moved(|_| true);
     }
     let configured = values.get(USERS).and_then(|users| proto::Users::decode(&users[..]).ok());
     let configured = configured.map(|users| UserList::of_message(&users));

@@ -164,9 +164,8 @@ async fn wait_for_password(node: &Node) {
     const CHECK_INTERVAL: Duration = Duration::from_secs(1);
     let mut has_said_why = false;
     while node.acl.users().default.is_open() {
-        let topology = node.router.topology();
-        let others = topology.replicas().map(|(_, replica)| replica.node_id);
-        let others = others.filter(|id| *id != node.router.node_id());
+        let others =
+            node.router.close_nodes().into_iter().filter(|id| *id != node.router.node_id());
         let answers = join_all(others.map(|id| recent_status(&node.router, id))).await;
         let Some(other) = answers.into_iter().flatten().find(|status| status.needs_login) else {
             return;

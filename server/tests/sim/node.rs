@@ -19,7 +19,7 @@ use super::planted::Planted;
 use super::{CLIENT_PORT, PEER_PORT, names, os, trace};
 use ringfort::config::startup::Startup;
 use ringfort::config::{ClusterConfig, Config, ReplicaConfig, SeedNode, ShardConfig};
-use ringfort::listener;
+use ringfort::listener::{self, Entrance};
 use ringfort::node::Node;
 use ringfort::serve;
 use test_support::Random;
@@ -322,7 +322,7 @@ async fn run(
     handle: &RefCell<ServerHandle>,
     stop_request: &Notify,
 ) -> Result<(), serve::ServeError> {
-    let sockets = listener::bind_sockets(&config)?;
+    let sockets = listener::bind_sockets(&config, &Default::default())?;
     let storage = Storage::simulated(log, &serve::storage_options(&config));
     let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
@@ -331,10 +331,10 @@ async fn run(
     log.fail_read(None);
     node.shard.run_scripts_in_lockstep();
     handle.borrow_mut().node = Arc::downgrade(&node);
-    let threads = vec![listener::start_here(&node)];
+    let entrance = Entrance::here(&node, Arc::default());
     let stop = async || {
         stop_request.notified().await;
         "the simulation"
     };
-    serve::run_node(&node, groups, sockets, threads, stop).await
+    serve::run_node(&node, groups, sockets, entrance, stop).await
 }

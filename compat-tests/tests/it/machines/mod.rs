@@ -1,6 +1,7 @@
 //! `ringfort start`, and the commands of `ringfort admin` for its machines.
 
 mod changes;
+mod clients;
 mod copies;
 mod disks;
 mod hosting;

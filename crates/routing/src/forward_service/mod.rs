@@ -46,6 +46,7 @@ type Outgoing<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl Forward for ForwardService {
     type ExecuteStream = Outgoing<ExecuteResponse>;
     type FollowLeaderStream = Outgoing<Leader>;
+    type RelayLeadersStream = Outgoing<proto::RelayedLeaders>;
     type FollowChangesStream = Outgoing<proto::Changes>;
 
     async fn execute(
@@ -75,6 +76,18 @@ impl Forward for ForwardService {
         expect_data(router)?;
         let reports = crate::leaders::reports(router.shard.group(), &router.settings);
         Ok(Response::new(Box::pin(reports.map(Ok))))
+    }
+
+    async fn relay_leaders(
+        &self,
+        request: Request<proto::RelayLeadersRequest>,
+    ) -> Result<Response<Self::RelayLeadersStream>, Status> {
+        let router = &self.0;
+        router.identity().admit(&request)?;
+        if router.shard.id() != crate::META_SHARD {
+            return Err(Status::invalid_argument("only the nodes of shard 0 follow all others"));
+        }
+        Ok(Response::new(Box::pin(router.leaders.relayed().map(Ok))))
     }
 
     async fn follow_changes(
@@ -115,7 +128,7 @@ impl Forward for ForwardService {
         router.admit_for_clients(&request)?;
         let clients = router.clients.clone();
         let mut messages = request.into_inner();
-        while let Some(PublishRequest { channel, message, shard }) = messages.message().await? {
+        while let Some(PublishRequest { channel, message, shard, .. }) = messages.message().await? {
             clients.upgrade().ok_or_else(stopping)?.publish(shard, &channel, &message);
         }
         Ok(Response::new(PublishResponse {}))

@@ -23,7 +23,7 @@ use raft::{Group, GroupId, NodeId, Peers, ProposeError};
 use tokio::time::Instant;
 
 pub use self::machine::MetaMachine;
-pub use self::topology_cache::{TopologyCache, register_machines};
+pub use self::topology_cache::{TopologyCache, machine_name, register_machines};
 
 /// The meta group's id; shards are numbered from 0, far below.
 pub const META_GROUP: GroupId = GroupId::MAX;

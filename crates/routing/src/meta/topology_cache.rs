@@ -9,10 +9,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use cluster::PEER_PORT_OFFSET;
+use cluster::fleet::Machine;
 use cluster::machine::MACHINE_PORT_OFFSET;
 use cluster::topology::{Malformed, Topology};
 use parking_lot::Mutex;
-use raft::{Hub, MachineName, NodeRecord, Peers, StorageError};
+use raft::{Hub, MachineEntry, MachineName, NodeRecord, Peers, StorageError};
 use tokio::sync::watch;
 
 use super::META_SHARD;
@@ -27,16 +28,22 @@ const MOVING_SAVE_INTERVAL: Duration = Duration::from_secs(1);
 pub fn register_machines(hub: &Hub, topology: &Topology) {
     // A node that joins begins with a topology that has only its own shard.
     let Some(fleet) = topology.fleet() else { return };
-    let machines = fleet.machines.iter();
-    let seats = |machine: &cluster::fleet::Machine| {
+    let own = hub.own_id().and_then(|id| fleet.machine(id));
+    let entry = |machine: &Machine| {
         let peers = machine.seat_ids().map(|((_, client), _)| client.higher(PEER_PORT_OFFSET));
-        let address = machine.address.higher(MACHINE_PORT_OFFSET).to_string();
-        (
-            MachineName { id: machine.id.clone(), address },
-            peers.map(|at| (at.to_string(), at.port)).collect(),
-        )
+        MachineEntry {
+            name: machine_name(machine),
+            seats: peers.map(|at| (at.to_string(), at.port)).collect(),
+            is_close: own.is_none_or(|own| fleet.are_close(own, machine)),
+        }
     };
-    hub.set_machines((topology.cluster_id(), topology.epoch()), machines.map(seats));
+    hub.set_machines((topology.cluster_id(), topology.epoch()), fleet.machines.iter().map(entry));
+}
+
+/// By what a machine is called.
+pub fn machine_name(machine: &Machine) -> MachineName {
+    let address = machine.address.higher(MACHINE_PORT_OFFSET).to_string();
+    MachineName { id: machine.id.clone(), address }
 }
 
 /// See the module's documentation.
@@ -168,7 +175,11 @@ impl TopologyCache {
         register_machines(self.peers.hub(), &topology);
         let own_shard = topology.replica(own).map(|(shard, _)| shard.id);
         let is_large = topology.replicas().count() > ALL_CLOSE_MAX;
-        let is_distant = |shard: u32| is_large && shard != META_SHARD && Some(shard) != own_shard;
+        // A gateway has a new folder at each start, and nothing in it that counts.
+        let is_gateway = topology.fleet().is_some_and(|fleet| fleet.is_gateway(own));
+        let is_distant = |shard: u32| {
+            is_gateway || (is_large && shard != META_SHARD && Some(shard) != own_shard)
+        };
         let distant = topology.replicas().filter(|(shard, _)| is_distant(shard.id));
         self.peers.set_distant(distant.map(|(_, replica)| replica.node_id).collect());
         let left = self.peers.nodes().into_iter().filter(|node| topology.has_removed(*node));

@@ -54,6 +54,17 @@ impl Connection {
         {
             segment.end_wait(Ending::TimedOut, &node.metrics.errors);
         }
+        let is_unanswered = segment.response.outcome == Outcome::Done
+            && segment.response.out.is_empty()
+            && !segment.request.is_silent();
+        if ticket.ending() == Some(Ending::Stopping)
+            && is_unanswered
+            && client.take_request_to_move()
+            && self.can_move()
+        {
+            self.dispatch.segment = segment;
+            return Err(End::Moves);
+        }
         let has_left = matches!(ticket.ending(), Some(Ending::Gone | Ending::Stopping));
         // If the leader was lost, it may have served this client. Its own clients learn that from their
         // closed connections, at which workers reconnect; at an error reply, Celery's workers exit.

@@ -5,6 +5,8 @@
 //! that it knew. These leaders only route clients and requests. The node that receives a request checks
 //! with its own group whether it leads, so outdated knowledge costs a hop, never a wrong answer.
 
+mod relay;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,6 +23,8 @@ use tokio_util::task::AbortOnDropHandle;
 use proto::forward::forward_client::ForwardClient;
 use proto::forward::{FollowLeaderRequest, Leader};
 
+use self::relay::Relays;
+pub(crate) use self::relay::distant_replicas;
 use crate::peer_error::PeerError;
 
 /// Delay before a replica is asked again after a failure: short compared with an election.
@@ -45,6 +49,8 @@ struct Inner {
     /// The last known leaders, after their terms.
     leaders: RwLock<BTreeMap<u32, (u64, NodeId)>>,
     reports: Mutex<BTreeMap<Replica, ReplicaReport>>,
+    /// See [`Leaders::hosted`].
+    hosted: RwLock<Arc<BTreeSet<NodeId>>>,
     changed: watch::Sender<()>,
 }
 
@@ -68,6 +74,8 @@ struct ReplicaReport {
     zone: String,
     /// `None`: it is connected, and reports changes.
     silent_since: Option<Instant>,
+    /// The nodes of shard 0 that reach it, if they relay its reports.
+    heard_by: BTreeSet<NodeId>,
 }
 
 impl Leaders {
@@ -112,6 +120,19 @@ impl Leaders {
         }
     }
 
+    /// The nodes that are known to run in the processes of their machines.
+    pub fn hosted(&self) -> Arc<BTreeSet<NodeId>> {
+        self.0.hosted.read().clone()
+    }
+
+    fn set_hosted(&self, node: NodeId, is_hosted: bool) {
+        let mut hosted = self.0.hosted.write();
+        if hosted.contains(&node) != is_hosted {
+            let hosted = Arc::make_mut(&mut hosted);
+            _ = if is_hosted { hosted.insert(node) } else { hosted.remove(&node) };
+        }
+    }
+
     /// The zone of another node; empty: unknown.
     pub fn zone(&self, node: NodeId) -> String {
         let reports = self.0.reports.lock();
@@ -128,12 +149,14 @@ impl Leaders {
         settings: Arc<Settings>,
     ) {
         let mut followers: BTreeMap<Replica, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut relays = Relays::new(self.clone(), own.peers().clone());
         loop {
             let topology = changes.borrow_and_update().clone();
             let replicas = topology.replicas().map(|(shard, replica)| (shard.id, replica.node_id));
-            let replicas: BTreeSet<Replica> = replicas.collect();
-            followers.retain(|replica, _| replicas.contains(replica));
+            let mut replicas: BTreeSet<Replica> = replicas.collect();
             self.keep_only(&replicas);
+            relays.take_over(&topology, &mut replicas);
+            followers.retain(|replica, _| replicas.contains(replica));
             for replica in replicas {
                 followers.entry(replica).or_insert_with(|| {
                     let (leaders, peers) = (self.clone(), own.peers().clone());
@@ -145,8 +168,9 @@ impl Leaders {
                     })
                 });
             }
-            if changes.changed().await.is_err() {
-                return;
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = relays.changed() => {}
             }
         }
     }
@@ -155,7 +179,8 @@ impl Leaders {
     /// of theirs.
     fn keep_only(&self, replicas: &BTreeSet<Replica>) {
         let mut reports = self.0.reports.lock();
-        reports.retain(|replica, _| replicas.contains(replica));
+        let left = reports.extract_if(.., |replica, _| !replicas.contains(replica));
+        left.for_each(|((_, node), _)| self.set_hosted(node, false));
         for replica in replicas {
             let silent_since = Some(Instant::now());
             let new = || ReplicaReport {
@@ -163,17 +188,20 @@ impl Leaders {
                 named: None,
                 zone: String::new(),
                 silent_since,
+                heard_by: BTreeSet::new(),
             };
             reports.entry(*replica).or_insert_with(new);
         }
         self.update_leaders(&reports);
     }
 
-    fn record(&self, replica: Replica, Leader { term, node: leader, availability_zone }: Leader) {
+    fn record(&self, replica: Replica, report: Leader) {
+        let Leader { term, node: leader, availability_zone, is_hosted } = report;
         let mut reports = self.0.reports.lock();
         let Some(report) = reports.get_mut(&replica) else { return };
         (report.has_answered, report.silent_since) = (true, None);
         report.zone = availability_zone;
+        self.set_hosted(replica.1, is_hosted);
         // While there is no leader (0), the last one stays the best guess.
         if leader != 0 {
             report.named = Some((term, leader));
@@ -188,6 +216,8 @@ impl Leaders {
         let mut reports = self.0.reports.lock();
         if let Some(report) = reports.get_mut(&replica).filter(|it| it.silent_since.is_none()) {
             report.silent_since = Some(Instant::now());
+            // It may return as an older version.
+            self.set_hosted(replica.1, false);
             self.0.changed.send_replace(());
         }
     }
@@ -208,17 +238,23 @@ impl Leaders {
 pub(crate) fn reports(group: &Group, settings: &Settings) -> BoxStream<'static, Leader> {
     let (mut leaders, zone) = (group.watch_leader(), settings.availability_zone());
     leaders.mark_changed();
-    let reports = futures::stream::unfold((leaders, zone), |(mut leaders, mut zone)| async {
-        tokio::select! {
-            changed = leaders.changed() => changed.ok()?,
-            changed = zone.changed() => changed.ok()?,
-        }
-        let (known, availability_zone) =
-            (*leaders.borrow_and_update(), zone.borrow_and_update().clone());
-        let report =
-            Leader { term: known.term, node: known.leader.unwrap_or(0), availability_zone };
-        Some((report, (leaders, zone)))
-    });
+    let is_hosted = group.peers().hub().own_id().is_some();
+    let reports =
+        futures::stream::unfold((leaders, zone), move |(mut leaders, mut zone)| async move {
+            tokio::select! {
+                changed = leaders.changed() => changed.ok()?,
+                changed = zone.changed() => changed.ok()?,
+            }
+            let (known, availability_zone) =
+                (*leaders.borrow_and_update(), zone.borrow_and_update().clone());
+            let report = Leader {
+                term: known.term,
+                node: known.leader.unwrap_or(0),
+                availability_zone,
+                is_hosted,
+            };
+            Some((report, (leaders, zone)))
+        });
     reports.boxed()
 }
 
@@ -270,7 +306,7 @@ mod tests {
 
     impl Leaders {
         fn record_leader(&self, replica: Replica, term: u64, node: NodeId) {
-            self.record(replica, Leader { term, node, availability_zone: String::new() });
+            self.record(replica, Leader { term, node, ..Leader::default() });
         }
     }
 
@@ -280,7 +316,10 @@ mod tests {
         leaders.keep_only(&[(1, 11)].into());
         assert_eq!(leaders.zone(11), "");
         for zone in ["a", "b"] {
-            leaders.record((1, 11), Leader { term: 1, node: 0, availability_zone: zone.into() });
+            leaders.record(
+                (1, 11),
+                Leader { term: 1, availability_zone: zone.into(), ..Leader::default() },
+            );
             assert_eq!(leaders.zone(11), zone);
         }
         leaders.record_failure((1, 11));

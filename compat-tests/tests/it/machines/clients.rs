@@ -1,0 +1,171 @@
+//! Every machine accepts clients, and keeps them while its replicas come and go.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use compat_tests::client::Client;
+use compat_tests::machines::{LIMIT, Machines, log_in};
+use compat_tests::resp::Value;
+use compat_tests::wait;
+
+use super::counts;
+
+/// Sends a command whose reply is read later.
+fn begin(client: &mut Client, line: &str) {
+    client.send(format!("{line}\r\n").as_bytes()).expect("the client is connected");
+}
+
+fn call(client: &mut Client, line: &str) -> String {
+    begin(client, line);
+    client.frames(1).expect("the client is connected")
+}
+
+/// Connections in the states that a program leaves them in.
+struct Clients {
+    id: String,
+    plain: Client,
+    blocked: Client,
+    queueing: Client,
+    subscriber: Client,
+}
+
+impl Clients {
+    fn connect(machines: &Machines, host: usize) -> Clients {
+        let [mut plain, mut blocked, mut queueing, mut subscriber] =
+            [(); 4].map(|()| machines.client(host));
+        for line in ["SELECT 3", "CLIENT SETNAME worker", "SET mine 3"] {
+            call(&mut plain, line);
+        }
+        begin(&mut blocked, "BLPOP jobs 0");
+        for line in ["MULTI", "SET first 1"] {
+            call(&mut queueing, line);
+        }
+        call(&mut subscriber, "SUBSCRIBE news");
+        Clients { id: call(&mut plain, "CLIENT ID"), plain, blocked, queueing, subscriber }
+    }
+
+    /// `published` messages have the numbers from 0 on.
+    fn expect_unharmed(mut self, published: usize) {
+        assert_eq!(call(&mut self.plain, "CLIENT ID"), self.id);
+        assert_eq!(self.plain.call(&["CLIENT", "GETNAME"]).text(), "worker");
+        assert_eq!(self.plain.call(&["GET", "mine"]).text(), "3");
+        for line in ["RPUSH jobs one", "EXEC"] {
+            call(&mut self.queueing, line);
+        }
+        assert_eq!(self.queueing.call(&["GET", "first"]).text(), "1");
+        assert!(self.blocked.frames(1).expect("it still waits").contains("one"));
+        for number in 0..published {
+            let message = self.subscriber.reply_bytes().expect("it is still subscribed");
+            assert!(
+                message.ends_with(format!("\r\n{number}\r\n").as_bytes()),
+                "{number}: {}",
+                message.escape_ascii()
+            );
+        }
+    }
+}
+
+/// Publishes numbers and counts them in a key during `work`. Returns how many.
+fn publishing(mut client: Client, work: impl FnOnce()) -> usize {
+    /// Also after a panic.
+    struct Ends<'a>(&'a AtomicBool);
+    impl Drop for Ends<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let publisher = scope.spawn(|| {
+            let numbers = (0..).take_while(|_| !is_over.load(Ordering::Relaxed));
+            let publish = |number: &usize| {
+                client.call(&["PUBLISH", "news", &number.to_string()]);
+                assert_eq!(client.call(&["INCR", "published"]), Value::Integer(*number as i64 + 1));
+            };
+            numbers.inspect(publish).count()
+        });
+        let ends = Ends(&is_over);
+        work();
+        drop(ends);
+        publisher.join().expect("the publisher has had no error")
+    })
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn clients_stay_connected_while_their_machine_loses_its_only_replica_and_gets_one_again() {
+    let mut machines = Machines::create(3, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --single-redis --password-file password");
+    let clients = Clients::connect(&machines, 2);
+    let has_started =
+        |machines: &mut Machines| machines.process(2).log().matches("ready: redis-cli").count();
+    let publisher = machines.client(2);
+    let published = publishing(publisher, || {
+        machines.admin(0, "replicas 1");
+        machines.wait_until(0, "only the first has one", |all| counts(all, "shards") == [1, 0, 0]);
+        wait::until_true("the end of the replica", LIMIT, || {
+            !machines.data_dir(2).join("shard-0").exists()
+        });
+        assert_eq!(has_started(&mut machines), 2, "a gateway has started");
+        machines.wait_until_ready(2);
+        expect_a_full_node(&machines, 2);
+        machines.admin(0, "replicas 3");
+        wait::until_true("the end of the gateway", LIMIT, || {
+            !machines.data_dir(2).join("no-shard").exists()
+        });
+    });
+    clients.expect_unharmed(published);
+    assert!(!machines.process(2).log().contains("ERROR ringfort"), "{}", machines.process(2).log());
+}
+
+/// What a client of a spare can do.
+fn expect_a_full_node(machines: &Machines, spare: usize) {
+    let (mut here, mut there) = (machines.client(spare), machines.client(0));
+    assert!(
+        call(&mut Client::connect(machines.port(spare)).expect("it listens"), "GET key")
+            .contains("NOAUTH")
+    );
+    for (line, part) in [
+        ("SET key value", "OK"),
+        ("EVAL \"return redis.call('get', 'key')\" 0", "value"),
+        ("KEYS k*", "key"),
+        ("INFO keyspace", "db0:keys="),
+        ("SYNC", "has no replica"),
+    ] {
+        let reply = call(&mut here, line);
+        assert!(reply.contains(part), "{line}: {reply}");
+    }
+    let mut here = machines.client(spare);
+    call(&mut there, "CONFIG SET slowlog-max-len 7");
+    assert!(call(&mut here, "CONFIG GET slowlog-max-len").contains('7'));
+    for round in 0..20 {
+        call(&mut there, &format!("ACL SETUSER guest reset on >{round} +@all"));
+        assert!(call(&mut here, &format!("AUTH guest {round}")).contains("OK"));
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_spare_forwards_for_one_shard_and_redirects_for_several() {
+    let mut machines = Machines::create(4, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --password-file password");
+    machines.start(3);
+    machines.wait_until_ready(3);
+    let mut client = machines.client(3);
+    assert!(call(&mut client, "SET key value").contains("OK"), "with one shard, as at a follower");
+    assert!(call(&mut client, "CLUSTER NODES").contains("myself,master"));
+    machines.admin(0, "scale --shards 2 --wait");
+    machines.admin(0, "replicas 1");
+    machines
+        .wait_until(0, "two are spares", |all| counts(all, "shards").iter().sum::<usize>() == 2);
+    for host in 0..4 {
+        wait::until_true("the key, or where it is", LIMIT, || {
+            let reply = log_in(machines.port(host)).and_then(|mut client| {
+                client.send(b"GET key\r\n").and_then(|()| client.frames(1)).ok()
+            });
+            let reply = reply.unwrap_or_default();
+            reply.contains("value") || reply.contains("MOVED")
+        });
+    }
+}
