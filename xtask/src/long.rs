@@ -5,8 +5,8 @@ use clap::ValueEnum;
 use crate::shell::{Steps, TaskResult, cargo, run as run_program};
 use crate::{faults, fuzz, kube, releases, sim, suite};
 
-/// Seeds without and with transactions across shards: about half an hour on two cores.
-const SEEDS: [u64; 2] = [600, 60];
+/// Seeds of nodes, with transactions across shards, and of machines: about forty minutes on two cores.
+const SEEDS: [u64; 3] = [600, 60, 60];
 const FUZZ_SECONDS: u32 = 120;
 const UPGRADE_ROUNDS: u64 = 2;
 
@@ -36,8 +36,13 @@ pub(crate) fn run(parts: &[Part]) -> TaskResult {
         match part {
             Part::Tests => steps.run("long tests", suite::run_long),
             Part::Sim => {
-                steps.run("simulation", || sim::run_seeds_of_today(SEEDS[0], false));
-                steps.run("simulation across shards", || sim::run_seeds_of_today(SEEDS[1], true));
+                steps.run("simulation", || sim::run_seeds_of_today(SEEDS[0], sim::Kind::Nodes));
+                steps.run("simulation across shards", || {
+                    sim::run_seeds_of_today(SEEDS[1], sim::Kind::Transactions)
+                });
+                steps.run("simulation of machines", || {
+                    sim::run_seeds_of_today(SEEDS[2], sim::Kind::Machines)
+                });
             }
             Part::Faults => steps.run("faults", || faults::run(&[])),
             Part::Upgrade => steps

@@ -31,16 +31,37 @@ pub(crate) struct Options {
     /// Use clusters of several shards that forward, and send transactions across them.
     #[arg(long)]
     transactions: bool,
+    /// Run machines that join, are drained, replaced and recovered; `--seconds` is the number of these changes.
+    #[arg(long, conflicts_with_all = ["transactions", "planted"])]
+    machines: bool,
     /// Plant a bug that the simulation has to find: one by name, or `all`.
     #[arg(long)]
     planted: Option<String>,
 }
 
+/// What a seed runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Nodes,
+    Transactions,
+    Machines,
+}
+
 /// Runs so many seeds that no earlier day has had.
-pub(crate) fn run_seeds_of_today(seeds: u64, transactions: bool) -> TaskResult {
+pub(crate) fn run_seeds_of_today(seeds: u64, kind: Kind) -> TaskResult {
     let day = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 60 * 60);
     let (first, seconds) = (day * seeds, SECONDS);
-    run(&Options { seeds, first, seconds, seed: None, trace: false, transactions, planted: None })
+    let (transactions, machines) = (kind == Kind::Transactions, kind == Kind::Machines);
+    run(&Options {
+        seeds,
+        first,
+        seconds,
+        seed: None,
+        trace: false,
+        transactions,
+        machines,
+        planted: None,
+    })
 }
 
 /// Runs the simulation.
@@ -51,6 +72,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
         (None, None) if options.transactions => {
             "transactions_across_shards_are_strictly_serializable_whatever_happens"
         }
+        (None, None) if options.machines => "machines_grow_drain_and_recover_whatever_happens",
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
     let mut tests = suite::cargo_test();
@@ -61,6 +83,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
     tests.envs(options.seed.map(|seed| ("SIM_SEED", seed.to_string())));
     tests.envs(options.trace.then_some(("SIM_TRACE", "1")));
     tests.envs(options.transactions.then_some(("SIM_TRANSACTIONS", "1")));
+    tests.envs(options.machines.then_some(("SIM_FLEET", "1")));
     tests.envs(options.planted.as_ref().map(|name| ("SIM_PLANTED", name)));
     run_program(&mut tests)
 }

@@ -108,17 +108,21 @@ pub struct Connection {
 impl Clients {
     /// Clients for the cluster of a plan.
     pub fn new(plan: &Plan) -> Rc<Clients> {
-        let seed = plan.transactions.unwrap_or_default();
+        Clients::of(plan.nodes(), plan.is_full, plan.transactions.unwrap_or_default(), plan.planted)
+    }
+
+    /// The same for the first so many machines. See [`Plan`] for the rest.
+    pub fn of(servers: usize, is_full: bool, seed: u64, planted: Option<Planted>) -> Rc<Clients> {
         Rc::new(Clients {
             history: RefCell::default(),
             transactions: RefCell::new(Workload::new(&format!("across{seed}"), seed)),
             violation: RefCell::default(),
             over: Cell::new(false),
             busy: Cell::new(0),
-            servers: plan.nodes(),
-            kinds: KINDS.len() as u64 - u64::from(!plan.is_full),
-            has_forms: plan.is_full,
-            planted: plan.planted,
+            servers,
+            kinds: KINDS.len() as u64 - u64::from(!is_full),
+            has_forms: is_full,
+            planted,
             keys: RefCell::default(),
             numbers: Cell::new(0),
         })

@@ -139,14 +139,20 @@ impl Machine {
     }
 
     /// When it next has something to do, if ever.
-    pub fn next_ns(&self, has_news: bool) -> Option<u64> {
+    pub fn next_event_ns(&self) -> Option<u64> {
         let process = self.process.as_ref()?;
+        let has_news = os::net(|net| net.has_news(self.host));
         let wants = if has_news { 0 } else { process.wakes_ns };
         (wants < u64::MAX).then(|| wants.max(self.frozen_until_ns))
     }
 
-    /// Runs its process until it is idle.
-    pub fn turn(&mut self, now_ns: u64) {
+    /// If its process has something to do, runs it until it is idle, and returns `true`.
+    pub fn turn_if_due(&mut self, now_ns: u64) -> bool {
+        let is_due = self.next_event_ns().is_some_and(|next_ns| next_ns <= now_ns);
+        is_due.then(|| self.turn(now_ns)).is_some()
+    }
+
+    fn turn(&mut self, now_ns: u64) {
         self.enter(now_ns);
         let Some(process) = &mut self.process else { return };
         process.resolver.use_on_this_thread();

@@ -13,11 +13,12 @@
 //! transactions  more clients, with `--transactions`: transactions across shards
 //! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses, copies, no DNS
 //! upgrade  begins at the previous release's feature level, and raises it while faults are injected
+//! fleet    machines as `ringfort start` runs them: growth, drains, replacements and recoveries, and idle traffic
 //! runs     many seeds, each in a process of its own, since a process keeps global state
 //! stories  one fault at a fixed moment, and exactly what clients get, and when
 //! ```
 //!
-//! Left out: TLS.
+//! Left out: TLS, and a machine's journal, which `raft` crashes at every step in its own tests.
 
 #![cfg(target_os = "linux")]
 // `pub` only means that other modules use an item.
@@ -27,6 +28,7 @@ mod accidents;
 mod clients;
 mod copies;
 mod faults;
+mod fleet;
 mod history;
 mod invariants;
 mod machine;
@@ -92,6 +94,8 @@ pub struct RunOptions {
     pub is_traced: bool,
     /// Whether the cluster has several shards and forwards, and clients send transactions across them.
     pub has_transactions: bool,
+    /// Whether it runs machines, and changes them (`fleet`).
+    pub has_machines: bool,
     /// A planted bug, which the run should find.
     pub planted: Option<Planted>,
 }
@@ -138,6 +142,11 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     trace::begin(options.is_traced, || {
         (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))
     });
+    if options.has_machines {
+        let report = fleet::changes::run(options, dir);
+        os::end();
+        return report;
+    }
     let mut random = Random::new(options.seed);
     let plan = plan(options, dir, &mut random);
     trace::note(&format!(

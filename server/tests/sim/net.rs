@@ -52,6 +52,13 @@ pub struct LinkQuality {
     pub delay_ns_max: u64,
 }
 
+/// Writes to sockets, and their bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
 /// See the module's documentation.
 pub struct Net {
     now_ns: u64,
@@ -66,6 +73,8 @@ pub struct Net {
     pub misdirected: BTreeMap<Host, Host>,
     /// The name servers.
     pub names: Names,
+    /// What each machine has sent and received.
+    pub traffic: BTreeMap<Host, Traffic>,
     /// Machines without power.
     powered_off: BTreeSet<Host>,
     sockets: BTreeMap<c_int, SocketRole>,
@@ -88,7 +97,8 @@ enum SocketRole {
 
 struct Listener {
     host: Host,
-    token: Option<u64>,
+    /// By descriptor: it may have been duplicated.
+    tokens: BTreeMap<c_int, Option<u64>>,
     /// Connections that were not accepted yet.
     queue: VecDeque<u64>,
 }
@@ -156,6 +166,7 @@ impl Net {
             cut: BTreeSet::new(),
             misdirected: BTreeMap::new(),
             names: Names::default(),
+            traffic: BTreeMap::new(),
             powered_off: BTreeSet::new(),
             sockets: BTreeMap::new(),
             listeners: BTreeMap::new(),
@@ -356,8 +367,9 @@ impl Net {
                 };
                 (end.owner, end.is_open) = (Owner::Queue, true);
                 listener.queue.push_back(number);
-                let (host, token) = (listener.host, listener.token);
-                self.notify(host, token, EPOLLIN as u32);
+                let (host, tokens) =
+                    (listener.host, Vec::from_iter(listener.tokens.values().copied()));
+                tokens.into_iter().for_each(|token| self.notify(host, token, EPOLLIN as u32));
                 self.send_packet(number, side, Packet::Welcome);
             }
             _ if end.owner == Owner::Nobody => {
@@ -431,7 +443,7 @@ impl Net {
             SocketRole::Listener(address) => {
                 let listener = self.listeners.get_mut(&address)?;
                 let now = if listener.queue.is_empty() { 0 } else { EPOLLIN };
-                (listener.host, std::mem::replace(&mut listener.token, token), now)
+                (listener.host, listener.tokens.insert(socket, token).flatten(), now)
             }
             SocketRole::Endpoint(connection, side) => {
                 let connection = self.connections.get_mut(&connection)?;
@@ -497,9 +509,18 @@ impl Net {
         let role = self.sockets.get_mut(&socket)?;
         if let SocketRole::Bound(address) = *role {
             *role = SocketRole::Listener(address);
-            let listener = Listener { host, token: None, queue: VecDeque::new() };
+            let listener =
+                Listener { host, tokens: [(socket, None)].into(), queue: VecDeque::new() };
             self.listeners.insert(address, listener);
         }
+        Some(())
+    }
+
+    /// A listening socket has got a second descriptor.
+    pub fn duplicate(&mut self, socket: c_int, copy: c_int) -> Option<()> {
+        let role @ SocketRole::Listener(address) = *self.sockets.get(&socket)? else { return None };
+        self.sockets.insert(copy, role);
+        self.listeners.get_mut(&address)?.tokens.insert(copy, None);
         Some(())
     }
 
@@ -585,6 +606,11 @@ impl Net {
         }
         let bytes = data.len();
         direction.unread += bytes;
+        for end in &connection.ends {
+            let traffic = self.traffic.entry(end.host).or_default();
+            *traffic =
+                Traffic { messages: traffic.messages + 1, bytes: traffic.bytes + bytes as u64 };
+        }
         trace::bytes(&data);
         self.send_packet(number, side, Packet::Data(data.freeze()));
         Some(Ok(bytes))
@@ -629,7 +655,11 @@ impl Net {
         match self.sockets.remove(&socket)? {
             SocketRole::Bound(_) => {}
             SocketRole::Listener(address) => {
-                let listener = self.listeners.remove(&address);
+                let is_last = self.listeners.get_mut(&address).is_some_and(|listener| {
+                    listener.tokens.remove(&socket);
+                    listener.tokens.is_empty()
+                });
+                let listener = is_last.then(|| self.listeners.remove(&address)).flatten();
                 for number in listener.into_iter().flat_map(|listener| listener.queue) {
                     self.close_endpoint(number, 1);
                 }

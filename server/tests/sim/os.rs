@@ -467,3 +467,17 @@ unsafe extern "C" fn close(descriptor: c_int) -> c_int {
     // SAFETY: it takes a number alone.
     unsafe { libc::syscall(libc::SYS_close, c_long::from(descriptor)) as c_int }
 }
+
+/// Its namesake is variadic, with one more argument at most. On Linux, that is passed like any other.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn fcntl(descriptor: c_int, command: c_int, argument: c_long) -> c_int {
+    // SAFETY: as promised by the caller.
+    let answer = unsafe {
+        libc::syscall(libc::SYS_fcntl, c_long::from(descriptor), c_long::from(command), argument)
+            as c_int
+    };
+    if command == libc::F_DUPFD_CLOEXEC && answer >= 0 {
+        simulated(|net| net.duplicate(descriptor, answer));
+    }
+    answer
+}

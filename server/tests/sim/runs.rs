@@ -6,6 +6,7 @@
 //! | `SIM_FIRST` | the first seed |
 //! | `SIM_SECONDS` | for how many simulated seconds each seed injects faults |
 //! | `SIM_TRANSACTIONS` | clients send transactions across shards, if set |
+//! | `SIM_FLEET` | seeds run machines, if set; `SIM_SECONDS` is then the number of changes |
 //! | `SIM_PLANTED` | a planted bug to find, or `all` |
 //! | `SIM_SEED` | runs only this seed, in this process |
 //! | `SIM_TRACE` | prints its trace, if set |
@@ -28,6 +29,8 @@ const REPORT_PREFIX: &str = "simulated: ";
 const SEEDS: u64 = 10;
 /// The same with transactions across shards, whose clusters are larger.
 const SEEDS_ACROSS: u64 = 2;
+/// The same with machines.
+const SEEDS_MACHINES: u64 = 3;
 /// Default of `SIM_SECONDS`.
 pub const SECONDS: u64 = 4;
 /// A planted bug must be found by one of this many seeds.
@@ -40,7 +43,15 @@ const PROCESSOR_SECONDS_MAX: u64 = 60;
 #[derive(Clone, Copy, Default)]
 struct Variant<'a> {
     has_transactions: bool,
+    has_machines: bool,
     planted: Option<&'a str>,
+}
+
+impl Variant<'_> {
+    /// Its flag for `cargo xtask sim`, without the dashes.
+    fn word(self) -> Option<&'static str> {
+        self.has_machines.then_some("machines").or(self.has_transactions.then_some("transactions"))
+    }
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -57,6 +68,7 @@ fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -
     run.env_remove("SIM_TRACE").env_remove("SIM_PLANTED").env_remove("SIM_TRANSACTIONS");
     run.envs(variant.planted.map(|name| ("SIM_PLANTED", name)));
     run.envs(variant.has_transactions.then_some(("SIM_TRANSACTIONS", "1")));
+    run.env_remove("SIM_FLEET").envs(variant.has_machines.then_some(("SIM_FLEET", "1")));
     run.envs(traced.then_some(("SIM_TRACE", "1")));
     // The process creates its folder in this one, and does not delete it if it exits with a violation.
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -77,8 +89,8 @@ fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -
 }
 
 /// Where a run that fails keeps its trace: after the next change of the code, the seed gives another.
-fn trace_file(seed: u64, seconds: u64, has_transactions: bool) -> PathBuf {
-    let kind = if has_transactions { "-transactions" } else { "" };
+fn trace_file(seed: u64, seconds: u64, variant: Variant<'_>) -> PathBuf {
+    let kind = variant.word().map(|word| format!("-{word}")).unwrap_or_default();
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("seed-{seed}-{seconds}s{kind}.log"))
 }
 
@@ -136,11 +148,16 @@ fn one_seed() {
     let has_transactions =
         env::var_os("SIM_TRANSACTIONS").is_some() || matches!(planted, Some(Planted::Across(_)));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
-    let options = RunOptions { seed, seconds, is_traced, has_transactions, planted };
+    let has_machines = env::var_os("SIM_FLEET").is_some();
+    let options = RunOptions { seed, seconds, is_traced, has_transactions, has_machines, planted };
     let dir = tempfile::tempdir().expect("a temporary folder");
     let keep_trace = move || {
         if planted.is_none() {
-            trace::keep(&trace_file(seed, seconds, has_transactions));
+            trace::keep(&trace_file(
+                seed,
+                seconds,
+                Variant { has_transactions, has_machines, planted: None },
+            ));
         }
     };
     // A panic anywhere is a violation, even in a task whose result is not awaited. So it ends the process.
@@ -172,7 +189,13 @@ fn clusters_keep_their_promises_whatever_happens() {
 
 #[test]
 fn transactions_across_shards_are_strictly_serializable_whatever_happens() {
-    expect_no_violation(SEEDS_ACROSS, Variant { has_transactions: true, planted: None });
+    expect_no_violation(SEEDS_ACROSS, Variant { has_transactions: true, ..Variant::default() });
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn machines_grow_drain_and_recover_whatever_happens() {
+    expect_no_violation(SEEDS_MACHINES, Variant { has_machines: true, ..Variant::default() });
 }
 
 fn expect_no_violation(seeds: u64, variant: Variant<'_>) {
@@ -184,11 +207,8 @@ fn expect_no_violation(seeds: u64, variant: Variant<'_>) {
         if let Some(violation) = &report.violation {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {violation}");
-            println!(
-                "  its trace: {}",
-                trace_file(seed, seconds, variant.has_transactions).display()
-            );
-            let flag = if variant.has_transactions { " --transactions" } else { "" };
+            println!("  its trace: {}", trace_file(seed, seconds, variant).display());
+            let flag = variant.word().map(|word| format!(" --{word}")).unwrap_or_default();
             println!(
                 "  to repeat it: cargo xtask sim{flag} --seed {seed} --seconds {seconds} --trace"
             );
@@ -234,7 +254,7 @@ fn add(total: &mut Report, one: &Report) {
 fn a_seed_gives_the_same_trace_byte_for_byte() {
     expect_same_trace(1, 2, Variant::default());
     // Not a single Redis: its events repeat, but some bytes of its messages do not.
-    expect_same_trace(3, 1, Variant { has_transactions: true, planted: None });
+    expect_same_trace(3, 1, Variant { has_transactions: true, ..Variant::default() });
 }
 
 fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {

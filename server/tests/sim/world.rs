@@ -163,17 +163,14 @@ impl World {
             for host in 0..self.nodes.len() {
                 self.run_node(host)?;
             }
-            if let Some(copy) = self.copy.as_mut().filter(|copy| is_due(&copy.machine, self.now_ns))
+            if let Some(copy) = &mut self.copy
+                && copy.machine.turn_if_due(self.now_ns)
+                && let Some(why) = copy.has_ended()
             {
-                copy.machine.turn(self.now_ns);
-                if let Some(why) = copy.has_ended() {
-                    trace::note(&format!("the copy ended: {why}"));
-                    copy.die(&self.plan, self.now_ns, Death::Process, u64::MAX - self.now_ns);
-                }
+                trace::note(&format!("the copy ended: {why}"));
+                copy.die(&self.plan, self.now_ns, Death::Process, u64::MAX - self.now_ns);
             }
-            if is_due(&self.client_machine, self.now_ns) {
-                self.client_machine.turn(self.now_ns);
-            }
+            self.client_machine.turn_if_due(self.now_ns);
             if self.faults.next_ns() <= self.now_ns {
                 let mut faults = std::mem::take(&mut self.faults);
                 faults.act(self);
@@ -196,7 +193,7 @@ impl World {
             .chain(&self.copy)
             .map(|node| &node.machine)
             .chain([&self.client_machine]);
-        let events = machines.filter_map(next_event_ns);
+        let events = machines.filter_map(Machine::next_event_ns);
         let starts = self.nodes.iter().filter_map(|node| node.starts_ns);
         let arrives = os::net(|net| net.next_ns());
         let planned = [self.next_check_ns, self.faults.next_ns()];
@@ -209,10 +206,9 @@ impl World {
         if node.starts_ns.is_some_and(|starts_ns| starts_ns <= now_ns) {
             node.start(&self.plan, now_ns);
         }
-        if !is_due(&node.machine, now_ns) {
+        if !node.machine.turn_if_due(now_ns) {
             return Ok(());
         }
-        node.machine.turn(now_ns);
         if let Some(survival) = self.faults.cuts(host).filter(|_| node.log.has_stopped()) {
             node.die(&self.plan, now_ns, Death::Power(survival), RESTART_NS);
         } else if let Some(why) = node.has_ended() {
@@ -261,13 +257,4 @@ impl World {
         }
         self.invariants.look_at_slots(&serving)
     }
-}
-
-/// When a machine has something to do.
-fn next_event_ns(machine: &Machine) -> Option<u64> {
-    machine.next_ns(os::net(|net| net.has_news(machine.host)))
-}
-
-fn is_due(machine: &Machine, now_ns: u64) -> bool {
-    next_event_ns(machine).is_some_and(|next_ns| next_ns <= now_ns)
 }

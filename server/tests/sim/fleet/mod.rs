@@ -1,0 +1,179 @@
+//! Machines as `ringfort start` runs them, changed by `ringfort admin`. `changes` runs seeds, and `idle` counts traffic.
+
+pub mod changes;
+mod idle;
+mod member;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin::{AdminArgs, Location};
+use clap::Parser;
+use cluster::HTTP_PORT_OFFSET;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use self::member::Member;
+use crate::machine::Machine;
+use crate::net::{Host, address};
+use crate::{CLIENT_PORT, MS, os, trace};
+
+/// The machines of `--join`.
+const FIRST: [Host; 3] = [0, 1, 2];
+
+/// Longer than any change takes, also with a fault.
+const CHANGE_MS_MAX: u64 = 90_000;
+
+/// Something that happens to the machines at a given time.
+type Event = Box<dyn FnOnce(&mut Fleet)>;
+
+/// The event loop, as `world` is for single nodes.
+struct Fleet {
+    now_ns: u64,
+    members: Vec<Member>,
+    /// Clients and `ringfort admin` run here.
+    outside: Machine,
+    /// By time, and by the order in which they were planned.
+    events: BTreeMap<(u64, usize), Event>,
+    planned: usize,
+}
+
+#[derive(Parser)]
+struct Admin {
+    #[command(flatten)]
+    args: AdminArgs,
+}
+
+impl Fleet {
+    /// Machines that are not started.
+    fn new(machines: usize, root: &Path) -> Fleet {
+        let mut outside = Machine::new(machines);
+        outside.start(0, std::future::pending());
+        let members = (0..machines).map(|host| Member::new(host, root)).collect();
+        Fleet { now_ns: 0, members, outside, events: BTreeMap::new(), planned: 0 }
+    }
+
+    fn running(&self) -> Vec<Host> {
+        (0..self.members.len()).filter(|host| self.members[*host].is_running).collect()
+    }
+
+    fn plan(&mut self, after_ms: u64, event: impl FnOnce(&mut Fleet) + 'static) {
+        self.planned += 1;
+        self.events.insert((self.now_ns + after_ms * MS, self.planned), Box::new(event));
+    }
+
+    /// Fails if a machine ends with an error.
+    fn run_for(&mut self, ms: u64) -> Result<(), String> {
+        let until_ns = self.now_ns + ms * MS;
+        while let Some(next_ns) = self.next_ns().filter(|next_ns| *next_ns <= until_ns) {
+            let now_ns = self.now_ns.max(next_ns);
+            self.set_now(now_ns);
+            for member in &mut self.members {
+                member.machine.turn_if_due(now_ns);
+                match member.take_end() {
+                    Some(Ok(())) => member.die(now_ns, crate::node::Death::Process),
+                    Some(Err(why)) => {
+                        return Err(format!("machine {} ended: {why}", member.machine.host + 1));
+                    }
+                    None => {}
+                }
+            }
+            self.outside.turn_if_due(now_ns);
+            if let Some(first) = self.events.first_entry().filter(|first| first.key().0 <= now_ns) {
+                first.remove()(self);
+            }
+        }
+        self.set_now(until_ns);
+        Ok(())
+    }
+
+    fn set_now(&mut self, now_ns: u64) {
+        self.now_ns = now_ns;
+        crate::set_now(now_ns);
+        os::net(|net| net.advance(now_ns));
+    }
+
+    fn next_ns(&self) -> Option<u64> {
+        let machines = self.members.iter().map(|member| &member.machine).chain([&self.outside]);
+        let planned = self.events.keys().next().map(|(at_ns, _)| *at_ns);
+        machines
+            .filter_map(Machine::next_event_ns)
+            .chain(os::net(|net| net.next_ns()))
+            .chain(planned)
+            .min()
+    }
+
+    /// Runs until something holds.
+    fn wait_until(
+        &mut self,
+        what: &str,
+        mut holds: impl FnMut(&mut Fleet) -> Result<bool, String>,
+    ) -> Result<(), String> {
+        let deadline_ns = self.now_ns + CHANGE_MS_MAX * MS;
+        while !holds(self)? {
+            if self.now_ns > deadline_ns {
+                return Err(format!("no end of waiting for {what}"));
+            }
+            self.run_for(50)?;
+        }
+        Ok(())
+    }
+
+    /// Runs until a task outside has ended.
+    fn complete<T: 'static>(
+        &mut self,
+        what: &str,
+        task: impl Future<Output = T> + 'static,
+    ) -> Result<T, String> {
+        let result = Rc::new(RefCell::new(None));
+        let finished = result.clone();
+        self.outside.spawn(self.now_ns, async move {
+            let output = task.await;
+            *finished.borrow_mut() = Some(output);
+        });
+        self.wait_until(what, |_| Ok(result.borrow().is_some()))?;
+        Ok(result.take().expect("just seen"))
+    }
+
+    /// Runs `ringfort admin WORDS` with the folder of a machine. The inner result is the command's.
+    fn admin(&mut self, host: Host, words: &str) -> Result<Result<(), String>, String> {
+        let Admin { args } = Admin::parse_from(["admin"].into_iter().chain(words.split(' ')));
+        let contacts =
+            ringfort::machine::contacts(&self.members[host].dir).map_err(|why| why.to_string())?;
+        let location = Location::Named(contacts.ok_or("the machine has no record")?);
+        trace::note(&format!("admin {words}"));
+        let outcome = self.complete(words, async move { admin::perform(&args, location).await })?;
+        trace::note(&format!("admin {words}: {outcome:?}"));
+        Ok(outcome.map_err(|error| error.to_string()))
+    }
+
+    /// Starts these machines, which join the first ones, and makes a cluster of them.
+    fn found(&mut self, hosts: &[Host], flags: &str) -> Result<(), String> {
+        for host in hosts {
+            self.members[*host].start(if *host == 0 { hosts } else { &FIRST }, self.now_ns);
+        }
+        self.run_for(100)?;
+        self.admin(0, &format!("init --set protected-mode=no {flags}"))?
+    }
+
+    /// Waits until the `/readyz` of a machine says so.
+    fn wait_until_ready(&mut self, host: Host) -> Result<(), String> {
+        let ask = move || async move {
+            let mut stream =
+                TcpStream::connect(address(host, CLIENT_PORT + HTTP_PORT_OFFSET - 1)).await?;
+            stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
+            let mut page = String::new();
+            stream.read_to_string(&mut page).await.map(|_| page)
+        };
+        let mut last = String::new();
+        let waited = self.wait_until("readiness", |fleet| {
+            let asked = async move { tokio::time::timeout(Duration::from_secs(2), ask()).await };
+            last = format!("{:?}", fleet.complete("/readyz", asked)?);
+            Ok(last.contains(" 200 "))
+        });
+        waited.map_err(|why| format!("{why} of machine {}: {last}", host + 1))
+    }
+}
