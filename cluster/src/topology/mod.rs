@@ -309,6 +309,12 @@ impl Topology {
         node_id < self.next_node_id && self.replica(node_id).is_none()
     }
 
+    /// Whether another topology has the same nodes, machines, users and settings.
+    pub fn differs_only_in_slots(&self, other: &Topology) -> bool {
+        (self.shards(), self.fleet(), self.users(), self.settings())
+            == (other.shards(), other.fleet(), other.users(), other.settings())
+    }
+
     /// How many databases clients can use.
     pub fn databases(&self) -> u8 {
         self.databases

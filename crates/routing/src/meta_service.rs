@@ -32,6 +32,7 @@ impl MetaApi for MetaService {
         let is_brief = request.get_ref().is_brief;
         let stream =
             futures::stream::unfold((known, changes), move |(known, mut changes)| async move {
+                known.gather_moves().await;
                 loop {
                     changes.changed().await.ok()?;
                     // Send nothing before the meta group's topology is known: until then it is only configuration.

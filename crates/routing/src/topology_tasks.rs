@@ -41,6 +41,9 @@ pub(crate) async fn share(router: Arc<Router>) {
         {
             own.update(newest);
         }
+        if router.meta.host().is_some() {
+            own.gather_moves().await;
+        }
         tokio::select! {
             Ok(()) = own_changes.changed() => {}
             Ok(()) = shared.changed() => {}

@@ -8,6 +8,7 @@ mod users;
 
 use std::sync::Arc;
 
+use cluster::topology::Topology;
 use resp::Reply;
 
 pub use self::acknowledge::configure_all;
@@ -41,10 +42,17 @@ impl From<UpdateError> for Reply<'static> {
 /// Applies the users and settings that the meta group sends.
 pub async fn follow(node: Arc<Node>) {
     let mut changes = node.router.meta().topology.changes();
+    let mut applied: Option<Arc<Topology>> = None;
     loop {
         let topology = changes.borrow_and_update().clone();
         if node.router.meta().topology.is_confirmed() {
-            settings::apply(&node, &topology);
+            // Most changes only move slots.
+            if applied
+                .replace(topology.clone())
+                .is_none_or(|it| !it.differs_only_in_slots(&topology))
+            {
+                settings::apply(&node, &topology);
+            }
             node.acl.blocked.recheck(node.acl.generation()).await;
             node.acl.applied_epoch.send_replace(topology.epoch());
         }

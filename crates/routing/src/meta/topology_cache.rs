@@ -24,6 +24,9 @@ const ALL_CLOSE_MAX: usize = 16;
 /// The least time between two writes of the topology while slots move, which changes it hundreds of times.
 const MOVING_SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The same for passing it on. Empty slots move so fast that the nodes would do little else.
+const MOVING_NEWS_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Tells a process which machine has each seat. Must be called on the runtime that is to carry the connections.
 pub fn register_machines(hub: &Hub, topology: &Topology) {
     // A node that joins begins with a topology that has only its own shard.
@@ -134,6 +137,13 @@ impl TopologyCache {
         self.now.subscribe()
     }
 
+    /// Called after the topology was passed on. While slots move, waits a moment for more changes.
+    pub(crate) async fn gather_moves(&self) {
+        if self.now().migration().is_some() {
+            tokio::time::sleep(MOVING_NEWS_INTERVAL).await;
+        }
+    }
+
     /// Whether a topology from the meta group was received since the start.
     pub fn is_confirmed(&self) -> bool {
         self.confirmed.load(Ordering::Acquire)
@@ -209,9 +219,7 @@ impl TopologyCache {
                 tracing::warn!("the topology is not stored: {error}");
             }
             let has_more_than_moves = |now: &Arc<Topology>| {
-                now.migration().is_none()
-                    || now.shards() != saved.shards()
-                    || (now.users(), now.settings()) != (saved.users(), saved.settings())
+                now.migration().is_none() || !now.differs_only_in_slots(&saved)
             };
             let mut later = self.changes();
             // The next change is saved in either case.
