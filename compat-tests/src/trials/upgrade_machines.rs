@@ -4,17 +4,23 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Instant;
 
+use crate::disk::Disk;
 use crate::machines::{LIMIT, Machines};
+use crate::resp::Value;
 use crate::{http, wait};
 
 const HOSTS: usize = 3;
 const SHARDS: u16 = 3;
+const DISK_MIB: u64 = 2_048;
 /// Acknowledged writes before and after each step.
 const WRITES: u64 = 100;
 
 pub(super) fn run(older: &Path) -> String {
     let mut machines = Machines::create(HOSTS, HOSTS);
+    let folder = machines.data_dir(0).parent().expect("the trial's folder").to_owned();
+    let disks = [0, 1, 2].map(|host| Disk::create(&folder, &format!("data-{host}"), DISK_MIB));
     for host in 0..HOSTS {
         machines.install(host, Some(older.to_owned()));
         machines.start(host);
@@ -36,18 +42,63 @@ pub(super) fn run(older: &Path) -> String {
             restart(machines, 0);
         });
     }
+    // The logs change when a machine begins its journal, and when each of them is linked to that.
+    for (host, file) in [(0, "journal"), (1, "shard-1/log/journal")] {
+        cut_power_while_finishing(&mut machines, &disks, &written, (host, file));
+    }
     under_load(&mut machines, 0, &written, |machines| {
         machines.admin(0, "upgrade --finish");
         let is_linked = |host| machines.data_dir(host).join("shard-1/log/journal").exists();
         wait::until_true("the journals", LIMIT, || (0..HOSTS).all(is_linked));
     });
-    (0..HOSTS).for_each(|host| machines.kill(host));
-    (0..HOSTS).for_each(|host| machines.start(host));
-    (0..HOSTS).for_each(|host| machines.wait_until_ready(host));
+    disks.iter().for_each(Disk::cut_power);
+    restore_power(&mut machines, &disks);
     let (mut client, count) = (machines.client(2), written.load(SeqCst));
     assert_eq!(client.call(&["DBSIZE"]).integer(), count.cast_signed());
     machines.admin(0, "digest");
-    format!("machines: {count} acknowledged writes through three passes and the end of the upgrade")
+    (0..HOSTS).for_each(|host| machines.kill(host));
+    format!(
+        "machines: {count} acknowledged writes through three passes, and three power cuts as the upgrade ends"
+    )
+}
+
+/// Cuts the power of all machines as soon as a file of one exists. The write that fails is the next one to be sent.
+fn cut_power_while_finishing(
+    machines: &mut Machines,
+    disks: &[Disk],
+    written: &AtomicU64,
+    (host, file): (usize, &str),
+) {
+    let (mut client, file) = (machines.client(host), machines.data_dir(host).join(file));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while client
+                .try_call(&["SET", &written.load(SeqCst).to_string(), "1"])
+                .is_ok_and(|it| it == Value::Status("OK".into()))
+            {
+                written.fetch_add(1, SeqCst);
+            }
+        });
+        scope.spawn(|| {
+            let deadline = Instant::now() + LIMIT;
+            while !file.exists() && Instant::now() < deadline {
+                std::thread::yield_now();
+            }
+            let has_come = file.exists();
+            disks.iter().for_each(Disk::cut_power);
+            assert!(has_come, "{} was not created", file.display());
+        });
+        // It may fail with the machines.
+        machines.try_admin(0, "upgrade --finish");
+    });
+    restore_power(machines, disks);
+}
+
+fn restore_power(machines: &mut Machines, disks: &[Disk]) {
+    (0..HOSTS).for_each(|host| machines.kill(host));
+    disks.iter().for_each(Disk::restore_power);
+    (0..HOSTS).for_each(|host| machines.start(host));
+    (0..HOSTS).for_each(|host| machines.wait_until_ready(host));
 }
 
 /// Starts a machine, and waits on the ports that every release has.

@@ -58,7 +58,7 @@ impl Settings {
         }
     }
 
-    /// Whether the node forwards whatever `redirect` says: a gateway does so for a cluster of one shard, as followers do.
+    /// Whether the node forwards whatever `redirect` says: a gateway does so for a single shard, as followers do.
     pub fn forward_anyway(&self, forwards: bool) {
         self.forwards_anyway.store(forwards, Ordering::Relaxed);
     }

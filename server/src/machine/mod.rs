@@ -1,8 +1,8 @@
 //! `ringfort start`: one process on each machine, which hosts that machine's replicas. Decisions 0041 and 0045.
 //!
 //! The cluster's topology says which seats a machine has. The machine learns the newest topology (`membership`), and
-//! starts and stops nodes accordingly (`replicas`, `nodes`, `gateway`). One machine also changes the cluster (`planner`). All this
-//! runs on the main thread, which may wait for the disk, and which no client needs.
+//! starts and stops nodes accordingly (`replicas`, `nodes`, `gateway`). One machine also changes the cluster
+//! (`planner`). All this runs on the main thread, which may wait for the disk, and which no client needs.
 
 mod args;
 mod birth;

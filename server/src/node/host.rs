@@ -1,7 +1,7 @@
 //! A process as the host of nodes: what they share, and how far each is. Decision 0045.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use cluster::Address;
@@ -133,10 +133,9 @@ impl Host {
         self.nodes().into_iter().filter(|(shard, _)| *shard != GATEWAY_SHARD).collect()
     }
 
-    /// Waits until all of them that serve have the users and settings of this epoch.
+    /// Waits until all of them that run have the users and settings of this epoch.
     pub(crate) async fn wait_for_users(&self, epoch: u64) {
-        let nodes = self.nodes().into_values().filter_map(|hosted| hosted.node());
-        for node in nodes.filter(|node| node.is_open.load(Ordering::Relaxed)) {
+        for node in self.nodes().into_values().filter_map(|hosted| hosted.node()) {
             tokio::select! {
                 () = node.acl.wait_until_applied(epoch) => {}
                 () = node.tasks.supervisor().stopping() => {}

@@ -61,6 +61,8 @@ pub struct Clients {
     pub over: Cell<bool>,
     /// The number of clients that have not stopped.
     pub busy: Cell<usize>,
+    /// Whether they send BLPOP. A single Redis puts back what it pops too late, which is not linearizable.
+    pub pops: Cell<bool>,
     servers: usize,
     /// How many of [`KINDS`] they use.
     kinds: u64,
@@ -119,6 +121,7 @@ impl Clients {
             violation: RefCell::default(),
             over: Cell::new(false),
             busy: Cell::new(0),
+            pops: Cell::new(true),
             servers,
             kinds: KINDS.len() as u64 - u64::from(!is_full),
             has_forms: is_full,
@@ -160,8 +163,8 @@ impl Clients {
             (2, _) => Command::Push(number),
             (3, 0 | 1) => Command::Members,
             (3, _) => Command::Add(number),
-            (5, 0 | 1) => Command::Pop,
-            (5, 2) => Command::List,
+            (5, 0 | 1) if self.pops.get() => Command::Pop,
+            (5, 0..=2) => Command::List,
             (5, _) => Command::Push(number),
             (6, 0..=2) => Command::Get,
             (6, _) => Command::SetFor { value: number, ms: random.between(LIFE_MS.0, LIFE_MS.1) },

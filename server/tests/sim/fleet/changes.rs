@@ -73,6 +73,7 @@ pub fn run(options: &RunOptions, dir: &Path) -> Report {
 impl Run {
     fn all(&mut self, options: &RunOptions) -> Result<(), String> {
         let mode = self.random.pick(&["--single-redis", "--set redirect=forward"]);
+        self.clients.pops.set(*mode != "--single-redis");
         let settings =
             "--set checkpoint-entries=100 --set forward-timeout-ms=1500 --set shutdown-timeout=2";
         self.fleet.found(&FIRST, &format!("--shards {} {mode} {settings}", self.shards))?;

@@ -1,4 +1,4 @@
-//! Machines as `ringfort start` runs them, changed by `ringfort admin`. `changes` runs seeds, and `idle` counts traffic.
+//! Machines as `ringfort start` runs them, changed by `ringfort admin`. `changes` runs seeds; `idle` counts.
 
 pub mod changes;
 mod idle;
