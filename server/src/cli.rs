@@ -41,8 +41,8 @@ pub(crate) enum Command {
     ///
     /// The machines wait until `ringfort admin init` has run once. Each then runs its replicas in one process, and
     /// restarts those that fail. A machine that is started later joins by itself, and gets its share. Clients connect
-    /// to --port on any machine that has a replica. Other machines need the ports from --port + 9999 upwards: one for
-    /// the machine, and one for each replica.
+    /// to --port on any machine. Other machines need the ports from --port + 9999 upwards: one for the machine, and
+    /// one for each replica.
     Start(StartArgs),
     /// Run a local cluster, with one process for each node.
     ///

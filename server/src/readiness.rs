@@ -103,11 +103,13 @@ pub(crate) async fn check(node: &Node) -> Result<(), NotReady> {
 /// Why a machine is not ready, as a line for each reason: none if every node that the cluster relies on is.
 ///
 /// Nobody relies on a replica that is added to a complete machine, or that moves away. But a machine that starts may
-/// be the replacement of one that was lost, and the next one must not stop before it has its data.
+/// be the replacement of one that was lost, and the next one must not stop before it has its data. The same holds for a
+/// replica that is rebuilt where it was.
 pub(crate) async fn of_machine(host: &Host) -> Vec<String> {
     let was_complete = host.was_complete.load(Ordering::Relaxed);
     let nodes = host.nodes().into_iter();
-    let nodes = nodes.filter(|(_, hosted)| !(was_complete && (hosted.is_new || hosted.is_leaving)));
+    let is_spared = |it: &Hosted| was_complete && !it.is_rebuilt && (it.is_new || it.is_leaving);
+    let nodes = nodes.filter(|(_, hosted)| !is_spared(hosted));
     let checks = nodes.map(|(shard, hosted)| async move {
         let why = of_hosted(&hosted).await?;
         Some(match shard {
@@ -131,6 +133,9 @@ async fn of_hosted(hosted: &Hosted) -> Option<String> {
         (_, Some(node)) => match check(&node).await {
             Ok(()) if !hosted.is_leaving && !node.shard.group().votes() => {
                 Some("does not vote yet".into())
+            }
+            Ok(()) | Err(_) if hosted.is_rebuilt && hosted.is_leaving => {
+                Some("is to be rebuilt".into())
             }
             Ok(()) | Err(NotReady::Removed) => None,
             Err(why) => Some(why.to_string()),

@@ -18,6 +18,7 @@ const DISK_MIB: u64 = 2_048;
 const WRITES: u64 = 100;
 
 pub(super) fn run(older: &Path) -> String {
+    refuse_to_finish_with_an_old_spare(older);
     let mut machines = Machines::create(HOSTS, HOSTS);
     let folder = machines.data_dir(0).parent().expect("the trial's folder").to_owned();
     let disks = [0, 1, 2].map(|host| Disk::create(&folder, &format!("data-{host}"), DISK_MIB));
@@ -60,6 +61,27 @@ pub(super) fn run(older: &Path) -> String {
     format!(
         "machines: {count} acknowledged writes through three passes, and three power cuts as the upgrade ends"
     )
+}
+
+/// Afterwards the spare could never run a replica.
+fn refuse_to_finish_with_an_old_spare(older: &Path) {
+    let mut machines = Machines::create(2, 1);
+    (0..2).for_each(|host| machines.install(host, Some(older.to_owned())));
+    machines.start(0);
+    machines.admin(0, "init --replicas 1 --single-redis --password-file password");
+    machines.start(1);
+    machines.wait_until(0, "there is a spare", |all| all.len() == 2);
+    let upgrade = |machines: &mut Machines, host| {
+        assert!(machines.process(host).terminate().success());
+        machines.install(host, None);
+        machines.start(host);
+        machines.wait_until_ready(host);
+    };
+    upgrade(&mut machines, 0);
+    machines.expect_refusal(0, "upgrade --finish", "runs an older Ringfort");
+    upgrade(&mut machines, 1);
+    machines.admin(0, "upgrade --finish");
+    assert_eq!(machines.client(1).call(&["SET", "key", "value"]).text(), "OK");
 }
 
 /// Cuts the power of all machines as soon as a file of one exists. The write that fails is the next one to be sent.

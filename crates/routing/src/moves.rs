@@ -1,5 +1,6 @@
 //! Connects a shard's slots with the topology: which it begins with, and which it has to give away.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ impl MigrationHost for TopologyHost {
             to: planned.to,
             slots: planned.slots.clone(),
         });
-        Plan { migration: migration.id, moves: planned.collect() }
+        let sources = BTreeSet::from_iter(migration.pending().map(|planned| planned.from)).len();
+        Plan { migration: migration.id, moves: planned.collect(), sources }
     }
 
     fn is_active(&self, migration: u64) -> bool {

@@ -58,10 +58,12 @@ pub async fn notice_removal(router: Arc<Router>) {
     let mut changes = router.meta.topology.changes();
     loop {
         if router.meta.topology.is_confirmed() && router.topology().has_removed(router.node_id) {
-            tracing::warn!(
-                "this node was removed from the cluster: stop it, and never use its id and data \
-                 again"
-            );
+            // A machine sees to that itself.
+            if router.peers.hub().own_id().is_none() {
+                tracing::warn!(
+                    "this node was removed from the cluster: stop it, and never use its id and data again"
+                );
+            }
             router.shard.group().abstain();
             return;
         }

@@ -9,11 +9,14 @@ use std::time::Duration;
 use base::{Backoff, level};
 use cluster::admin::proto::StatusResponse;
 use cluster::admin::proto::admin_client::AdminClient;
+use cluster::fleet::{Fleet, Machine};
 use cluster::topology::Shard;
 use futures::future::join_all;
+use proto::forward::AwaitUsersRequest;
+use proto::forward::clients_client::ClientsClient;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
 
-use crate::meta::META_SHARD;
+use crate::meta::{META_SHARD, machine_name};
 use crate::router::Router;
 
 /// The lowest level at which clients are served. Below it, commands over several shards are not atomic.
@@ -90,8 +93,12 @@ pub async fn run(router: Arc<Router>) {
         if !is_too_low || raised.is_err() {
             raised = raise(&router, Reason::Periodic).await;
         }
-        let takes_long =
-            matches!(raised, Err(UpgradeError::NotUpgraded(..) | UpgradeError::MayDowngrade(_)));
+        let takes_long = matches!(
+            raised,
+            Err(UpgradeError::NotUpgraded(..)
+                | UpgradeError::MayDowngrade(_)
+                | UpgradeError::OldSpare(_))
+        );
         is_urgent = is_too_low || (router.shard.group().began_empty() && !takes_long);
         if let Err(why) = raised {
             tracing::debug!("the feature level is not raised yet: {why}");
@@ -137,6 +144,9 @@ pub enum UpgradeError {
     /// Upgrade this member, which runs this version.
     #[error("node {0} runs Ringfort {1}: upgrade it first")]
     NotUpgraded(NodeId, String),
+    /// Upgrade this machine, which has no replica.
+    #[error("machine {0} runs an older Ringfort: upgrade it first, or drain it")]
+    OldSpare(cluster::Address),
     /// This member runs a version that cannot reach [`SERVED_MIN`].
     #[error(
         "node {0} runs Ringfort {1}, which cannot share a cluster with this version: upgrade all nodes to 0.3.0 and \
@@ -292,7 +302,8 @@ async fn raise(router: &Router, reason: Reason) -> Result<(), UpgradeError> {
     let mut nodes: Vec<NodeId> = topology.replicas().map(|(_, replica)| replica.node_id).collect();
     let close = router.close_nodes();
     // In a large fleet, shard 0 asks all nodes and the others follow it.
-    if close.len() < nodes.len() && reason == Reason::Periodic {
+    let follows = close.len() < nodes.len() && reason == Reason::Periodic;
+    if follows {
         let leader = router.leader_of(META_SHARD).ok_or(UpgradeError::NoTopology)?;
         if ask(router, leader).await?.1.level < LEVEL_MAX {
             return Err(UpgradeError::NotRaised(router.shard.id(), "it waits for shard 0".into()));
@@ -311,11 +322,36 @@ async fn raise(router: &Router, reason: Reason) -> Result<(), UpgradeError> {
         }
         target = target.min(status.level_max);
     }
+    if !follows {
+        expect_upgraded_spares(router).await?;
+    }
     for group in led {
         let raised = group.raise_level(target).await;
         raised.map_err(|error| UpgradeError::NotRaised(group.id(), error.to_string()))?;
     }
     Ok(())
+}
+
+/// A spare of 0.3.0 would get a replica that it cannot run. It has no node to ask, but lacks this call.
+async fn expect_upgraded_spares(router: &Router) -> Result<(), UpgradeError> {
+    let topology = router.topology();
+    let has_node = |machine: &Machine| {
+        machine.seat_ids().any(|((_, at), _)| topology.replicas().any(|(_, it)| it.client == at))
+    };
+    let spares = topology.fleet().into_iter().flat_map(Fleet::active).filter(|it| !has_node(it));
+    let asked = spares.map(async |spare| {
+        let mut client = ClientsClient::new(router.peers.machine(&machine_name(spare))?);
+        let asked =
+            client.await_users(router.identity().request(0, AwaitUsersRequest { epoch: 0 }));
+        let refusal = tokio::time::timeout(ADMISSION_TIMEOUT, asked).await.ok()?.err()?;
+        (refusal.code() == tonic::Code::Unimplemented).then(|| spare.address.clone())
+    });
+    join_all(asked)
+        .await
+        .into_iter()
+        .flatten()
+        .next()
+        .map_or(Ok(()), |old| Err(UpgradeError::OldSpare(old)))
 }
 
 async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), StatusError> {

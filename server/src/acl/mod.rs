@@ -12,6 +12,7 @@ mod absent;
 mod blocked;
 mod configured;
 mod draft;
+mod freshness;
 mod log;
 mod selector;
 mod sha256;
@@ -31,6 +32,7 @@ use tokio::sync::watch;
 
 pub use self::configured::{Configured, check_configured_user, load, save};
 pub use self::draft::{UsersDraft, is_in_force};
+pub use self::freshness::Freshness;
 pub use self::log::{Context, Entry, Event, Log, Reason};
 pub use self::selector::{Denied, Selector};
 pub use self::user::{User, has_spaces};
@@ -117,6 +119,8 @@ pub struct Acl {
     pub configured: Configured,
     /// The epoch of the topology whose users were applied last.
     pub applied_epoch: watch::Sender<u64>,
+    /// Commands wait while the users may have changed unnoticed.
+    pub freshness: Freshness,
     /// Serializes the changes that are requested on this node.
     pub changing: tokio::sync::Mutex<()>,
     /// The clients that have to notice a change while they wait.
@@ -147,6 +151,7 @@ impl Acl {
             users: RwLock::new(Arc::new(Users::of(catalog, list, None))),
             configured,
             applied_epoch: watch::Sender::new(0),
+            freshness: Freshness::default(),
             changing: tokio::sync::Mutex::default(),
             blocked: blocked::BlockedClients::default(),
             log: Mutex::default(),

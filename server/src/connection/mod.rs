@@ -189,6 +189,9 @@ impl Connection {
             self.read().await?;
             self.latency = TurnLatency::start();
             self.dispatch.session.client.set_in_turn(true);
+            if self.dispatch.node.acl.freshness.is_stale() {
+                Box::pin(self.dispatch.node.acl.freshness.wait()).await;
+            }
             self.turn().await?;
             self.end_turn();
             self.release_buffers();

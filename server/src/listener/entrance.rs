@@ -80,6 +80,18 @@ impl Entrances {
             .min_by_key(|it| (it.node.router.is_gateway(), it.node.bound.client.port()))
     }
 
+    /// Waits until there is one.
+    pub(super) async fn next_heir(&self) -> Arc<Entrance> {
+        let mut changes = self.open.subscribe();
+        loop {
+            if let Some(heir) = self.heir() {
+                return heir;
+            }
+            // The sender is part of this.
+            let _ = changes.changed().await;
+        }
+    }
+
     /// Opens the first port, unless it is open.
     fn first_listener(&self, address: SocketAddr) -> io::Result<Arc<AsyncListener>> {
         let mut known = self.listener.lock();

@@ -144,9 +144,9 @@ async fn serve_clients(
         let (served, exchange, entrances) = (node.clone(), exchange.clone(), entrances.clone());
         tasks.spawn(node.tasks.supervisor().scope(async move {
             // An error means that the client has disconnected already.
-            let Ok(mut connection) = connect(served, exchange, arrival) else { return };
+            let Ok(mut connection) = connect(served.clone(), exchange, arrival) else { return };
             match connection.serve().await {
-                true => Box::pin(hand_over(connection, &entrances, &counted)).await,
+                true => Box::pin(hand_over(connection, &served, &entrances, &counted)).await,
                 false => connection.close(),
             }
         }));
@@ -174,10 +174,16 @@ fn connect(node: Arc<Node>, exchange: Arc<Exchange>, arrival: Arrival) -> io::Re
 /// Passes a connection to another node, on the same thread: its socket is registered there.
 async fn hand_over(
     connection: Connection,
+    node: &Node,
     entrances: &Entrances,
     Counted([_, of_all_nodes]): &Counted,
 ) {
-    let Some(heir) = entrances.heir() else { return connection.close() };
+    // The one that was there may be leaving too by now.
+    let heir = tokio::select! {
+        biased;
+        heir = entrances.next_heir() => heir,
+        () = node.drain.wait_until_refusing() => return connection.close(),
+    };
     let same = heir.threads.iter().find(|thread| Arc::ptr_eq(&thread.of_all_nodes, of_all_nodes));
     let thread = same.unwrap_or(&heir.threads[0]);
     match thread.arrivals.reserve().await {

@@ -143,7 +143,7 @@ fn has_come_up(
     let group = node.shard.group();
     match outcome {
         Ok(()) => hosted.is_leaving || group.votes() || is_stuck,
-        Err(NotReady::Removed) => true,
+        Err(NotReady::Removed) => !hosted.is_rebuilt,
         Err(_) if readiness::awaits_level(node) => true,
         // It is on its way.
         Err(NotReady::Behind(_) | NotReady::Refilling) => false,

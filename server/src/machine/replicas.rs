@@ -208,15 +208,19 @@ impl Replicas {
         // Only the one who started it knows the password in its configuration.
         let is_to_run = matches!(fate, Fate::Run(_)) && !folder.has_standalone_data();
         let running = self.running.get(&shard);
-        if is_to_run {
-            machine.host.expect(shard, node.is_none());
-        }
         let is_to_stop = running.is_some_and(|replica| fate != Fate::Run(replica.offset));
         let seat = folder.own_entry().and_then(|own| own.seats.get(&shard));
-        let is_leaving = is_to_stop || seat.is_some_and(|seat| seat.is_leaving);
+        let is_wanted =
+            folder.topology().and_then(Topology::fleet).is_some_and(|it| shard < it.shards);
+        let seat_stays = is_wanted && seat.is_some_and(|seat| !seat.is_leaving);
+        let is_rebuilt = seat_stays && matches!(fate, Fate::Retire | Fate::GivenUp);
+        if is_to_run || is_rebuilt {
+            machine.host.expect(shard, node.is_none());
+        }
         machine.host.update(shard, |hosted| {
-            hosted.is_leaving = is_leaving;
+            hosted.is_leaving = is_to_stop || seat.is_some_and(|seat| seat.is_leaving);
             hosted.is_new |= node.is_none();
+            hosted.is_rebuilt = is_rebuilt || (hosted.is_rebuilt && seat_stays);
         });
         if let Some(replica) = running {
             if fate == Fate::GivenUp {
@@ -240,10 +244,12 @@ impl Replicas {
                 machine.breakdowns.lock().forget(shard);
                 if fate != Fate::Keep && dir.exists() {
                     disposal::retire(folder, shard, node, fate == Fate::GivenUp)?;
+                    // Its seat may get another node.
+                    machine.changed();
                 }
             }
         }
-        Ok(is_to_run)
+        Ok(is_to_run || is_rebuilt)
     }
 
     /// Forgets the nodes that have ended.

@@ -70,6 +70,8 @@ pub(crate) struct Hosted {
     pub(crate) phase: Phase,
     /// It began without data, and is no ready voter yet.
     pub(crate) is_new: bool,
+    /// The cluster has given up the replica on its seat, and lacks a copy until this one is ready.
+    pub(crate) is_rebuilt: bool,
     /// It is to leave its seat.
     pub(crate) is_leaving: bool,
     /// It has stopped at least once without being asked to.
@@ -151,7 +153,7 @@ impl Host {
     /// Notes a node that the machine is to run, unless it is known.
     pub(crate) fn expect(&self, shard: u32, is_new: bool) {
         let phase = Phase::Starting(Arc::default());
-        let new = Hosted { phase, is_new, is_leaving: false, has_failed: false };
+        let new = Hosted { phase, is_new, is_rebuilt: false, is_leaving: false, has_failed: false };
         self.nodes.lock().entry(shard).or_insert(new);
     }
 

@@ -20,6 +20,7 @@ use settings::Mode;
 use shard::Ending;
 use tokio::time::Instant;
 
+use crate::clients::Client;
 use crate::node::Node;
 
 /// Interval of the checks which clients remain.
@@ -56,11 +57,12 @@ const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
 /// Drains the node. Afterwards, its groups have stopped.
 pub async fn run(node: &Arc<Node>) {
     let deadline = Instant::now() + Duration::from_secs(node.config.settings.shutdown_timeout());
-    if node.mode().is_clustered()
-        && !node.router.is_in_cluster()
-        && node.shard.group().is_archived()
-    {
-        tokio::time::sleep(LAST_ENTRIES_WAIT.min(deadline - Instant::now())).await;
+    if node.mode().is_clustered() && !node.router.is_in_cluster() {
+        // Soon nobody sends it messages any more.
+        node.pubsub.clients_that(|_, _, _| true, Client::close_after_replies);
+        if node.shard.group().is_archived() {
+            tokio::time::sleep(LAST_ENTRIES_WAIT.min(deadline - Instant::now())).await;
+        }
     }
     node.drain.begin();
     node.router.groups().for_each(Group::abstain);

@@ -38,8 +38,14 @@ async fn usable(node: &Node) {
 
 /// Says what the operator has to do while nodes of an older release keep the level too low.
 async fn watch_older_nodes(node: &Node) -> UpgradeError {
+    let mut has_said_why = false;
     loop {
         tokio::time::sleep(INQUIRY_INTERVAL).await;
+        if crate::readiness::awaits_level(node) && !std::mem::replace(&mut has_said_why, true) {
+            tracing::warn!(
+                "this machine has no replica, and accepts clients after `ringfort admin upgrade --finish`"
+            );
+        }
         match upgrade::check_older_nodes(&node.router).await {
             Ok(()) => node.awaits_upgrade.store(false, Ordering::Relaxed),
             Err(why @ UpgradeError::SkipsRelease(..)) => return why,

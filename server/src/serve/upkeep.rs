@@ -33,6 +33,7 @@ pub(super) fn start(node: &Arc<Node>) {
 pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts: Vec<u64>) {
     node.router.start_cluster_upkeep(configured, contacts, node.tasks.supervisor());
     node.tasks.spawn(shared_config::follow(node.clone()));
+    node.tasks.spawn(shared_config::keep_fresh(node.clone()));
     node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));
     node.tasks.spawn(keep_resolved_names(node.clone()));
     node.tasks.spawn(sentinel::announce(node.clone()));

@@ -12,7 +12,7 @@ use cluster::topology::Topology;
 use resp::Reply;
 
 pub use self::acknowledge::configure_all;
-pub use self::users::{change_users, sync_before_serving};
+pub use self::users::{change_users, keep_fresh, sync_before_serving};
 use crate::node::Node;
 
 /// Why users or settings were not changed. Its text is that of the error reply.

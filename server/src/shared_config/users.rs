@@ -196,6 +196,22 @@ fn not_in_force(configured: &Configured) -> &'static str {
     }
 }
 
+/// Fetches the users again whenever the process was stopped for a while. Its clients wait meanwhile.
+pub async fn keep_fresh(node: Arc<Node>) {
+    /// An election fits in. Without shard 0, the users cannot change.
+    const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+    loop {
+        let mut now = raft::uptime();
+        if node.acl.freshness.is_stale() {
+            // The node goes on with the users that it has in either case.
+            let _ = tokio::time::timeout(FETCH_TIMEOUT, fetch_newest(&node)).await;
+            now = raft::uptime();
+        }
+        node.acl.freshness.renew(now);
+        base::tick(crate::acl::Freshness::INTERVAL).await;
+    }
+}
+
 /// Fetches the newest users from the meta group. A node's saved copy may be outdated.
 async fn fetch_newest(node: &Node) {
     let mut changes = node.router.meta().topology.changes();

@@ -6,8 +6,9 @@ use compat_tests::client::Client;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::resp::Value;
 use compat_tests::wait;
+use rustix::process::Signal;
 
-use super::counts;
+use super::{counts, folders};
 
 /// Sends a command whose reply is read later.
 fn begin(client: &mut Client, line: &str) {
@@ -168,4 +169,67 @@ fn a_spare_forwards_for_one_shard_and_redirects_for_several() {
             reply.contains("value") || reply.contains("MOVED")
         });
     }
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn clients_blocked_on_removed_shards_stay_when_their_machine_loses_several_replicas() {
+    let mut machines = Machines::create(2, 2);
+    (0..2).for_each(|host| machines.start(host));
+    machines.admin(0, "init --shards 4 --replicas 1 --single-redis --password-file password");
+    let keys = (0..12).map(|number| format!("jobs{number}"));
+    let mut blocked: Vec<_> = keys.map(|key| (machines.client(1), key)).collect();
+    blocked.iter_mut().for_each(|(client, key)| begin(client, &format!("BLPOP {key} 0")));
+    let clients = Clients::connect(&machines, 1);
+    let published = publishing(machines.client(1), || {
+        machines.admin(0, "scale --shards 1 --wait");
+        wait::until_true("the end of its replicas", LIMIT, || {
+            folders(&machines, 1, "shard-").is_empty()
+        });
+    });
+    clients.expect_unharmed(published);
+    for (mut client, key) in blocked {
+        machines.client(0).call(&["RPUSH", &key, "job"]);
+        assert!(client.frames(1).expect("it still waits").contains(&key));
+    }
+    assert!(
+        !machines.process(0).log().contains("unexpected state"),
+        "{}",
+        machines.process(0).log()
+    );
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_spare_that_was_frozen_serves_no_deleted_user_and_a_drained_one_closes_its_subscribers() {
+    let mut machines = Machines::create(2, 1);
+    machines.start(0);
+    machines.admin(0, "init --replicas 1 --single-redis --password-file password");
+    machines.start(1);
+    machines.wait_until_ready(1);
+    let (mut owner, mut guest) = (machines.client(0), machines.client(1));
+    call(&mut owner, "ACL SETUSER guest on >word +@all ~*");
+    for line in ["AUTH guest word", "SET key before"] {
+        assert!(call(&mut guest, line).contains("OK"));
+    }
+    machines.process(1).signal(Signal::STOP);
+    assert_eq!(owner.call(&["ACL", "DELUSER", "guest"]).integer(), 1);
+    begin(&mut guest, "SET key after");
+    machines.process(1).signal(Signal::CONT);
+    assert_eq!(guest.read_to_close().unwrap_or_default(), b"");
+    assert_eq!(owner.call(&["GET", "key"]).text(), "before");
+
+    let mut subscriber = machines.client(1);
+    // With a transaction open, it is never idle.
+    for line in ["HELLO 3", "SUBSCRIBE news", "MULTI"] {
+        call(&mut subscriber, line);
+    }
+    let mut busy = machines.client(1);
+    call(&mut busy, "MULTI");
+    machines.admin(0, &format!("drain {}:{}", machines.ip(1), machines.port(1)));
+    assert_eq!(subscriber.read_to_close().unwrap_or_default(), b"");
+    assert!(
+        call(&mut busy, "PING").contains("QUEUED"),
+        "the subscriber has not waited for the others"
+    );
 }

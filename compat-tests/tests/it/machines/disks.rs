@@ -83,8 +83,11 @@ fn without_a_spare_a_damaged_replica_is_rebuilt_where_it_is() {
     wait::until_true("the status to say why", LIMIT, || {
         machines.try_admin(0, "status").1.contains("is damaged")
     });
-    machines.wait_until(0, "it is rebuilt", |all| counts(all, "shards") == [2, 2, 2]);
     machines.wait_until_ready(1);
+    let log = machines.process(1).log();
+    let rebuilt = log.rsplit_once("replica has left").map_or("", |(_, after)| after);
+    assert!(rebuilt.contains("ready: redis-cli"), "it is ready only with the new replica:\n{log}");
+    machines.wait_until(0, "it is rebuilt", |all| counts(all, "shards") == [2, 2, 2]);
     wait::until_true("the damaged data to go", LIMIT, || {
         folders(&machines, 1, "removed-").is_empty()
     });

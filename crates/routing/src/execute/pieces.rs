@@ -75,6 +75,10 @@ impl Router {
                         piece = Box::pin(self.execute_across(sink, piece, &[])).await;
                     }
                     if piece.response.outcome != Outcome::Moved {
+                        if piece.request.blocking().is_some() {
+                            // It is the only piece. Its caller may have to undo it, or to go on with it.
+                            whole.request = piece.request;
+                        }
                         append(&mut whole.response, piece.response, shard == self.shard.id());
                         continue;
                     }

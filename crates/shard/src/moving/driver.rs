@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::migration::{End, GroupSlots, Standing, Step};
+use cluster::migration::{End, GroupSlots, INCOMING_MAX, Standing, Step};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
@@ -23,9 +23,9 @@ use super::{COMMIT_TIMEOUT, MOVES_IN_FLIGHT_MAX, MigrationShard, MoveError};
 /// Interval at which leadership and the plan are checked. A change of the plan wakes the driver sooner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Slots without keys move while fewer moves than this are in flight. They need no memory, and their steps share syncs,
-/// messages and changes of the topology.
-const EMPTY_MOVES_IN_FLIGHT_MAX: usize = 64;
+/// Slots without keys move while fewer moves than this are in flight from all shards together, so that any target has
+/// room for them. They need no memory, and their steps share syncs, messages and changes of the topology.
+const EMPTY_MOVES_IN_FLIGHT_MAX: usize = INCOMING_MAX * 3 / 4;
 
 /// Longest wait for the meta group, including the search for its leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -86,7 +86,8 @@ async fn lead(local: &MigrationShard, host: &dyn MigrationHost, moving: &MoveTra
                 || planned.slots.iter().all(|slot| local.keyspace.slot_len_of_all(slot) == 0);
             let busy = in_flight.len().saturating_sub(unresponsive.len());
             let has_room = !is_ahead
-                && (busy < MOVES_IN_FLIGHT_MAX || (busy < EMPTY_MOVES_IN_FLIGHT_MAX && is_empty()));
+                && (busy < MOVES_IN_FLIGHT_MAX
+                    || (busy < EMPTY_MOVES_IN_FLIGHT_MAX / plan.sources.max(1) && is_empty()));
             let is_unresponsive = is_active && unresponsive.contains(&planned.to);
             // An earlier leader began the move. Continue at once, since its slots may be frozen.
             let (_, standing) = local.slots.look(|group| last_attempt(group, migration, &planned));

@@ -11,6 +11,8 @@ pub struct Plan {
     pub migration: u64,
     /// Its unfinished moves from that shard, in the order of their numbers.
     pub moves: Vec<PlannedMove>,
+    /// How many shards have slots to give away.
+    pub sources: usize,
 }
 
 /// An unfinished move.

@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn a_shard_is_unresponsive_when_it_does_not_say_how_attempts_ended() {
         let moving = MoveTracker::default();
-        moving.begin(&Plan { migration: 1, moves: Vec::new() });
+        moving.begin(&Plan { migration: 1, ..Plan::default() });
         let stage = |number, to, stage| {
             moving.stage(MoveId { migration: 1, number, attempt: 1 }, to, 64, stage);
         };

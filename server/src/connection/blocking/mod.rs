@@ -56,6 +56,7 @@ impl Connection {
         }
         let is_unanswered = segment.response.outcome == Outcome::Done
             && segment.response.out.is_empty()
+            && segment.request.blocking().is_some()
             && !segment.request.is_silent();
         if ticket.ending() == Some(Ending::Stopping)
             && is_unanswered

@@ -297,7 +297,7 @@ impl World {
         let planned = |(number, slots)| PlannedMove { number, to: 1 - from, slots };
         let moves = (0..).zip(moves).map(planned).collect();
         self.meta.settled.lock().clear();
-        let plan = Plan { migration, moves };
+        let plan = Plan { migration, moves, sources: 1 };
         self.meta.plan.send_replace(Planned { plan, from, is_cancelled: false });
     }
 
