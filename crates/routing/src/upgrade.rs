@@ -15,6 +15,7 @@ use futures::future::join_all;
 use proto::forward::AwaitUsersRequest;
 use proto::forward::clients_client::ClientsClient;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
+use tonic::Code;
 
 use crate::meta::{META_SHARD, machine_name};
 use crate::router::Router;
@@ -147,6 +148,9 @@ pub enum UpgradeError {
     /// Upgrade this machine, which has no replica.
     #[error("machine {0} runs an older Ringfort: upgrade it first, or drain it")]
     OldSpare(cluster::Address),
+    /// Try again when that machine runs.
+    #[error("machine {0} does not answer, and may run an older Ringfort: start it, or drain it")]
+    SilentSpare(cluster::Address),
     /// This member runs a version that cannot reach [`SERVED_MIN`].
     #[error(
         "node {0} runs Ringfort {1}, which cannot share a cluster with this version: upgrade all nodes to 0.3.0 and \
@@ -340,18 +344,23 @@ async fn expect_upgraded_spares(router: &Router) -> Result<(), UpgradeError> {
     };
     let spares = topology.fleet().into_iter().flat_map(Fleet::active).filter(|it| !has_node(it));
     let asked = spares.map(async |spare| {
-        let mut client = ClientsClient::new(router.peers.machine(&machine_name(spare))?);
+        let channel = router.peers.machine(&machine_name(spare));
+        let silent = || UpgradeError::SilentSpare(spare.address.clone());
+        let mut client = ClientsClient::new(channel.ok_or_else(silent)?);
         let asked =
             client.await_users(router.identity().request(0, AwaitUsersRequest { epoch: 0 }));
-        let refusal = tokio::time::timeout(ADMISSION_TIMEOUT, asked).await.ok()?.err()?;
-        (refusal.code() == tonic::Code::Unimplemented).then(|| spare.address.clone())
+        match tokio::time::timeout(STATUS_TIMEOUT, asked)
+            .await
+            .map_err(|_| silent())?
+            .map_err(|it| it.code())
+        {
+            // The refusal means that it has not heard of its cluster yet.
+            Ok(_) | Err(Code::PermissionDenied) => Ok(()),
+            Err(Code::Unimplemented) => Err(UpgradeError::OldSpare(spare.address.clone())),
+            Err(_) => Err(silent()),
+        }
     });
-    join_all(asked)
-        .await
-        .into_iter()
-        .flatten()
-        .next()
-        .map_or(Ok(()), |old| Err(UpgradeError::OldSpare(old)))
+    join_all(asked).await.into_iter().collect()
 }
 
 async fn ask(router: &Router, id: NodeId) -> Result<(NodeId, UpgradeStatus), StatusError> {

@@ -294,6 +294,9 @@ async fn a_change_that_nobody_asks_for_again_does_not_leave_two_sets_of_voters()
         }
         cluster.kill(leader).await;
         let was_in_time = is_half_done(cluster.group(stays));
+        // It has the group, and so keeps the log locked.
+        change.abort();
+        drop(change.await);
         cluster.restart(leader).await;
         if was_in_time {
             let is_done = || (!is_half_done(cluster.group(stays))).then_some(());

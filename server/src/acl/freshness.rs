@@ -17,6 +17,8 @@ const VALID_FOR: Duration = Duration::from_secs(1);
 pub struct Freshness {
     /// By [`uptime`], in milliseconds; 0: without end.
     until_ms: AtomicU64,
+    /// How often they were found to be stale.
+    lapses: AtomicU64,
     renewed: Notify,
 }
 
@@ -31,12 +33,26 @@ impl Freshness {
         until_ms > 0 && uptime() > Duration::from_millis(until_ms)
     }
 
-    /// Waits for a renewal, if they are stale.
+    /// Waits until they are fresh.
     pub async fn wait(&self) {
-        let renewed = self.renewed.notified();
-        if self.is_stale() {
-            renewed.await;
+        while self.is_stale() {
+            let renewed = self.renewed.notified();
+            if self.is_stale() {
+                renewed.await;
+            }
         }
+    }
+
+    /// A number that has changed when they are fresh again after they were stale.
+    pub fn lapses(&self) -> u64 {
+        self.lapses.load(Ordering::Acquire)
+    }
+
+    /// Whether they are stale, which is counted.
+    pub fn note_lapse(&self) -> bool {
+        let is_stale = self.is_stale();
+        self.lapses.fetch_add(is_stale.into(), Ordering::AcqRel);
+        is_stale
     }
 
     /// They were fresh at this [`uptime`].

@@ -258,6 +258,7 @@ impl Connection {
     async fn write_last_messages(&mut self) -> End {
         if let Some(mailbox) = self.dispatch.session.mailbox().cloned() {
             mailbox.take(&mut self.dispatch.out, usize::MAX);
+            self.dispatch.node.acl.freshness.wait().await;
             if let Err(end) = self.write().await {
                 return end;
             }

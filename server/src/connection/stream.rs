@@ -173,6 +173,7 @@ impl ClientStream {
         session: &Session,
     ) -> Result<(), End> {
         mailbox.take(out, OUTPUT_HIGH_BYTES);
+        node.acl.freshness.wait().await;
         self.write(out, node, session).await?;
         // Messages may arrive as fast as they are written, and other connections need a turn too.
         coop::consume_budget().await;

@@ -11,7 +11,7 @@ use routing::upgrade::recent_status;
 
 use super::UpdateError;
 use super::acknowledge::wait_for_all_nodes;
-use crate::acl::{Configured, UsersDraft, is_in_force};
+use crate::acl::{Configured, Freshness, UsersDraft, is_in_force};
 use crate::node::Node;
 
 /// How often a change is retried because a concurrent change came first.
@@ -200,15 +200,28 @@ fn not_in_force(configured: &Configured) -> &'static str {
 pub async fn keep_fresh(node: Arc<Node>) {
     /// An election fits in. Without shard 0, the users cannot change.
     const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+    let freshness = &node.acl.freshness;
     loop {
-        let mut now = raft::uptime();
-        if node.acl.freshness.is_stale() {
-            // The node goes on with the users that it has in either case.
-            let _ = tokio::time::timeout(FETCH_TIMEOUT, fetch_newest(&node)).await;
-            now = raft::uptime();
+        // Taken first: the process may be stopped again at any moment, and then what it has fetched is old too.
+        let mut fresh_at = raft::uptime();
+        if freshness.note_lapse() {
+            if tokio::time::timeout(FETCH_TIMEOUT, fetch_newest(&node)).await.is_err() {
+                fresh_at += FETCH_TIMEOUT;
+                if raft::uptime() > fresh_at + Freshness::INTERVAL {
+                    continue;
+                }
+                tracing::warn!(
+                    "shard 0 does not answer after a pause of this node: it goes on with the users that it has"
+                );
+            }
+            // What waits for them may have been published after they had lost the permission.
+            let clients = node.clients.all().into_iter();
+            clients
+                .filter(|client| client.has_mailbox() && client.is_closed())
+                .for_each(|client| client.kill());
         }
-        node.acl.freshness.renew(now);
-        base::tick(crate::acl::Freshness::INTERVAL).await;
+        freshness.renew(fresh_at);
+        base::tick(Freshness::INTERVAL).await;
     }
 }
 

@@ -65,8 +65,11 @@ fn a_removed_replica_that_has_missed_the_moves_does_not_hang_its_clients() {
     for words in
         [&["remove-replica", &(removed + 1).to_string()][..], &["scale", "--wait", "--shards", "2"]]
     {
+        // The new shard's nodes may still be reporting their settings.
+        let run = || compat_tests::standalone::admin(cluster.nodes[1 - removed].port, words);
+        let mut outcomes = std::iter::repeat_with(run).take(5);
         let (done, output) =
-            compat_tests::standalone::admin(cluster.nodes[1 - removed].port, words);
+            outcomes.find(|(_, output)| !output.contains("changed meanwhile")).unwrap();
         assert!(done, "{output}");
     }
     for key in &keys {

@@ -1,6 +1,7 @@
 //! Every machine accepts clients, and keeps them while its replicas come and go.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use compat_tests::client::Client;
 use compat_tests::machines::{LIMIT, Machines, log_in};
@@ -212,11 +213,35 @@ fn a_spare_that_was_frozen_serves_no_deleted_user_and_a_drained_one_closes_its_s
     for line in ["AUTH guest word", "SET key before"] {
         assert!(call(&mut guest, line).contains("OK"));
     }
+    let [mut listening, mut waiting] = [(); 2].map(|()| machines.client(1));
+    for (client, line) in [(&mut listening, "SUBSCRIBE news"), (&mut waiting, "BLPOP jobs 0")] {
+        call(client, "AUTH guest word");
+        begin(client, line);
+    }
+    listening.frames(1).expect("it is subscribed");
+    call(&mut owner, "PUBLISH other opens-the-stream");
+    wait::until_true("the wait", LIMIT, || {
+        call(&mut guest, "INFO clients").contains("blocked_clients:1")
+    });
     machines.process(1).signal(Signal::STOP);
     assert_eq!(owner.call(&["ACL", "DELUSER", "guest"]).integer(), 1);
     begin(&mut guest, "SET key after");
+    call(&mut owner, "PUBLISH news secret");
+    call(&mut owner, "RPUSH jobs secret");
+    // It is stopped again before it has the users, for longer than it waits for them.
+    machines.process(0).signal(Signal::STOP);
     machines.process(1).signal(Signal::CONT);
-    assert_eq!(guest.read_to_close().unwrap_or_default(), b"");
+    std::thread::sleep(Duration::from_millis(100));
+    machines.process(1).signal(Signal::STOP);
+    machines.process(0).signal(Signal::CONT);
+    std::thread::sleep(Duration::from_millis(1_500));
+    machines.process(1).signal(Signal::CONT);
+    for mut client in [guest, listening, waiting] {
+        assert_eq!(client.read_to_close().unwrap_or_default().escape_ascii().to_string(), "");
+    }
+    wait::until_true("the element to be back", LIMIT, || {
+        owner.call(&["LLEN", "jobs"]).integer() == 1
+    });
     assert_eq!(owner.call(&["GET", "key"]).text(), "before");
 
     let mut subscriber = machines.client(1);

@@ -34,7 +34,13 @@ impl Connection {
         client.set_ticket(Some(ticket.clone()));
         let sent_at = Instant::now();
         let mut permission = Permission::of(&self.dispatch.node, &self.dispatch.session, &segment);
+        let lapses = self.dispatch.node.acl.freshness.lapses();
         let mut segment = self.wait(segment, &ticket, &mut permission).await;
+        if self.was_revoked_unnoticed(&mut permission, lapses).await {
+            client.set_ticket(None);
+            self.dispatch.node.router.put_back(self.dispatch.shard, &segment).await;
+            return Err(End::Closed);
+        }
         permission.finish(&self.dispatch.node, &mut segment);
         client.set_ticket(None);
         let Dispatch { node, shard, .. } = &self.dispatch;
@@ -78,6 +84,26 @@ impl Connection {
         }
         self.finished(segment, None);
         Ok(())
+    }
+
+    /// Whether the permission was lost while this process was stopped, and so could not end the wait.
+    async fn was_revoked_unnoticed(
+        &mut self,
+        permission: &mut Permission,
+        lapses_before: u64,
+    ) -> bool {
+        let Dispatch { node, session, .. } = &mut self.dispatch;
+        let freshness = &node.acl.freshness;
+        while freshness.is_stale() {
+            tokio::select! {
+                () = freshness.wait() => {}
+                // The change waits for this.
+                () = permission.may_have_changed(END_WAIT_RETRY) => {
+                    permission.check(node, session);
+                }
+            }
+        }
+        freshness.lapses() != lapses_before && permission.check(node, session).is_some()
     }
 
     /// Executes a segment that may block. Its client may disconnect meanwhile. It may also close only
