@@ -26,7 +26,7 @@
 //! | configuration | `config` reads TOML, or lines as Redis does; `shared_config` has the cluster's (decision 0036) |
 //! | users and protection | `acl` (decision 0013); `protection` reports what is in force; `process::private` |
 //! | Pub/Sub, caching | `pubsub`, without the log and at most once; `tracking` (decision 0014) |
-//! | starting and stopping | `serve::life`; `serve::unready` answers probes early; `hand_over` and `drain` move clients |
+//! | starting and stopping | `serve`: `life`; `unready` answers probes early; `hand_over` and `drain` move clients |
 //! | growth, recovery | `serve::growth`; `recovery` (decision 0042) |
 //! | machines | `machine` hosts their nodes (decisions 0041 and 0045), and `machine::copies` refuses a clone |
 //! | metrics, dashboard | `http`; `node::history` keeps two weeks of measurements |

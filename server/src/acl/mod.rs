@@ -212,7 +212,11 @@ impl Acl {
     fn close_forbidden(&self, clients: &Clients, pubsub: &PubSub) {
         let now = self.users();
         let close = |client: &Client| {
-            client.close_after_replies();
+            match self.freshness.is_stale() {
+                // What waits for it may have been published after it had lost the permission.
+                true => client.kill(),
+                false => client.close_after_replies(),
+            }
             clients.remove(client.id);
         };
         for client in clients.all() {

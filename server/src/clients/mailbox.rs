@@ -136,7 +136,7 @@ impl Mailbox {
     /// Adds a message, and returns whether the client counts as its receiver. One that was closed does not: it may
     /// have lost the permission to read it.
     pub fn put(&self, message: &Message) -> bool {
-        let client = self.client().filter(|client| !client.is_closed());
+        let client = self.client().filter(|client| !client.is_closed.load(Ordering::Acquire));
         client.inspect(|client| self.push(client, message)).is_some()
     }
 

@@ -370,11 +370,6 @@ impl Client {
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_write_closed()))
     }
 
-    /// Whether this node has closed it.
-    pub fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::Acquire)
-    }
-
     /// Stops reading from the client, and gives it no new messages. The connection closes after the pending replies
     /// and messages are written.
     pub fn close_after_replies(&self) {

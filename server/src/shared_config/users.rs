@@ -204,21 +204,16 @@ pub async fn keep_fresh(node: Arc<Node>) {
     loop {
         // Taken first: the process may be stopped again at any moment, and then what it has fetched is old too.
         let mut fresh_at = raft::uptime();
-        if freshness.note_lapse() {
-            if tokio::time::timeout(FETCH_TIMEOUT, fetch_newest(&node)).await.is_err() {
-                fresh_at += FETCH_TIMEOUT;
-                if raft::uptime() > fresh_at + Freshness::INTERVAL {
-                    continue;
-                }
-                tracing::warn!(
-                    "shard 0 does not answer after a pause of this node: it goes on with the users that it has"
-                );
+        if freshness.note_lapse()
+            && tokio::time::timeout(FETCH_TIMEOUT, fetch_newest(&node)).await.is_err()
+        {
+            fresh_at += FETCH_TIMEOUT;
+            if raft::uptime() > fresh_at + Freshness::INTERVAL {
+                continue;
             }
-            // What waits for them may have been published after they had lost the permission.
-            let clients = node.clients.all().into_iter();
-            clients
-                .filter(|client| client.has_mailbox() && client.is_closed())
-                .for_each(|client| client.kill());
+            tracing::warn!(
+                "shard 0 does not answer after a pause of this node: it goes on with the users that it has"
+            );
         }
         freshness.renew(fresh_at);
         base::tick(Freshness::INTERVAL).await;

@@ -219,7 +219,8 @@ fn a_spare_that_was_frozen_serves_no_deleted_user_and_a_drained_one_closes_its_s
         begin(client, line);
     }
     listening.frames(1).expect("it is subscribed");
-    call(&mut owner, "PUBLISH other opens-the-stream");
+    call(&mut owner, "PUBLISH news allowed");
+    listening.frames(1).expect("messages reach it");
     wait::until_true("the wait", LIMIT, || {
         call(&mut guest, "INFO clients").contains("blocked_clients:1")
     });
