@@ -209,7 +209,7 @@ fn a_spare_that_was_frozen_serves_no_deleted_user_and_a_drained_one_closes_its_s
     machines.start(1);
     machines.wait_until_ready(1);
     let (mut owner, mut guest) = (machines.client(0), machines.client(1));
-    call(&mut owner, "ACL SETUSER guest on >word +@all ~*");
+    call(&mut owner, "ACL SETUSER guest on >word +@all ~* &*");
     for line in ["AUTH guest word", "SET key before"] {
         assert!(call(&mut guest, line).contains("OK"));
     }
