@@ -52,8 +52,7 @@ pub(crate) use self::vote_lease::VoteLeases;
 use crate::checkpoint::{Checkpoints, Stores};
 use crate::clocks::Clocks;
 use crate::level::{self, GroupLevel};
-use crate::network::Distances;
-use crate::network::SnapshotTransfers;
+use crate::network::{Distances, Piggybacks, SnapshotTransfers};
 use crate::times::{Recorder, Times};
 use crate::types::{LogId, Payload, TypeConfig};
 use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError, StorageResult};
@@ -244,6 +243,7 @@ struct Inner {
     /// The wall clocks of the other replicas.
     clocks: Arc<Clocks>,
     distances: Arc<Distances>,
+    piggybacks: Arc<Piggybacks>,
     commits: Arc<Recorder>,
     /// Shared with the network. Read through [`Inner::condition`], which takes the data folder into account.
     condition: Arc<Mutex<Condition>>,
@@ -497,6 +497,11 @@ impl Group {
         let transfer = async move { transfer::transfer(&inner, to).await };
         let runtime = &self.inner.runtime;
         Box::pin(async { runtime.spawn(transfer).await.unwrap_or(Err(TransferError::Stopped)) })
+    }
+
+    /// On the leader: tells the followers what is committed now, instead of with the next entries.
+    pub fn announce_commit(&self) {
+        self.inner.piggybacks.hurry();
     }
 
     /// Waits until this node has applied the entry at `index`.

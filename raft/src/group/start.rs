@@ -133,6 +133,7 @@ pub(super) async fn start(
         log: log.reader(),
         clocks: Arc::new(Clocks::new(options.node)),
         distances: Arc::default(),
+        piggybacks: Arc::default(),
         reversions: Arc::default(),
         condition: Arc::new(Mutex::new(Condition::at_start(lost_state.is_some()))),
     };
@@ -211,6 +212,7 @@ fn assemble(
         runtime: tokio::runtime::Handle::current(),
         clocks: Arc::clone(&network.clocks),
         distances: Arc::clone(&network.distances),
+        piggybacks: Arc::clone(&network.piggybacks),
         commits: Arc::new(crate::times::Recorder::new()),
         level: Arc::clone(checkpoints.level()),
         checkpoints,

@@ -30,7 +30,7 @@ use tonic::{Code, Request, Status};
 
 use super::append_body::{AppendBody, WithBody};
 use super::channel::{Channel, Class};
-use super::commit_piggyback::CommitPiggyback;
+use super::commit_piggyback::{CommitPiggyback, Piggybacks};
 use super::follower_backlog::FollowerBacklog;
 use super::in_flight::InFlight;
 use super::{Distances, Peers, Reversions, SnapshotTransfers};
@@ -65,6 +65,7 @@ pub(crate) struct Network {
     pub(crate) log: GroupReader,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) distances: Arc<Distances>,
+    pub(crate) piggybacks: Arc<Piggybacks>,
     pub(crate) reversions: Arc<Reversions>,
     /// Nothing is sent while the replica is withdrawn; see `group::withdrawal`.
     pub(crate) condition: Arc<Mutex<Condition>>,
@@ -218,7 +219,8 @@ impl Link {
         let (group, to) = (self.network.group, self.target);
         let answers = Arc::new(Mutex::new(InFlight::default()));
         let in_flight = Arc::clone(&answers);
-        let mut piggyback = CommitPiggyback::new(self.network.log.clone());
+        let mut piggyback =
+            CommitPiggyback::new(self.network.log.clone(), &self.network.piggybacks);
         let condition = Arc::clone(&self.network.condition);
         let has_reverted = self.reverted_since_now();
         let requests = stream::poll_fn(move |context| {

@@ -6,13 +6,14 @@
 //! asked at once for a request that would have no entries.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::log::GroupReader;
@@ -46,7 +47,25 @@ pub(super) struct CommitPiggyback {
 #[derive(Default)]
 struct WakeFlag {
     is_set: AtomicBool,
+    /// The next request must not wait.
+    is_hurried: AtomicBool,
     task: AtomicWaker,
+}
+
+/// Those of one group's followers.
+#[derive(Default)]
+pub(crate) struct Piggybacks(Mutex<Vec<Weak<WakeFlag>>>);
+
+impl Piggybacks {
+    /// Ends their delays.
+    pub(crate) fn hurry(&self) {
+        for flag in self.0.lock().iter().filter_map(Weak::upgrade) {
+            if flag.is_set.load(Ordering::Acquire) {
+                flag.is_hurried.store(true, Ordering::Release);
+                flag.task.wake();
+            }
+        }
+    }
 }
 
 impl Wake for WakeFlag {
@@ -58,8 +77,10 @@ impl Wake for WakeFlag {
 
 impl CommitPiggyback {
     /// Before the first request.
-    pub(super) fn new(log: GroupReader) -> CommitPiggyback {
-        let wake_flag = Arc::<WakeFlag>::default();
+    pub(super) fn new(log: GroupReader, all: &Piggybacks) -> CommitPiggyback {
+        let (wake_flag, mut all) = (Arc::<WakeFlag>::default(), all.0.lock());
+        all.retain(|flag| flag.strong_count() > 0);
+        all.push(Arc::downgrade(&wake_flag));
         CommitPiggyback {
             log,
             sent: None,
@@ -83,7 +104,8 @@ impl CommitPiggyback {
             if !self.wake_flag.is_set.load(Ordering::Acquire) {
                 return Poll::Pending;
             }
-            if !self.is_urgent && self.log.last() <= self.sent {
+            let is_hurried = self.wake_flag.is_hurried.swap(false, Ordering::AcqRel);
+            if !self.is_urgent && !is_hurried && self.log.last() <= self.sent {
                 if !self.is_delaying {
                     self.is_delaying = true;
                     self.delay.as_mut().reset(Instant::now() + DELAY_MAX);
@@ -124,7 +146,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open_dir(dir.path(), LogOptions::default()).unwrap();
         let mut group = log.group(0);
-        let mut piggyback = CommitPiggyback::new(group.reader());
+        let all = Piggybacks::default();
+        let mut piggyback = CommitPiggyback::new(group.reader(), &all);
         let (openraft, requests) = mpsc::channel(8);
         let mut requests = ReceiverStream::new(requests);
         let mut next = async |piggyback: &mut CommitPiggyback| {
@@ -147,6 +170,11 @@ mod tests {
         assert_eq!(next(&mut piggyback).now_or_never(), Some("long"), "what was sent was long");
 
         piggyback.sent(Some(one), 0);
+        assert_eq!(next(&mut piggyback).now_or_never(), None);
+        openraft.try_send("wanted").unwrap();
+        assert_eq!(next(&mut piggyback).now_or_never(), None);
+        all.hurry();
+        assert_eq!(next(&mut piggyback).now_or_never(), Some("wanted"));
         assert_eq!(next(&mut piggyback).now_or_never(), None);
         let begun = Instant::now();
         openraft.try_send("late").unwrap();

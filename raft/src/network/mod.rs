@@ -41,6 +41,7 @@ mod tests;
 
 pub use channel::Channel;
 pub(crate) use client::Network;
+pub(crate) use commit_piggyback::Piggybacks;
 pub(crate) use distances::Distances;
 pub(crate) use folders::{
     Formation, LeaderState, ask_acceptance, ask_formation, introduce, last_entry,

@@ -127,7 +127,8 @@ impl Peers {
         self.hub.link(name).or_else(new).map(MachineChannel)
     }
 
-    pub(super) fn urgent_channel(&self, node: NodeId) -> Option<Channel> {
+    /// The way on the connection for heartbeats, for small messages that must not wait behind large ones.
+    pub fn urgent_channel(&self, node: NodeId) -> Option<Channel> {
         self.channel_for(node, Class::Urgent)
     }
 

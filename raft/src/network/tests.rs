@@ -422,6 +422,7 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
     let log = Log::open_dir(dir.path(), LogOptions::default()).unwrap().group(0).reader();
     let mut network = Network {
         distances: Arc::default(),
+        piggybacks: Arc::default(),
         group: 0,
         peers,
         vote_leases,
