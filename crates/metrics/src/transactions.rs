@@ -15,6 +15,10 @@ pub struct TransactionStats {
     pub batches: AtomicU64,
     /// Batches that were aborted. Their transactions ran again.
     pub aborted_batches: AtomicU64,
+    /// Those of them in which a leader replied otherwise than a replica had predicted.
+    pub mispredicted_batches: AtomicU64,
+    /// Requests to leaders for batches, blocked clients and watches.
+    pub steps: AtomicU64,
     /// From a transaction's arrival to its reply, without the time for which a command was blocked.
     pub latency: SharedHistogram,
     /// How long commands and transactions waited for a lock at this node, if they had to.
@@ -26,8 +30,15 @@ pub struct TransactionStats {
 impl TransactionStats {
     /// CONFIG RESETSTAT. It resets the count of all commands too, of which `executed` is a share.
     pub(super) fn reset(&self) {
-        let counters =
-            [&self.executed, &self.failed, &self.batches, &self.aborted_batches, &self.resolved];
+        let counters = [
+            &self.executed,
+            &self.failed,
+            &self.batches,
+            &self.aborted_batches,
+            &self.mispredicted_batches,
+            &self.steps,
+            &self.resolved,
+        ];
         counters.into_iter().for_each(|counter| counter.store(0, Ordering::Relaxed));
     }
 }

@@ -8,6 +8,7 @@
 //! cluster, whichever node a client is connected to.
 
 mod hot_keys;
+mod prefixes;
 pub mod session;
 mod slot_heat;
 
@@ -92,6 +93,8 @@ pub struct Heat {
     /// By key, while HOTKEYS asks for it.
     pub sessions: Sessions,
     hot_keys: Mutex<HotKeys>,
+    /// By the prefixes of their keys: this node's transactions across shards.
+    spread: Mutex<HotKeys>,
 }
 
 /// Whether the command that was just answered is a sample.
@@ -138,6 +141,7 @@ impl Heat {
     /// Lets older samples count less. Called once a second.
     pub(super) fn tick(&self) {
         self.hot_keys.lock().decay();
+        self.spread.lock().decay();
         self.slots.tick();
     }
 
