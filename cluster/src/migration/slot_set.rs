@@ -7,7 +7,7 @@ use crate::ring::SLOTS;
 const WORDS: usize = SLOTS as usize / 64;
 
 /// A set of slots, as a bitmap of 2 KiB.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct SlotSet {
     words: Box<[u64; WORDS]>,
 }

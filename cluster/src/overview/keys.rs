@@ -1,4 +1,4 @@
-//! Hot keys, big keys and slow commands of all nodes, by name.
+//! Hot keys, big keys, slow commands and the keys of transactions across shards, of all nodes and by name.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -25,6 +25,17 @@ pub struct HotKey {
     pub share: f64,
     /// On all replicas together.
     pub commands_per_second: f64,
+}
+
+/// The beginning of keys that cause transactions across shards.
+#[derive(Serialize)]
+pub struct SpreadPrefix {
+    /// As text.
+    pub prefix: String,
+    /// Its part of all these transactions. One with several prefixes counts for each.
+    pub share: f64,
+    /// At all nodes together.
+    pub per_second: f64,
 }
 
 /// A key that takes much memory.
@@ -80,6 +91,29 @@ pub fn hottest(view: &ClusterView) -> Vec<HotKey> {
     hot.sort_by(|a, b| b.commands_per_second.total_cmp(&a.commands_per_second));
     hot.truncate(SHOWN_MAX);
     hot
+}
+
+/// The prefixes with the most transactions across shards, the first has most.
+pub fn most_spread(view: &ClusterView) -> Vec<SpreadPrefix> {
+    let rates = || view.nodes.iter().filter_map(|node| node.measured.transactions.as_ref());
+    let mut sums = std::collections::BTreeMap::<&Bytes, f64>::new();
+    for spread in rates().flat_map(|rates| &rates.prefixes) {
+        *sums.entry(&spread.prefix).or_default() += spread.per_second;
+    }
+    // The prefixes' rates fade more slowly than that of all transactions.
+    let all = sums
+        .values()
+        .fold(rates().map(|rates| rates.per_second).sum(), |all: f64, it| all.max(*it));
+    let of_prefix = |(prefix, per_second): (&Bytes, f64)| SpreadPrefix {
+        prefix: name(prefix),
+        share: per_second / all,
+        per_second,
+    };
+    let mut spread: Vec<SpreadPrefix> = sums.into_iter().map(of_prefix).collect();
+    spread.retain(|spread| spread.share >= SHARE_MIN);
+    spread.sort_by(|a, b| b.per_second.total_cmp(&a.per_second));
+    spread.truncate(SHOWN_MAX);
+    spread
 }
 
 /// The largest keys of all shards, the largest first.

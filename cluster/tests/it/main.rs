@@ -6,4 +6,3 @@
 mod admin_client;
 mod machines;
 mod moves;
-mod transactions;

@@ -13,7 +13,7 @@ use cluster::Connections;
 use cluster::admin::Admin;
 use cluster::admin::proto::StatusResponse;
 use cluster::overview::ClusterView;
-use cluster::overview::keys::{biggest, hottest, slowest};
+use cluster::overview::keys::{biggest, hottest, most_spread, slowest};
 use settings::Id;
 
 use super::table::aligned;
@@ -87,6 +87,7 @@ fn json(view: &ClusterView) -> serde_json::Value {
         "hot": hottest(view),
         "big": biggest(view),
         "slow": slowest(view),
+        "spread": most_spread(view),
     })
 }
 
@@ -116,6 +117,19 @@ fn render(view: &ClusterView) -> String {
         [format!("{share:.1} %"), format!("{rate:.0}"), hot.shard.to_string(), hot.key]
     });
     list(["share", "commands/s", "shard", "hot key"], hot.collect());
+    let spread = most_spread(view).into_iter().map(|spread| {
+        let (share, rate) = (spread.share * 100.0, spread.per_second);
+        [
+            format!("{share:.1} %"),
+            format!("{rate:.0}"),
+            "many".to_owned(),
+            format!("{}*", spread.prefix),
+        ]
+    });
+    list(
+        ["share", "transactions/s", "shard", "keys that a hash tag would keep together"],
+        spread.collect(),
+    );
     let big = biggest(view)
         .into_iter()
         .map(|big| [ByteSize(big.bytes).to_string(), big.kind, big.shard.to_string(), big.key]);
@@ -190,7 +204,7 @@ mod tests {
     use cluster::admin::AdminError;
     use cluster::admin::proto::{
         BigKey, Group, HotKey, MeasurementsResponse, NodeSetting, Replica, Shard, SlowCommand,
-        Topology,
+        SpreadPrefix, Topology, TransactionRates,
     };
 
     use super::*;
@@ -226,6 +240,11 @@ mod tests {
                 us: 12_345,
                 arguments: vec![(&b"SORT"[..]).into(), (&b"log"[..]).into()],
             }],
+            transactions: Some(TransactionRates {
+                per_second: 40.0,
+                prefixes: vec![SpreadPrefix { prefix: (&b"bull:"[..]).into(), per_second: 30.0 }],
+                ..TransactionRates::default()
+            }),
             ..MeasurementsResponse::default()
         };
         let address = format!("127.0.0.1:{}", 7_000 + node_id);

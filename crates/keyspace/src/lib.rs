@@ -130,7 +130,7 @@ pub use keyspace::{
 };
 pub use log_time::BEHIND_MS_MAX;
 pub use long_work::LongWork;
-pub use lookups::{Lookups, take_lookups};
+pub use lookups::{Lookups, take_lookups, without_lookups};
 pub use once::{inner_command, kept_replies_slot, kept_replies_unit};
 pub use pages::take_copied_bytes;
 pub use pin::Pin;

@@ -21,6 +21,13 @@ pub fn take_lookups() -> Lookups {
     LOOKUPS.take()
 }
 
+/// Runs reads that no client has sent.
+pub fn without_lookups<R>(read: impl FnOnce() -> R) -> R {
+    let (before, result) = (LOOKUPS.get(), read());
+    LOOKUPS.set(before);
+    result
+}
+
 #[inline]
 pub(crate) fn count(found: bool) {
     let Lookups { hits, misses } = LOOKUPS.get();

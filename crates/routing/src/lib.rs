@@ -16,13 +16,11 @@
 //!
 //! # A transaction across shards
 //!
-//! 1. `execute::spread` finds keys of several shards, in one command or in a pipeline. `coordinator` puts the request
-//!    into a batch with others that wait.
-//! 2. `across::attempt` opens a session at each leader, which locks the keys and runs its parts on a draft.
-//! 3. `across::commit` has the other shards with effects log them (Prepare). Home then logs its own with the outcome
-//!    (Commit), and the client gets its reply.
-//! 4. Finish applies the prepared effects and unlocks their keys. If the coordinator fails, `across::resolver` settles
-//!    the batch with home (decision 0040).
+//! 1. `execute::spread` finds keys of several shards, in one command or in a pipeline. `batches` puts the request into a
+//!    batch with others that wait.
+//! 2. `across` opens a session at each leader, which locks the keys and runs its parts on a draft. A script's calls are
+//!    predicted from the replicas in this process, and verified there at once.
+//! 3. The batch is committed as the crate `transaction` says, and the client gets its reply.
 //!
 //! # The rest
 //!
@@ -33,7 +31,7 @@
 //! | several nodes in one process | `siblings` share both |
 //! | WATCH | `watch` places keys at the leader, which keeps them with the stream (`forward_service::sessions`) |
 //! | keys of any slots | `any_slots` (decision 0031); blocking commands wait in `across::blocking` |
-//! | SCAN, RANDOMKEY, SCRIPT LOAD; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
+//! | SCAN, DBSIZE, RANDOMKEY, SCRIPT LOAD; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
 //! | numbered databases | `databases` keeps their number in line with the nodes' settings (decision 0025) |
 //! | upgrades | `upgrade` raises the feature level once all nodes understand it |
 
@@ -42,8 +40,8 @@
 
 mod across;
 mod any_slots;
+mod batches;
 mod configure;
-mod coordinator;
 mod databases;
 mod execute;
 mod forward_service;

@@ -9,11 +9,12 @@
 //! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`in_doubt`).
 //!
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
-//! sent to it.
+//! sent to it. They queue behind a large message, so a second, urgent link carries the keepalives of transactions across
+//! shards, and an answer there counts too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::Supervisor;
@@ -71,7 +72,24 @@ pub(crate) struct Links {
     next_id: AtomicU64,
     /// Streams that have ended.
     breaks: Arc<AtomicU64>,
-    by_node: Mutex<HashMap<NodeId, mpsc::Sender<LinkRequest>>>,
+    by_node: Mutex<HashMap<NodeId, Pair>>,
+}
+
+/// Which of the two links to a node a request takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    Main,
+    /// On another connection, which carries nothing large.
+    Urgent,
+}
+
+/// The links to one node.
+#[derive(Default)]
+struct Pair {
+    /// By [`Way`].
+    senders: [Option<mpsc::Sender<LinkRequest>>; 2],
+    /// The urgent one has got an answer since the main one last looked.
+    was_heard: Arc<AtomicBool>,
 }
 
 /// A leader's answer to a request without commands.
@@ -81,6 +99,8 @@ pub(crate) struct Answer {
     pub term: u64,
     /// The last entry that it had begun to apply; 0: its version does not say.
     pub as_of: u64,
+    /// To a WATCH: the last entry that had ended before it.
+    pub since: u64,
     /// To a step of a transaction across shards, or to an inquiry.
     pub encoded: Bytes,
 }
@@ -136,7 +156,7 @@ impl Links {
         let request = ExecuteRequest { id, shard, timeout_ms, ..segment.request_message() };
         let (deadline, has_disconnected) = (Some(deadline), false);
         self.enqueue(
-            to,
+            (to, Way::Main),
             LinkRequest::Segment { request, shard, segment, sent_at, deadline, has_disconnected },
         );
     }
@@ -144,7 +164,12 @@ impl Links {
     /// Ends a wait at whichever leader has it. If the message is lost, the stream has broken, which
     /// also ends the wait.
     pub(crate) fn end_wait(&self, ticket: &Ticket, ending: Ending) {
-        let senders: Vec<_> = self.by_node.lock().values().cloned().collect();
+        let senders: Vec<_> = self
+            .by_node
+            .lock()
+            .values()
+            .filter_map(|pair| pair.senders[Way::Main as usize].clone())
+            .collect();
         for sender in senders {
             // If the queue is full or closed, the caller asks again.
             let _ = sender.try_send(LinkRequest::EndWait { ticket: ticket.id, ending });
@@ -169,7 +194,7 @@ impl Links {
             watched_exec: !watch.keys.is_empty(),
             ..self.request(watch.shard, deadline)
         };
-        self.ask(to, request, deadline).await
+        self.ask((to, Way::Main), request, deadline).await
     }
 
     /// Makes sure that a leader does not execute a request after the entry that it names. `None`: try again.
@@ -181,7 +206,12 @@ impl Links {
         deadline: Instant,
     ) -> Option<Answer> {
         let revoke = Some(receipt.into());
-        self.ask(to, ExecuteRequest { revoke, ..self.request(shard, deadline) }, deadline).await
+        self.ask(
+            (to, Way::Main),
+            ExecuteRequest { revoke, ..self.request(shard, deadline) },
+            deadline,
+        )
+        .await
     }
 
     /// Asks a follower of another shard what became of a request. Returns its encoded testimony.
@@ -193,13 +223,13 @@ impl Links {
         deadline: Instant,
     ) -> Option<Bytes> {
         let request = ExecuteRequest { inquiry: Some(inquiry), ..self.request(shard, deadline) };
-        self.ask(to, request, deadline).await.map(|answer| answer.encoded)
+        self.ask((to, Way::Main), request, deadline).await.map(|answer| answer.encoded)
     }
 
     /// Sends an encoded step of a transaction across shards. `None`: it may or may not have arrived.
     pub(crate) async fn step(
         &self,
-        to: NodeId,
+        to: (NodeId, Way),
         shard: u32,
         step: Bytes,
         deadline: Instant,
@@ -209,7 +239,12 @@ impl Links {
         answer.map(|answer| answer.encoded)
     }
 
-    async fn ask(&self, to: NodeId, request: ExecuteRequest, deadline: Instant) -> Option<Answer> {
+    async fn ask(
+        &self,
+        to: (NodeId, Way),
+        request: ExecuteRequest,
+        deadline: Instant,
+    ) -> Option<Answer> {
         let ((answer, answered), shard) = (oneshot::channel(), request.shard);
         self.enqueue(to, LinkRequest::Question { request, shard, answer, deadline });
         answered.await.ok().flatten()
@@ -225,7 +260,7 @@ impl Links {
     pub(crate) fn unwatch(&self, to: NodeId, shard: u32, session: u64) {
         let request =
             ExecuteRequest { session, unwatch: true, ..self.request(shard, Instant::now()) };
-        self.enqueue(to, LinkRequest::Unwatch { request });
+        self.enqueue((to, Way::Main), LinkRequest::Unwatch { request });
     }
 
     fn request(&self, shard: u32, deadline: Instant) -> ExecuteRequest {
@@ -238,19 +273,22 @@ impl Links {
         }
     }
 
-    fn enqueue(&self, to: NodeId, link_request: LinkRequest) {
+    fn enqueue(&self, (to, way): (NodeId, Way), link_request: LinkRequest) {
         let mut by_node = self.by_node.lock();
-        let sender = match by_node.get(&to) {
+        let Pair { senders, was_heard } = by_node.entry(to).or_default();
+        let sender = match &senders[way as usize] {
             Some(sender) if !sender.is_closed() => sender.clone(),
             _ => {
                 let (sender, link_requests) = mpsc::channel(REQUESTS_MAX);
-                by_node.insert(to, sender.clone());
+                senders[way as usize] = Some(sender.clone());
                 let context = Context {
                     identity: self.identity.clone(),
                     peers: self.peers.clone(),
                     leaders: self.leaders.clone(),
                     breaks: self.breaks.clone(),
                     to,
+                    way,
+                    was_heard: was_heard.clone(),
                 };
                 let _entered = self.runner.0.enter();
                 self.runner.1.spawn(run(context, link_requests));
@@ -297,6 +335,8 @@ struct Context {
     leaders: (Leaders, Group),
     breaks: Arc<AtomicU64>,
     to: NodeId,
+    way: Way,
+    was_heard: Arc<AtomicBool>,
 }
 
 impl Context {
@@ -320,7 +360,7 @@ async fn run(context: Context, mut link_requests: mpsc::Receiver<LinkRequest>) {
     if let Err(why) = run_stream(&context, &mut link_requests, &mut in_flight).await {
         tracing::debug!(node = context.to, "forwarding link ended: {why}");
     }
-    context.breaks.fetch_add(1, Ordering::AcqRel);
+    context.breaks.fetch_add(u64::from(context.way == Way::Main), Ordering::AcqRel);
     link_requests.close();
     #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
     for (_, link_request) in in_flight.link_requests.drain() {
@@ -356,8 +396,11 @@ async fn run_stream(
     link_requests: &mut mpsc::Receiver<LinkRequest>,
     in_flight: &mut InFlight,
 ) -> Result<(), PeerError> {
-    let channel = context.peers.channel(context.to).ok_or(PeerError::NoAddress)?;
-    let mut client = ForwardClient::new(channel)
+    let channel = match context.way {
+        Way::Main => context.peers.channel(context.to),
+        Way::Urgent => context.peers.urgent_channel(context.to),
+    };
+    let mut client = ForwardClient::new(channel.ok_or(PeerError::NoAddress)?)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
@@ -373,7 +416,12 @@ async fn run_stream(
         tokio::select! {
             biased;
             response = responses.message() => match response {
-                Ok(Some(response)) => in_flight.answered(response),
+                Ok(Some(response)) => {
+                    if context.way == Way::Urgent {
+                        context.was_heard.store(true, Ordering::Relaxed);
+                    }
+                    in_flight.answered(response);
+                }
                 Ok(None) => return Ok(()),
                 Err(status) => return Err(status.into()),
             },
@@ -496,7 +544,7 @@ impl InFlight {
 
     /// Passes a response to the receiver. Drops it if it comes too late.
     fn answered(&mut self, response: ExecuteResponse) {
-        self.was_heard = true;
+        (self.was_heard, self.unresponsive_sweeps) = (true, 0);
         if response.id == 0 {
             self.sends_keepalives = true;
             return;
@@ -514,8 +562,12 @@ impl InFlight {
                 segment.deliver();
             }
             Some(LinkRequest::Question { answer, .. }) => {
-                let done =
-                    Answer { term: response.term, as_of: response.as_of, encoded: response.answer };
+                let done = Answer {
+                    term: response.term,
+                    as_of: response.as_of,
+                    since: response.index,
+                    encoded: response.answer,
+                };
                 // An error means that the connection is gone. It also sends an unwatch.
                 let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
             }
@@ -539,8 +591,11 @@ impl InFlight {
         // An unresponsive node stays so until it sends something, even if it no longer owes an
         // answer.
         let owes_nothing = self.link_requests.is_empty() && !self.is_unresponsive();
-        let was_heard =
-            std::mem::take(&mut self.was_heard) || owes_nothing || context.has_heartbeats();
+        let is_alive = context.way == Way::Main && context.was_heard.swap(false, Ordering::Relaxed);
+        let was_heard = std::mem::take(&mut self.was_heard)
+            || owes_nothing
+            || is_alive
+            || context.has_heartbeats();
         self.unresponsive_sweeps =
             if was_heard { 0 } else { self.unresponsive_sweeps.saturating_add(1) };
         self.led_elsewhere.retain(|shard, _| context.is_led_elsewhere(*shard));

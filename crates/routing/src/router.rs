@@ -12,7 +12,7 @@ use settings::{Mode, Settings};
 use shard::{Ending, Shard, Ticket, uptime_ms};
 
 use crate::any_slots::AnySlots;
-use crate::coordinator::Coordinator;
+use crate::batches::Batches;
 use crate::lanes::Lanes;
 use crate::last_counts::LastCounts;
 use crate::leaders::{Leaders, distant_replicas};
@@ -45,7 +45,7 @@ pub struct Router {
     pub(crate) links: Links,
     pub(crate) lanes: Lanes,
     pub(crate) last_counts: LastCounts,
-    pub(crate) coordinator: Coordinator,
+    pub(crate) batches: Batches,
     /// They own this.
     pub(crate) clients: Weak<dyn LocalClients>,
     /// The last entry with a request of a single Redis' client that the leader has answered.
@@ -191,6 +191,11 @@ impl Router {
         if self.shard.gate().serves_any() { self.shard.id() } else { self.owner(0) }
     }
 
+    /// Whether a shard has not been removed.
+    pub(crate) fn has_shard(&self, shard: u32) -> bool {
+        shard == self.shard.id() || self.topology().shard(shard).is_some()
+    }
+
     /// Who leads a shard, as far as this node knows.
     pub fn leader_of(&self, shard: u32) -> Option<NodeId> {
         self.leaders.of_any(shard, self.shard.group())
@@ -217,7 +222,7 @@ impl Router {
 
     /// The number by which other nodes know a client of this one, or the reverse. No other client has either.
     pub fn alias(&self, client: u64) -> u64 {
-        client ^ self.coordinator.boot
+        client ^ self.batches.boot
     }
 
     /// Whether this replica lacks writes that this node has acknowledged to clients of a single Redis.

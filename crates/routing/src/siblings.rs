@@ -1,12 +1,13 @@
 //! What the routers of one process share, so that each piece of news reaches the process once.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cluster::admin::proto::StatusResponse;
 use cluster::topology::Topology;
 use raft::NodeId;
+use shard::Shard;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
@@ -23,6 +24,8 @@ pub struct Siblings {
     pub(crate) topology: watch::Sender<Option<Arc<Topology>>>,
     /// Held by the router that fetches a topology.
     pub(crate) fetching: Arc<Mutex<()>>,
+    /// By shard: their replicas.
+    replicas: Arc<parking_lot::Mutex<BTreeMap<u32, Weak<Shard>>>>,
     /// By node: its last answer. Locked while one of the routers asks it.
     statuses: Arc<parking_lot::Mutex<BTreeMap<NodeId, LastAnswer>>>,
 }
@@ -65,6 +68,17 @@ impl Siblings {
         }
         let status = ask.await;
         known.insert(Answer { asker, at: Instant::now(), status }).status.clone()
+    }
+
+    pub(crate) fn add_replica(&self, replica: &Arc<Shard>) {
+        let mut replicas = self.replicas.lock();
+        replicas.retain(|_, replica| replica.strong_count() > 0);
+        replicas.insert(replica.id(), Arc::downgrade(replica));
+    }
+
+    /// The latest replica of a shard that any of them has had. It may have stopped.
+    pub(crate) fn replica(&self, shard: u32) -> Option<Arc<Shard>> {
+        self.replicas.lock().get(&shard)?.upgrade()
     }
 
     pub(crate) fn has(&self, epoch: u64) -> bool {

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 
 use crate::any_slots::AnySlots;
-use crate::coordinator::Coordinator;
+use crate::batches::Batches;
 use crate::forward_service::ForwardService;
 use crate::lanes::Lanes;
 use crate::last_counts::LastCounts;
@@ -65,6 +65,7 @@ impl Router {
             let _turn = turn.lock().await;
             following.await;
         });
+        siblings.add_replica(&shard);
         let runner = (Handle::current(), tasks.clone());
         let any_slots =
             AnySlots::new(settings.clone(), shard.keyspace().clone(), meta.topology.clone());
@@ -82,7 +83,7 @@ impl Router {
             any_slots: Arc::new(any_slots),
             leaders,
             clients,
-            coordinator: Coordinator::new(),
+            batches: Batches::new(),
             lanes: Lanes::default(),
             last_counts: LastCounts::default(),
             is_left_behind: AtomicBool::new(false),

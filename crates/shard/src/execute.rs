@@ -14,8 +14,9 @@ use raft::ReadError;
 use resp::{Protocol, Reply};
 use settings::ReadConsistency;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
+use transaction::{IN_DOUBT_AFTER, Mode, Scope};
 
-use crate::across::{Mode, Scope};
 use crate::long_commands::encode_reply;
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
@@ -61,12 +62,11 @@ impl Shard {
             segment.response.outcome = Outcome::NotLeader;
             return segment;
         }
-        let (locks, glance) = (&self.across.locks, self.across.locks.glance());
-        let mut result = None;
-        if !locks.blocks(Mode::Read, || segment.request.reach().into()) {
+        let (glance, mut result) = (self.across.glance(), None);
+        if !self.across.blocks(Mode::Read, || segment.request.reach().into()) {
             let read;
             (segment, read) = self.reader.read(segment, self.now_ms()).await;
-            result = Some(read).filter(|_| !locks.has_granted_since(glance));
+            result = Some(read).filter(|_| !self.across.has_granted_since(glance));
         }
         if result.is_none() {
             (segment, result) = Box::pin(self.read_after_locks(segment)).await;
@@ -88,17 +88,25 @@ impl Shard {
         segment
     }
 
-    /// Reads while transactions across shards are kept away from the keys; `None`: they stay locked.
+    /// Reads while transactions across shards are kept away from the keys; `None`: they stay locked. A survey would
+    /// have to stop all of them, so it only waits for those that may have been answered.
     async fn read_after_locks(
         &self,
         mut segment: Box<Segment>,
     ) -> (Box<Segment>, Option<ReadResult>) {
         segment.response.clear_replies();
-        let Some(_claim) = self.wait_for_locks(Mode::Read, segment.request.reach().into()).await
-        else {
-            return (segment, None);
+        let mut claim = None;
+        let may_read = if segment.request.is_survey() {
+            matches!(timeout(IN_DOUBT_AFTER, self.until_prepared_finish()).await, Ok(Ok(())))
+        } else {
+            claim = self.wait_for_locks(Mode::Read, segment.request.reach().into()).await;
+            claim.is_some()
         };
+        if !may_read {
+            return (segment, None);
+        }
         let (segment, result) = self.reader.read(segment, self.now_ms()).await;
+        drop(claim);
         (segment, Some(result))
     }
 
@@ -195,7 +203,7 @@ impl Shard {
         out: &mut BytesMut,
         meter: &mut Meter,
     ) -> bool {
-        let (locks, glance) = (&self.across.locks, self.across.locks.glance());
+        let glance = self.across.glance();
         if glance.any() && self.is_locked(read.call.args) {
             return false;
         }
@@ -209,7 +217,7 @@ impl Shard {
             false => self.keyspace.read(calls, read.now_ms, &mut put),
             true => self.keyspace.read_untouched(&read.call, read.now_ms, &mut put),
         };
-        let is_settled = is_settled && !locks.has_granted_since(glance);
+        let is_settled = is_settled && !self.across.has_granted_since(glance);
         let since = std::mem::replace(admission, self.gate().admission());
         let has_kept_slots = since == *admission
             || (!read.needs_all_slots
@@ -225,15 +233,17 @@ impl Shard {
     fn is_locked(&self, args: Args<'_>) -> bool {
         let mut reach = Reach::default();
         reach.add_command(args);
-        self.across.locks.blocks(Mode::Read, || reach.into())
+        self.across.blocks(Mode::Read, || reach.into())
     }
 }
 
 /// Watches.
 impl Shard {
-    /// Sets `flag` when one of these keys changes in this replica.
-    pub fn watch(&self, keys: &[WatchedKey], flag: &Arc<WatchFlag>) {
+    /// Sets `flag` when one of these keys changes in this replica. Returns the last entry that had ended before.
+    pub fn watch(&self, keys: &[WatchedKey], flag: &Arc<WatchFlag>) -> u64 {
+        let since = self.watches.history.last();
         keys.iter().for_each(|(db, key)| self.watches.add(*db, key, flag));
+        since
     }
 
     /// Ends that, and sets the flag: an EXEC that nobody waits for any more may still use it.

@@ -45,20 +45,8 @@ impl Shard {
 
     /// The same after the batches that are prepared now: their clients may already have their replies.
     pub async fn settled_key_counts(&self) -> KeyCounts {
-        let prepared = self.across.ledger.lock().prepared();
-        let is_prepared = |(id, _): &(_, u32)| self.across.ledger.lock().effects(*id).is_some();
-        let finished = async {
-            loop {
-                let next = self.group.applied() + 1;
-                if !prepared.iter().any(is_prepared) {
-                    // The entry that has finished the last one may still be running.
-                    return self.group.wait_applied(self.reached_index()).await;
-                }
-                self.group.wait_applied(next).await?;
-            }
-        };
         // A statistic is better early than exact.
-        let _ = tokio::time::timeout(FINISH_WAIT_MAX, finished).await;
+        let _ = tokio::time::timeout(FINISH_WAIT_MAX, self.until_prepared_finish()).await;
         self.key_counts()
     }
 }

@@ -43,7 +43,7 @@
 //! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
 //!   it in its own log if the leader fails (`receipts`), or asks the followers (`witness`).
 //! - **A transaction across shards** has a session here, with locks and a draft (`participant`, `across`). Other
-//!   requests wait for its keys before the batcher (`locked`).
+//!   requests wait for its keys before the batcher (`locked`). Any replica can predict its replies (`mirror`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.
 //!
 //! # The rest
@@ -91,6 +91,7 @@ mod interpreter;
 mod key_counts;
 mod locked;
 mod long_commands;
+mod mirror;
 mod moving;
 mod participant;
 mod propose;
@@ -127,14 +128,17 @@ pub use self::request::{
     Ticket, Transaction, UnknownCause, UserName, each_command_of, outcome_of,
 };
 pub use self::watch::{
-    ExecWatch, Home, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
+    ExecWatch, Home, Placement, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };
 
 // Transactions across shards.
-pub use self::across::{BatchId, BatchInDoubt, Flaw, Unresolved, outcome_kept};
+pub use self::across::{Flaw, each_key};
 pub use self::interpreter::Planned;
+pub use self::mirror::Mirror;
+pub use self::participant::{Awaited, BatchInDoubt};
 pub use self::propose::Linger;
-pub use self::scripts::{Ran, Runner, RunnerEvent};
+pub use self::scripts::{Predict, Ran, Runner, RunnerEvent};
+pub use transaction::BatchId;
 
 // What it needs of its node, and tells it.
 pub use self::client_events::{

@@ -1,9 +1,11 @@
 //! Lets reads, writes and moves within this shard wait for the locks of transactions across shards.
 
 use cluster::migration::SlotSet;
+use resp::Reply;
 use tokio::time::{Duration, Instant, sleep};
+use transaction::{Mode, Patience, Refusal, Scope};
 
-use crate::across::{Claim, Mode, Patience, Refusal, Scope};
+use crate::across::Claim;
 use crate::moving::WriteHold;
 use crate::request::{Outcome, Segment};
 use crate::shard::Shard;
@@ -20,7 +22,7 @@ impl Shard {
     pub(crate) async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
         let since = Instant::now();
         for _ in 0..CLAIMS_MAX {
-            match self.across.locks.claim((mode, scope.clone()), None, Patience::Waits).await {
+            match self.across.claim((mode, scope.clone()), None, Patience::Waits).await {
                 (Err(Refusal::Conflict), _) if self.group.leads() => {}
                 (claim, has_waited) => {
                     if has_waited {
@@ -35,22 +37,45 @@ impl Shard {
 
     /// Ends a request whose keys stay locked. Behind a long script it gets `BUSY`, as within a shard.
     pub(crate) fn give_up_waiting(&self, segment: &mut Segment) {
+        match self.busy_error() {
+            Some(busy) => segment.refuse(Outcome::Done, &busy, &self.metrics.errors),
+            None => segment.response.outcome = Outcome::Locked,
+        }
+    }
+
+    /// The error for those who wait, if one script has run for `busy-reply-threshold`, here or at a coordinator.
+    pub(crate) fn busy_error(&self) -> Option<Reply<'static>> {
+        let here = self.scripts.get().and_then(|scripts| scripts.running_since());
+        let across = self.across.look(|state| {
+            state.work.values().filter_map(|work| Some(work.script.as_ref()?.since)).min()
+        });
         let threshold = self.settings.busy_reply_threshold();
-        if !threshold.is_zero() && self.across.sessions.runs_script_for(threshold) {
-            segment.refuse(Outcome::Done, &self.keyspace.busy_error(), &self.metrics.errors);
-        } else {
-            segment.response.outcome = Outcome::Locked;
+        let is_busy = here.into_iter().chain(across).any(|since| since.elapsed() >= threshold);
+        (is_busy && !threshold.is_zero()).then(|| self.keyspace.busy_error())
+    }
+
+    /// Waits for the batches that are prepared now, whose clients may have their replies already. It keeps nobody out.
+    pub(crate) async fn until_prepared_finish(&self) -> raft::StorageResult<()> {
+        let prepared = self.across.prepared();
+        loop {
+            let next = self.group.applied() + 1;
+            if prepared.iter().all(|(batch, _)| self.across.effects(*batch).is_none()) {
+                // The entry that has finished the last one may still be running.
+                return self.group.wait_applied(self.reached_index()).await;
+            }
+            self.batcher.wake();
+            self.group.wait_applied(next).await?;
         }
     }
 
     /// A read that waits for the locks of keys that are about to be watched; `None`: they have none. A transaction that
     /// was acknowledged before may have yet to change them here, which the watch must not notice.
     pub fn read_behind_locks(&self, keys: &[WatchedKey]) -> Option<Box<Segment>> {
-        self.across.locks.glance().any().then_some(())?;
+        self.across.glance().any().then_some(())?;
         let mut segment = Box::<Segment>::default();
         // Locks are on names in all databases, and TYPE is no access of the key.
         keys.iter().for_each(|(_, key)| segment.request.read(0, &[b"type", key], true));
-        self.across.locks.blocks(Mode::Read, || segment.request.reach().into()).then_some(segment)
+        self.across.blocks(Mode::Read, || segment.request.reach().into()).then_some(segment)
     }
 
     /// Holds writes to some slots back until the result is dropped. Resolves when no such write is in flight.

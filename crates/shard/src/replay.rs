@@ -10,8 +10,9 @@ use keyspace::entry::{EntryReader, Record, RecordReader};
 use keyspace::slot::SLOTS;
 use keyspace::{Allowance, Clock, Keyspace, NoObserver, RdbTarget, RdbWriter};
 use raft::{ArchivedEntry, Level, Position, StorageError, UnitId, Unreadable};
+use transaction::BatchId;
 
-use crate::across::{Across, BatchId};
+use crate::across::Across;
 use crate::apply::ShardMachine;
 use crate::interpreter::calls;
 use crate::slots::{SlotState, Slots};
@@ -76,17 +77,17 @@ impl Replay {
 
     /// The batches of transactions across shards that were committed here, and may be only prepared elsewhere.
     pub fn committed(&self) -> Vec<BatchId> {
-        self.across.ledger.lock().committed()
+        self.across.look(|state| state.participant.ledger.committed().collect())
     }
 
     /// The batches that were prepared here, each with the shard that decides.
     pub fn prepared(&self) -> Vec<(BatchId, u32)> {
-        self.across.ledger.lock().prepared()
+        self.across.prepared()
     }
 
     /// Applies the effects of one of them, which its home had committed. No entry may follow.
     pub fn finish(&mut self, id: BatchId) -> Result<(), Unreadable> {
-        let effects = self.across.ledger.lock().effects(id).cloned().unwrap_or_default();
+        let effects = self.across.effects(id).unwrap_or_default();
         let record = RecordReader::new(&effects.commands).next_record().map_err(of_entry)?;
         let Some(Record::Effects { commands, .. }) = record else { return Ok(()) };
         self.keyspace.replace_allowance(Allowance::UNLIMITED);

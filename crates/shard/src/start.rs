@@ -134,7 +134,7 @@ impl Shard {
         server: Arc<dyn ScriptServer>,
         cluster: Arc<dyn ClusterRules>,
     ) -> Result<(), StartError> {
-        let data = (self.keyspace.clone(), self.slots.clone(), self.across.locks.clone());
+        let data = (self.keyspace.clone(), self.slots.clone(), self.across.clone());
         let host = ShardScriptHost::new(data, self.settings.clone(), server, cluster);
         let scripts = Scripts::start(host, self.metrics.clone()).map_err(StartError::Thread)?;
         assert!(self.scripts.set(scripts).is_ok(), "a node has one script thread");

@@ -27,6 +27,7 @@ pub(super) fn step(encoded: &Bytes) -> String {
         Some(Action::Inquire(_)) => "ask for the outcome".to_owned(),
         Some(Action::KeepAlive(_)) => "keep the session open".to_owned(),
         Some(Action::Await(_)) => "wait for a key".to_owned(),
+        Some(Action::Recall(_)) => "ask whether watched keys have changed".to_owned(),
         Some(Action::ForgetOnly(_)) => return forget(&step),
         None => "unknown step".to_owned(),
     }];
@@ -85,6 +86,7 @@ pub(super) fn answer(encoded: &Bytes) -> String {
         Status::Killed => "the script was killed",
         Status::Aborted => "aborted",
         Status::Pending => "pending",
+        Status::Busy => "a long script is in the way",
     }
     .to_owned();
     if answer.watches_hold.contains(&false) {

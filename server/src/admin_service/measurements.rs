@@ -18,6 +18,7 @@ pub(crate) const CELL_SLOTS: usize = 64;
 
 /// Enough for a page. The names of more keys would only make the answers larger.
 const HOT_KEYS_MAX: usize = 32;
+const PREFIXES_MAX: usize = 32;
 const BIG_KEYS_MAX: usize = 32;
 const SLOW_COMMANDS_MAX: usize = 32;
 
@@ -37,7 +38,7 @@ pub(crate) fn measurements(node: &Node, per_slot: bool) -> proto::MeasurementsRe
         types: node.shard.keyspace().type_sizes().into_iter().map(type_size).collect(),
         slow_commands: slow_commands(node),
         backup: backup(node),
-        transactions: Some(transactions(&recent.transactions)),
+        transactions: Some(transactions(node, &recent.transactions)),
     }
 }
 
@@ -46,9 +47,15 @@ pub(crate) fn history(node: &Node, request: &proto::HistoryRequest) -> Vec<proto
     node.history.steps(request, unix_ms())
 }
 
-fn transactions(recent: &RecentTransactions) -> proto::TransactionRates {
+fn transactions(node: &Node, recent: &RecentTransactions) -> proto::TransactionRates {
     let us = |ns: u64| ns as f64 / 1_000.0;
+    let prefixes = node.metrics.heat.spread_prefixes(PREFIXES_MAX).into_iter();
+    let prefix = |(prefix, per_second): (Vec<u8>, f64)| proto::SpreadPrefix {
+        prefix: prefix.into(),
+        per_second,
+    };
     proto::TransactionRates {
+        prefixes: prefixes.map(prefix).collect(),
         per_second: recent.rate,
         client_commands_per_second: recent.client_commands_rate,
         p50_us: us(recent.times.percentile(50.0)),

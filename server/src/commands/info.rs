@@ -310,7 +310,9 @@ fn transactions(node: &Node, lines: &mut String) {
     field(lines, "cross_shard_transactions_failed", read(&stats.failed));
     field(lines, "cross_shard_batches", read(&stats.batches));
     field(lines, "cross_shard_batches_aborted", read(&stats.aborted_batches));
+    field(lines, "cross_shard_batches_mispredicted", read(&stats.mispredicted_batches));
     field(lines, "cross_shard_batches_resolved", read(&stats.resolved));
+    field(lines, "cross_shard_steps", read(&stats.steps));
 }
 
 /// A setting's value, as CONFIG GET shows it.

@@ -12,6 +12,7 @@ mod buffers;
 mod exchange;
 mod latency;
 mod moving;
+mod pieces;
 mod psync;
 mod stream;
 mod transaction;
@@ -227,6 +228,12 @@ impl Connection {
                         self.deliver(&mailbox).await?;
                         continue;
                     }
+                }
+            } else if !self.dispatch.session.watches.is_empty()
+                && self.dispatch.node.router.renews_watches()
+            {
+                if !Box::pin(self.readable_with_watches()).await? {
+                    continue;
                 }
             } else if !readable(&self.stream, self.client()).await? {
                 continue;
@@ -484,15 +491,19 @@ impl Connection {
         if dispatch.segment.request.is_empty() {
             return Ok(());
         }
-        let segment = std::mem::take(&mut dispatch.segment);
+        let mut segment = std::mem::take(&mut dispatch.segment);
+        segment.request.may_divide = true;
         let router = &dispatch.node.router;
-        let segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
+        let mut segment = match exec.as_mut().filter(|exec| !exec.watches.is_empty()) {
             // Boxed, or every connection's future would have room for a renewal.
             Some(exec) => {
                 Box::pin(router.execute_watched(&self.sink, segment, &mut exec.watches)).await
             }
             None => router.execute(&self.sink, dispatch.shard, segment).await,
         };
+        if let Outcome::TooLong(records_max) = segment.response.outcome {
+            Box::pin(self.flush_in_pieces(&mut segment, records_max)).await?;
+        }
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis().await?;
         }
@@ -514,6 +525,15 @@ impl Connection {
 
     /// Takes over a finished segment's replies.
     fn finished(&mut self, mut segment: Box<Segment>, merge: Option<&Exec>) {
+        self.take_replies(&mut segment, merge);
+        self.resolve_invalidations(segment.response.seen);
+        segment.clear();
+        self.dispatch.segment = segment;
+        self.dispatch.check_lease();
+    }
+
+    #[inline]
+    fn take_replies(&mut self, segment: &mut Segment, merge: Option<&Exec>) {
         let dispatch = &mut self.dispatch;
         dispatch.log(std::mem::take(&mut segment.response.logged));
         if dispatch.shard == dispatch.node.shard.id() {
@@ -527,10 +547,6 @@ impl Connection {
             }
             _ => dispatch.output().extend_from_slice(&segment.response.out),
         }
-        self.resolve_invalidations(segment.response.seen);
-        segment.clear();
-        self.dispatch.segment = segment;
-        self.dispatch.check_lease();
     }
 
     /// Writes all replies.

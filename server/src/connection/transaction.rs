@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use resp::Reply;
 use shard::{Response, Watch, WatchedKey};
 
-use super::Connection;
 use super::stream::End;
+use super::{Connection, readable};
 use crate::commands::{self, Row, Scope};
 use crate::dispatch::{Dispatch, Exec};
 use crate::session::QueuedRun;
@@ -64,6 +64,18 @@ impl Connection {
         }
     }
 
+    /// [`readable`] for a client with watches, which are renewed meanwhile if they leave their leader.
+    pub(super) async fn readable_with_watches(&mut self) -> std::io::Result<bool> {
+        let Dispatch { node, session, .. } = &mut self.dispatch;
+        tokio::select! {
+            biased;
+            readable = readable(&self.stream, &session.client) => return readable,
+            () = node.router.until_watch_leaves(&session.watches) => {}
+        }
+        node.router.renew_watches(&mut session.watches).await;
+        Ok(false)
+    }
+
     /// Starts watching keys, here or at their shards' leaders.
     pub(super) async fn watch(
         &mut self,
@@ -80,8 +92,7 @@ impl Connection {
             }
             session.watches.drain(..).for_each(|watch| node.router.forget_watch(&watch));
             // An earlier watch is lost too, so EXEC has to abort.
-            session.watches.extend(had_watch.then(|| Watch::new(client.id, shard)));
-            session.watches.iter().for_each(|lost| lost.flag.set());
+            session.watches.extend(had_watch.then(|| Watch::lost(client.id, shard)));
             self.close_if_single_redis().await?;
             return Ok(Reply::error(routing::NO_LEADER));
         }

@@ -452,6 +452,16 @@ fn transactions(node: &Node) -> Vec<Metric> {
             &stats.aborted_batches,
         ),
         counter(
+            "ringfort_cross_shard_batches_mispredicted_total",
+            "Aborted batches in which a leader replied otherwise than a replica had predicted.",
+            &stats.mispredicted_batches,
+        ),
+        counter(
+            "ringfort_cross_shard_steps_total",
+            "Requests that this node sent to leaders for batches, blocked clients and watches.",
+            &stats.steps,
+        ),
+        counter(
             "ringfort_cross_shard_batches_resolved_total",
             "Prepared batches that this node finished after asking the shard that decides them.",
             &stats.resolved,

@@ -19,7 +19,7 @@ mod remote;
 mod rows;
 
 pub use self::part_draft::{PartDraft, decode_replies};
-pub use self::plan::{Plan, probes, with_later_ids};
+pub use self::plan::{Plan, probes, with_first_keys, with_later_ids};
 pub use self::reach::{KeyId, Reach};
 pub(crate) use self::remote::Remote;
 pub use self::remote::{Shards, ShardsState};

@@ -21,6 +21,9 @@ use crate::slot::slot_of;
 use crate::slot_data::is_live;
 use crate::wire::{Fault, WireReader};
 
+/// How often a probe runs to count a queue's elements: as many as a batch pops.
+const PROBES_MAX: u32 = 64;
+
 /// See the module's documentation. It is large, so it is meant to be used again.
 pub struct PartDraft {
     base: Arc<Keyspace>,
@@ -35,7 +38,14 @@ impl PartDraft {
 
     /// Starts again without any changes. The data may grow by `room_bytes`.
     pub fn begin(&mut self, clock: Clock, room_bytes: Option<i64>) {
+        self.draft.overlay().fix_write_time(None);
         self.draft.begin(clock, room_bytes, &crate::entry::EntriesInFlight::default());
+    }
+
+    /// The same for a draft that repeats another replica's, and so keeps that time even if this replica's is later.
+    pub fn begin_at(&mut self, clock: Clock, room_bytes: Option<i64>) {
+        self.begin(clock, room_bytes);
+        self.draft.fix_time(clock.now_ms);
     }
 
     /// The time of its commands, at which its effects have to be applied.
@@ -71,18 +81,28 @@ impl PartDraft {
         self.call(db, args, &mut |reply| reply_codec::put(&reply, out))
     }
 
-    /// Whether a blocking command would find something, or fail in a way that ends its wait.
-    pub fn finds(&mut self, db: u8, args: Args<'_>) -> Result<bool, &'static str> {
-        let Some(Run::Block(block)) = lookup(args).map(|command| command.run) else {
-            return Err("a command that does not block");
-        };
-        let mut finds = false;
-        self.call(db, args, &mut |reply| {
-            let is_other_type =
-                matches!(&reply, Reply::Error(text) if text.starts_with("WRONGTYPE"));
-            finds = !(reply.is_null() || is_other_type && block.waits_on_wrong_type);
-        })?;
-        Ok(finds)
+    /// How many of so many `clients` would find something by one of the [`probes`](super::probes), one after the other,
+    /// or fail in a way that ends their wait.
+    pub fn serves(&mut self, db: u8, args: Args<'_>, clients: u32) -> Result<u32, &'static str> {
+        let command = lookup(args).ok_or("an unknown command")?;
+        let Run::Block(block) = command.run else { return Err("a command that does not block") };
+        for served in 0..clients.min(PROBES_MAX) {
+            let mut finds = false;
+            self.call(db, args, &mut |reply| {
+                let is_other_type =
+                    matches!(&reply, Reply::Error(text) if text.starts_with("WRONGTYPE"));
+                finds = !(reply.is_null() || is_other_type && block.waits_on_wrong_type);
+            })?;
+            if !finds {
+                return Ok(served);
+            } else if !command.run.writes() {
+                return Ok(clients);
+            } else if command.spec.spread == Spread::ListMove {
+                // Its probe puts the element back.
+                return Ok(1);
+            }
+        }
+        Ok(clients.min(PROBES_MAX))
     }
 
     fn call(
@@ -123,9 +143,11 @@ impl PartDraft {
                 reply(answer);
             });
         });
-        // Workers poll empty queues all day, which should cost no entries.
+        // Workers poll empty queues all day, and producers add their queue's name to a set that has it. That should
+        // cost no entries, and keep no key locked.
         let has_polled = is_null && matches!(command.spec.group, Group::List | Group::SortedSet);
-        if has_polled || command.spec.spread == Spread::AtEarlierTime {
+        if has_polled || command.spec.name == "sadd" || command.spec.spread == Spread::AtEarlierTime
+        {
             self.draft.forget_if_unchanged(&call, before);
         }
         Ok(())

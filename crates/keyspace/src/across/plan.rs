@@ -3,7 +3,8 @@
 use resp::{ArgVec, Reply};
 
 use super::Spread;
-use crate::command::{Args, Command, Coverage, DatabaseCommand, Flags, Group, Keys, Merge, Run};
+use crate::argument::is;
+use crate::command::{Args, Command, Coverage, DatabaseCommand, Group, Keys, Merge, Run};
 use crate::entry::EntryWriter;
 use crate::generic::has_key_patterns;
 use crate::keyspace::Call;
@@ -120,16 +121,46 @@ fn join_scans(steps: Vec<Reply<'static>>) -> Reply<'static> {
 }
 
 /// For each key that a blocking command waits for, a command on that key alone which finds something when the whole
-/// command may.
+/// command may. Workers that differ only in their timeouts or names get the same ones.
 pub fn probes<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<ArgVec<'a>> {
-    debug_assert!(command.spec.flags.has(Flags::BLOCKING));
-    if command.spec.spread == Spread::ListMove {
-        let mut rotation = ArgVec::from_slice(args);
-        rotation[2] = args[1];
-        return vec![rotation];
+    let Run::Block(block) = command.run else { unreachable!("only a blocking command waits") };
+    let mut args = ArgVec::from_slice(args);
+    let keys = key_indexes(command, &args);
+    for index in (1..args.len()).filter(|index| keys.binary_search(index).is_err()) {
+        let given = std::mem::replace(&mut args[index], b"0");
+        let is_timeout = (block.timeout_ms)(&args) == Some(0) && {
+            args[index] = b"1";
+            (block.timeout_ms)(&args).is_some_and(|timeout_ms| timeout_ms > 0)
+        };
+        args[index] = if is_timeout { b"0" } else { given };
     }
+    if command.spec.group == Group::Stream && command.run.writes() {
+        let group = args.iter().position(|word| is(word, "GROUP"));
+        group.and_then(|at| args.get_mut(at + 2)).into_iter().for_each(|consumer| *consumer = b"");
+    }
+    if command.spec.spread == Spread::ListMove {
+        args[2] = args[1];
+        return vec![args];
+    }
+    (0..keys.len()).map(|ordinal| with_one_key(command, &args, &keys, ordinal)).collect()
+}
+
+/// A command that takes from the first key that has something, without the keys from the first one that `is_out`.
+/// What it finds, the whole command would find. `None`: there is no such command, or it is the whole.
+pub fn with_first_keys(
+    command: &Command,
+    args: &[&[u8]],
+    is_out: impl Fn(&[u8]) -> bool,
+) -> Option<Vec<Vec<u8>>> {
     let keys = key_indexes(command, args);
-    (0..keys.len()).map(|ordinal| with_one_key(command, args, &keys, ordinal)).collect()
+    let count = keys.iter().position(|index| is_out(args[*index]))?;
+    (command.spec.spread == Spread::FirstFound && count > 0).then_some(())?;
+    let kept = args[..keys[count]].iter().chain(&args[keys[0] + keys.len()..]);
+    let mut kept: Vec<Vec<u8>> = kept.map(|arg| arg.to_vec()).collect();
+    if let Keys::Counted { at } = command.spec.keys {
+        kept[at] = count.to_string().into_bytes();
+    }
+    Some(kept)
 }
 
 /// Gives a blocking read of streams the id that one of its [`probes`] has to use from now on, as when `$` is resolved.
@@ -185,5 +216,50 @@ pub(super) fn text(reply: &Reply<'_>) -> Option<Vec<u8>> {
         Reply::Bulk(bytes) => Some(bytes.to_vec()),
         Reply::BulkInteger(number) => Some(number.to_string().into_bytes()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lookup;
+
+    fn words(line: &str) -> Vec<&[u8]> {
+        line.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn workers_with_other_timeouts_and_names_have_the_same_probes() {
+        for (line, last) in [
+            ("brpop a b 2.5", "brpop b 0"),
+            ("blmpop 7 2 a b left count 3", "blmpop 0 1 b left count 3"),
+            ("blmove a b left right 0", "blmove a a left right 0"),
+            ("xread count 5 block 20 streams a b 4 7", "xread count 5 block 0 streams b 7"),
+            (
+                "xreadgroup group g me block 9 streams a >",
+                "xreadgroup group g  block 0 streams a >",
+            ),
+        ] {
+            let args = words(line);
+            assert_eq!(
+                probes(lookup(&args).unwrap(), &args).pop().unwrap()[..],
+                words(last),
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_pop_can_do_without_its_later_keys_only() {
+        let without_x = |line: &str| {
+            let args = words(line);
+            let kept = with_first_keys(lookup(&args).unwrap(), &args, |key| key == b"x")?;
+            String::from_utf8(kept.join(&b' ')).ok()
+        };
+        assert_eq!(without_x("brpop a b x c 1").unwrap(), "brpop a b 1");
+        assert_eq!(without_x("bzmpop 1 3 a x c min").unwrap(), "bzmpop 1 1 a min");
+        for line in ["brpop x a 1", "brpop a b 1", "blmove a x left left 0"] {
+            assert_eq!(without_x(line), None, "{line}");
+        }
     }
 }

@@ -12,7 +12,7 @@ use crate::unit::DIGEST_SEED;
 
 /// Stands for a key's name in all databases: its slot, and 48 bits of a hash. Keys with the same id share a lock, which
 /// only makes one wait for the other. Nodes send ids to each other, so this is a format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId(pub u64);
 
 impl KeyId {
@@ -22,6 +22,11 @@ impl KeyId {
     pub fn of(key: &[u8]) -> KeyId {
         let hashed = hash(DIGEST_SEED, key) >> (u64::BITS - KeyId::HASH_BITS);
         KeyId(u64::from(slot_of(key)) << KeyId::HASH_BITS | hashed)
+    }
+
+    /// A shorter hash of a key in one database, which stays within a process.
+    pub fn fingerprint(db: u8, key: &[u8]) -> u32 {
+        hash(DIGEST_SEED ^ u64::from(db), key) as u32
     }
 
     /// The key's slot.

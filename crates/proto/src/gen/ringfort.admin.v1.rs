@@ -428,7 +428,7 @@ pub struct MeasurementsResponse {
     pub transactions: ::core::option::Option<TransactionRates>,
 }
 /// Transactions across shards, over the last seconds.
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TransactionRates {
     /// Those of this node's clients, and all their commands.
     #[prost(double, tag = "1")]
@@ -444,6 +444,16 @@ pub struct TransactionRates {
     pub lock_waits_per_second: f64,
     #[prost(double, tag = "6")]
     pub lock_wait_p99_us: f64,
+    /// The prefixes of keys with the most transactions, the first has most. Since 0.4.0.
+    #[prost(message, repeated, tag = "7")]
+    pub prefixes: ::prost::alloc::vec::Vec<SpreadPrefix>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SpreadPrefix {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(double, tag = "2")]
+    pub per_second: f64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HotKey {

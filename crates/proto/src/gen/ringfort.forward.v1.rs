@@ -252,7 +252,7 @@ pub struct ExecuteResponse {
     /// Where each reply of the last transaction ends in `replies`.
     #[prost(uint32, repeated, tag = "4")]
     pub ends: ::prost::alloc::vec::Vec<u32>,
-    /// Log index of the writes; 0 without any.
+    /// Log index of the writes; 0 without any. For a WATCH: the last entry that had ended before it, since 0.4.0.
     #[prost(uint64, tag = "5")]
     pub index: u64,
     /// The leader's term, for a WATCH.

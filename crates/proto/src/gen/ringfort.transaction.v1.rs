@@ -24,7 +24,7 @@ pub struct Step {
     /// Outcomes that the asked shard need not keep any more.
     #[prost(message, repeated, tag = "4")]
     pub forget: ::prost::alloc::vec::Vec<Id>,
-    #[prost(oneof = "step::Action", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    #[prost(oneof = "step::Action", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub action: ::core::option::Option<step::Action>,
 }
 /// Nested message and enum types in `Step`.
@@ -49,6 +49,8 @@ pub mod step {
         Await(super::Await),
         #[prost(message, tag = "13")]
         ForgetOnly(super::Forget),
+        #[prost(message, tag = "14")]
+        Recall(super::Recall),
     }
 }
 /// Locks keys, and then runs commands on the session's draft.
@@ -74,6 +76,17 @@ pub struct Run {
     /// Run nothing if the shard is at `maxmemory`.
     #[prost(bool, tag = "7")]
     pub needs_memory: bool,
+    /// The rest is from feature level 4 on.
+    /// Instead of MOVED, names the keys that are not served here in `Answer.unserved`, and keeps the others locked. Only
+    /// before the session's first commands.
+    #[prost(bool, tag = "8")]
+    pub is_partial: bool,
+    /// TOO_LARGE if the replies are longer; 0: as long as a message can be.
+    #[prost(uint64, tag = "9")]
+    pub replies_bytes_max: u64,
+    /// The coordinator predicts replies from a follower, which should learn at once what is committed.
+    #[prost(bool, tag = "10")]
+    pub is_predicted: bool,
 }
 /// A client's WATCH at the asked node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -126,7 +139,7 @@ pub struct Finish {
 /// Asks home for the outcome: DONE, ABORTED or PENDING.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Inquire {}
-/// Keeps the session open.
+/// Keeps the session open. Without a session's number: the one that the batch has, if any.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeepAlive {
     /// The coordinator has been running a script, or a function, for a while. SCRIPT KILL at the asked node ends it.
@@ -134,17 +147,65 @@ pub struct KeepAlive {
     pub runs_script: bool,
     #[prost(bool, tag = "2")]
     pub runs_function: bool,
+    /// Another number for each script; 0 from version 0.3.0.
+    #[prost(uint64, tag = "3")]
+    pub script: u64,
 }
-/// Waits until a blocking command on one key would find something: DONE, or PENDING after a while.
+/// Waits until a blocking command on one key would find something for the sender's clients: DONE, or PENDING after a
+/// while. It also says that the clients whom the last answer woke have had their turn.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Await {
     #[prost(bytes = "bytes", tag = "1")]
     pub command: ::prost::bytes::Bytes,
+    /// Since when the first of them waits, in Unix milliseconds, and how many do. Both are 0 from version 0.3.0.
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    #[prost(uint32, tag = "3")]
+    pub clients: u32,
+    /// No client waits any more.
+    #[prost(bool, tag = "4")]
+    pub is_last: bool,
+}
+/// Asks whether watched keys have changed in this shard: DONE if none has, CONFLICT if one has or may have. Since 0.4.0.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Recall {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<Recalled>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recalled {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<Key>,
+    /// Changes count after this entry or, if there is an arrival, after the move that brought the key's slot.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(message, optional, tag = "3")]
+    pub arrival: ::core::option::Option<Move>,
+}
+/// A move of slots.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Move {
+    #[prost(uint64, tag = "1")]
+    pub migration: u64,
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    /// The shard that has got them.
+    #[prost(uint32, tag = "3")]
+    pub to: u32,
+}
+/// A recalled key has left the shard unchanged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Departure {
+    /// Its position in `Recall.keys`.
+    #[prost(uint32, tag = "1")]
+    pub ordinal: u32,
+    #[prost(message, optional, tag = "2")]
+    pub by: ::core::option::Option<Move>,
 }
 /// Nothing but `Step.forget`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Forget {}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Answer {
     #[prost(enumeration = "Status", tag = "1")]
     pub status: i32,
@@ -153,7 +214,8 @@ pub struct Answer {
     /// The shard's time, in Unix milliseconds.
     #[prost(uint64, tag = "3")]
     pub now_ms: u64,
-    /// For Run: the commands' replies. For Await: the command to run from now on, if it is another one.
+    /// For Run: the commands' replies, or with BUSY the error for clients once it is due. For Await: the command to run
+    /// from now on, if it is another one.
     #[prost(bytes = "bytes", tag = "4")]
     pub replies: ::prost::bytes::Bytes,
     /// The size of all effects of the session.
@@ -179,6 +241,20 @@ pub struct Answer {
     /// The shard's feature level; 0 from version 0.3.0.
     #[prost(uint32, tag = "12")]
     pub level: u32,
+    /// See `Run.is_partial`.
+    #[prost(fixed64, repeated, tag = "13")]
+    pub unserved: ::prost::alloc::vec::Vec<u64>,
+    /// With `Run.is_predicted`: the time and the random seed of the session's draft.
+    #[prost(uint64, tag = "14")]
+    pub draft_ms: u64,
+    #[prost(fixed64, tag = "15")]
+    pub draft_seed: u64,
+    /// For Await: how many clients to wake; 0 from version 0.3.0.
+    #[prost(uint32, tag = "16")]
+    pub woken: u32,
+    /// For Recall.
+    #[prost(message, repeated, tag = "17")]
+    pub departures: ::prost::alloc::vec::Vec<Departure>,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -285,6 +361,8 @@ pub enum Status {
     Killed = 8,
     Aborted = 9,
     Pending = 10,
+    /// A long script has a key, or keeps the shard from writing. Since 0.4.0.
+    Busy = 11,
 }
 impl Status {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -304,6 +382,7 @@ impl Status {
             Self::Killed => "STATUS_KILLED",
             Self::Aborted => "STATUS_ABORTED",
             Self::Pending => "STATUS_PENDING",
+            Self::Busy => "STATUS_BUSY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -320,6 +399,7 @@ impl Status {
             "STATUS_KILLED" => Some(Self::Killed),
             "STATUS_ABORTED" => Some(Self::Aborted),
             "STATUS_PENDING" => Some(Self::Pending),
+            "STATUS_BUSY" => Some(Self::Busy),
             _ => None,
         }
     }

@@ -1,42 +1,50 @@
-//! Blocking commands on keys of several shards: an ordinary transaction attempts the command, and any shard wakes it.
+//! Blocking commands on keys of several shards: an ordinary transaction attempts the command, and between its attempts
+//! the client stands in a line for each key (`waking`).
 
 use std::pin::pin;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use keyspace::across::{Reach, probes, with_later_ids};
+use futures::{FutureExt, StreamExt};
+use keyspace::across::{probes, with_first_keys, with_later_ids};
 use keyspace::entry::{EntryWriter, Record, RecordReader};
-use proto::transaction::step::Action;
-use proto::transaction::{Await, Id, Status};
+use keyspace::slot::slot_of;
 use resp::Value;
-use shard::{Blocking, Ending, Outcome, ReplySink, Segment};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use shard::{Blocking, Ending, Outcome, ReplySink, Response, Segment};
+use tokio::time::{Instant, sleep_until};
 
-use super::steps::step;
-use crate::coordinator::{Member, Waits};
-use crate::router::{LEADER_POLL, Router};
+use super::trouble::Trouble;
+use crate::batches::{Member, Turn, Woken};
+use crate::execute::Refused;
+use crate::router::Router;
 
-/// A probe that this client sends for all, until it is dropped.
-struct Sending<'a> {
-    waits: &'a Waits,
-    probe: Bytes,
-    found: watch::Sender<bool>,
+/// A blocking command between its attempts.
+struct Pop<'a, S> {
+    router: &'a Router,
+    sink: &'a S,
+    segment: &'a Segment,
+    blocking: &'a Blocking,
+    db: u8,
+    args: Vec<Vec<u8>>,
+    /// Its place in the lines, which it keeps if another client takes its element.
+    since_ms: u64,
+    troubled_since: Option<Instant>,
 }
 
-impl Drop for Sending<'_> {
-    fn drop(&mut self) {
-        self.waits.0.lock().remove(&self.probe);
-    }
+/// How an attempt has ended.
+enum Attempted {
+    Answered(Box<Response>),
+    Empty,
+    /// It has to wait for a shard, or for an element of the keys before that shard's.
+    Troubled(Box<(Member, Trouble)>, Vec<Vec<u8>>),
 }
 
-/// How the wait for one key ended.
-enum Woken {
-    /// The command may find something, or its slot has moved.
-    Attempt,
-    /// The probe with this index has to be replaced, and its id in the command too.
-    Later(usize, Bytes),
+/// How a wait has ended.
+enum Waited {
+    /// It is time for another attempt.
+    Woken(Option<Turn>),
+    Ended(Ending),
+    Refused(Refused),
 }
 
 impl Router {
@@ -45,115 +53,171 @@ impl Router {
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
     ) -> Box<Segment> {
-        let blocking = segment.request.blocking().expect("the caller checked that").clone();
+        let blocking = segment.request.blocking().expect("the caller checked that");
         let (db, args) = segment.request.blocking_command().expect("it is a blocking command");
-        let mut args: Vec<Vec<u8>> = { args }.into_iter().map(<[u8]>::to_vec).collect();
-        let ending = loop {
-            let mut attempt = Segment::of(segment.request.empty_piece());
-            attempt.request.write(db, &args.iter().map(Vec::as_slice).collect::<Vec<_>>(), false);
-            let mut member = Member::new(attempt, &[]);
-            member.awaits_outcome = blocking.writes() && self.mode().is_single_redis();
-            let response = self.transact(sink, member).await;
-            let response = response.unwrap_or_else(|refused| refused.answer(self)).response;
-            let is_null = response.out.len() <= b"*-1\r\n".len()
-                && response.first_reply() == Some(Value::Null);
-            if response.outcome != Outcome::Done || !is_null {
+        let args = { args }.into_iter().map(<[u8]>::to_vec).collect();
+        let (since_ms, troubled_since) = (base::unix_ms(), None);
+        let mut pop = Pop {
+            router: self,
+            sink,
+            segment: &segment,
+            blocking,
+            db,
+            args,
+            since_ms,
+            troubled_since,
+        };
+        match pop.run().await {
+            Ok(response) => {
                 segment.response = response;
                 if segment.request.is_silent() {
                     segment.response.clear_replies();
                 }
-                return segment;
             }
-            blocking.ticket.set_blocked(true);
-            blocking.ticket.end_if_forbidden();
-            let ending = self.wait_for_data(&blocking, db, &mut args).await;
-            blocking.ticket.set_blocked(false);
-            if let Some(ending) = ending {
-                break ending;
-            }
-        };
-        segment.end_wait(ending, &self.metrics.errors);
+            Err(ending) => segment.end_wait(ending, &self.metrics.errors),
+        }
         segment
     }
+}
 
-    /// `None`: it is time for another attempt.
-    async fn wait_for_data(
-        &self,
-        blocking: &Blocking,
-        db: u8,
-        args: &mut [Vec<u8>],
-    ) -> Option<Ending> {
-        let encode = |probe: resp::ArgVec<'_>| {
-            let mut record = EntryWriter::default();
-            record.command(db, &probe);
-            Bytes::copy_from_slice(record.raw())
-        };
-        let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        let all: Vec<Bytes> = probes(keyspace::lookup(&words).expect("it has run"), &words)
-            .into_iter()
-            .map(encode)
-            .collect();
-        let count = all.len();
-        let mut waits: FuturesUnordered<_> = all
-            .into_iter()
-            .enumerate()
-            .map(|(index, probe)| self.wait_for_key(index, probe))
-            .collect();
-        let mut timeout = pin!(sleep_until(blocking.deadline.unwrap_or_else(Instant::now)));
+impl<S: ReplySink> Pop<'_, S> {
+    async fn run(&mut self) -> Result<Response, Ending> {
+        let (ticket, mut turn) = (&self.blocking.ticket, None);
         loop {
-            if self.shard.is_stopping() {
-                blocking.ticket.end(Ending::Stopping);
+            let attempted = self.attempt().await;
+            drop(turn);
+            let troubled = match attempted {
+                Attempted::Answered(response) => return Ok(*response),
+                Attempted::Empty => None,
+                Attempted::Troubled(trouble, first_keys) => Some((*trouble, first_keys)),
+            };
+            ticket.set_blocked(true);
+            let waited = match troubled {
+                None => self.wait_for_data().await,
+                Some((trouble, first_keys)) => self.wait_for_shard(trouble, first_keys).await,
+            };
+            ticket.set_blocked(false);
+            match waited {
+                Waited::Woken(woken) => turn = woken,
+                Waited::Ended(ending) => return Err(ending),
+                Waited::Refused(refused) => return Ok(refused.answer(self.router).response),
             }
-            if let Some(ending) = blocking.ticket.ending() {
-                return Some(ending);
+            self.router
+                .ending(self.segment)
+                .filter(|it| *it != Ending::TimedOut)
+                .map_or(Ok(()), Err)?;
+        }
+    }
+
+    /// Where a shard cannot be asked, the keys before its own may still have an element.
+    async fn attempt(&self) -> Attempted {
+        let (router, mut args, mut troubled) = (self.router, self.args.clone(), None);
+        loop {
+            let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+            let mut attempt = Segment::of(self.segment.request.empty_piece());
+            attempt.request.write(self.db, &words, false);
+            let mut member = Member::new(attempt, &[]);
+            member.awaits_outcome = self.blocking.writes() && router.mode().is_single_redis();
+            let begun = Instant::now();
+            let (member, trouble) = match router.attempt_across(self.sink, member, begun).await {
+                Ok(ended) => {
+                    let response = router.counted(ended, begun);
+                    let response =
+                        response.unwrap_or_else(|refused| refused.answer(router)).response;
+                    let is_null = response.out.len() <= b"*-1\r\n".len()
+                        && response.first_reply() == Some(Value::Null);
+                    return match troubled {
+                        _ if response.outcome != Outcome::Done || !is_null => {
+                            Attempted::Answered(Box::new(response))
+                        }
+                        None => Attempted::Empty,
+                        Some(troubled) => Attempted::Troubled(troubled, args),
+                    };
+                }
+                Err(troubled) => troubled,
+            };
+            let command = keyspace::lookup(&words).expect("it was admitted");
+            let is_out = |key: &[u8]| router.owner(slot_of(key)) == trouble.shard;
+            let first_keys = with_first_keys(command, &words, is_out);
+            let first = troubled.unwrap_or_else(|| Box::new((member, trouble)));
+            match first_keys {
+                Some(fewer) => (args, troubled) = (fewer, Some(first)),
+                None => return Attempted::Troubled(first, Vec::new()),
+            }
+        }
+    }
+
+    async fn wait_for_data(&mut self) -> Waited {
+        self.troubled_since = None;
+        self.blocking.ticket.end_if_forbidden();
+        let mut args = std::mem::take(&mut self.args);
+        let waited = self.stand_in_lines(&mut args, self.blocking.deadline).await;
+        self.args = args;
+        waited
+    }
+
+    /// Nobody knows whether the keys are empty. So only a single Redis times out, and later, as with one shard.
+    async fn wait_for_shard(
+        &mut self,
+        (member, trouble): (Member, Trouble),
+        mut first_keys: Vec<Vec<u8>>,
+    ) -> Waited {
+        let (router, since) = (self.router, *self.troubled_since.get_or_insert_with(Instant::now));
+        let overdue_at = self.blocking.overdue_at().filter(|_| router.mode().is_single_redis());
+        tokio::select! {
+            biased;
+            waited = self.stand_in_lines(&mut first_keys, overdue_at) => waited,
+            usable = router.until_usable(self.sink, member, trouble, since) => {
+                usable.map_or_else(Waited::Refused, |_| Waited::Woken(None))
+            }
+        }
+    }
+
+    /// Waits in the line of each key of a command, which may be empty.
+    async fn stand_in_lines(&self, args: &mut [Vec<u8>], deadline: Option<Instant>) -> Waited {
+        let (lines, ticket) = (&self.router.batches.lines, &self.blocking.ticket);
+        let join =
+            |index, probe| lines.join(probe, self.since_ms, 1).map(move |woken| (index, woken));
+        let all = encoded_probes(self.db, args);
+        let count = all.len();
+        let mut waits: FuturesUnordered<_> =
+            (0..).zip(all).map(|(at, probe)| join(at, probe)).collect();
+        let mut timeout = pin!(sleep_until(deadline.unwrap_or_else(Instant::now)));
+        loop {
+            if self.router.shard.is_stopping() {
+                ticket.end(Ending::Stopping);
+            }
+            if let Some(ending) = ticket.ending() {
+                return Waited::Ended(ending);
             }
             tokio::select! {
                 biased;
-                () = blocking.ticket.until_ended() => {}
-                () = &mut timeout, if blocking.deadline.is_some() => return Some(Ending::TimedOut),
-                woken = waits.next() => match woken? {
-                    Woken::Attempt => return blocking.ticket.ending(),
-                    Woken::Later(index, probe) => {
+                () = ticket.until_ended() => {}
+                () = &mut timeout, if deadline.is_some() => return Waited::Ended(Ending::TimedOut),
+                Some((index, woken)) = waits.next() => match woken {
+                    Some(Woken::Turn(_, turn)) => return Waited::Woken(Some(turn)),
+                    Some(Woken::Later(probe)) => {
                         if let Ok(Some(Record::Command { args: later, .. })) = RecordReader::new(&probe).next_record() {
                             with_later_ids(args, count, index, &later);
                         }
-                        waits.push(self.wait_for_key(index, probe));
+                        waits.push(join(index, probe));
                     }
+                    None => return Waited::Woken(None),
                 },
             }
         }
     }
+}
 
-    async fn wait_for_key(&self, index: usize, probe: Bytes) -> Woken {
-        let waits = &self.coordinator.waits;
-        let slot =
-            Reach::of_records(RecordReader::new(&probe)).keys.first().map_or(0, |key| key.slot());
-        loop {
-            let (found, own) = watch::channel(false);
-            let mut shared =
-                waits.0.lock().entry(probe.clone()).or_insert_with(|| own.clone()).clone();
-            if !shared.same_channel(&own) {
-                // An error means that its sender has left, or has to ask again.
-                if shared.wait_for(|found| *found).await.is_ok() {
-                    return Woken::Attempt;
-                }
-                continue;
-            }
-            let sending = Sending { waits, probe: probe.clone(), found };
-            let step = step(Id::default(), Action::Await(Await { command: probe.clone() }));
-            let answer = self.send_step(self.owner(slot), step, Vec::new()).await;
-            match answer.status() {
-                Status::Done => {
-                    sending.found.send_replace(true);
-                    return Woken::Attempt;
-                }
-                Status::Pending if answer.replies.is_empty() => {}
-                Status::Pending => return Woken::Later(index, answer.replies),
-                _ => sleep(LEADER_POLL).await,
-            }
-            if self.shard.is_stopping() {
-                return Woken::Attempt;
-            }
-        }
-    }
+fn encoded_probes(db: u8, args: &[Vec<u8>]) -> Vec<Bytes> {
+    let words: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    let Some(command) = words.first().and_then(|_| keyspace::lookup(&words)) else {
+        return Vec::new();
+    };
+    let encode = |probe: resp::ArgVec<'_>| {
+        let mut record = EntryWriter::default();
+        record.command(db, &probe);
+        Bytes::copy_from_slice(record.raw())
+    };
+    probes(command, &words).into_iter().map(encode).collect()
 }

@@ -6,9 +6,12 @@ use std::time::Duration;
 use keyspace::across::Reach;
 use proto::transaction::Status;
 use tokio::time::{Instant, timeout};
+use transaction::Verdict;
 
-use super::attempt::{Attempt, Failure};
-use super::{CONTENDED_MAX, commit};
+use super::CONTENDED_MAX;
+use super::attempt::Attempt;
+use super::ending::Ending;
+use super::trouble::Trouble;
 use crate::router::Router;
 
 /// The longest hold. Its caller needs milliseconds, unless it has failed.
@@ -25,9 +28,9 @@ pub enum HoldError {
     Unfinished,
 }
 
-impl From<Failure> for HoldError {
-    fn from(failure: Failure) -> HoldError {
-        HoldError::Shard(failure.shard)
+impl From<Trouble> for HoldError {
+    fn from(trouble: Trouble) -> HoldError {
+        HoldError::Shard(trouble.shard)
     }
 }
 
@@ -37,48 +40,44 @@ impl Router {
         &self,
         work: impl FnOnce(BTreeMap<u32, u64>) -> Work,
     ) -> Result<(), HoldError> {
-        let (mut attempt, indexes) = self.lock_all_shards().await?;
-        let (pulse, id) = (attempt.pulse.clone(), attempt.id);
-        let held = tokio::select! {
-            biased;
-            held = async {
-                if timeout(HOLD_MAX, work(indexes)).await != Ok(true) {
-                    return Err(HoldError::Unfinished);
-                }
-                commit::prepare(&mut attempt).await?;
-                Ok(())
-            } => held,
-            never = pulse.beat(self, id) => match never {},
-        };
-        if held.is_err() {
-            attempt.abort().await;
+        let (attempt, indexes) = self.lock_all_shards().await?;
+        let (pulse, batch, home) = (attempt.pulse.clone(), (self, attempt.id), attempt.home);
+        if pulse.during(batch, timeout(HOLD_MAX, work(indexes))).await != Ok(true) {
+            Ending::abort(attempt).finish().await;
+            return Err(HoldError::Unfinished);
         }
-        held
+        let mut ending = Ending::commit(attempt, home, false);
+        let verdict = pulse.during(batch, ending.verdict()).await;
+        ending.finish().await;
+        match verdict {
+            Verdict::Committed => Ok(()),
+            Verdict::Aborted(shard) => Err(HoldError::Shard(shard)),
+            Verdict::Overdue | Verdict::Unknown => Err(HoldError::Shard(home)),
+        }
     }
 
     /// Queues again for as long as it meets working batches. Also returns each shard's last entry.
-    async fn lock_all_shards(&self) -> Result<(Attempt<'_>, BTreeMap<u32, u64>), Failure> {
+    async fn lock_all_shards(&self) -> Result<(Attempt<'_>, BTreeMap<u32, u64>), Trouble> {
         let begun = Instant::now();
         loop {
             let (mut attempt, mut orders) =
                 (Attempt::new(self, self.any_shard(), false), BTreeMap::new());
             attempt.order_locks(&Reach { is_all: true, ..Reach::default() }, &mut orders);
-            let (pulse, id) = (attempt.pulse.clone(), attempt.id);
-            let locked = tokio::select! {
-                biased;
-                locked = attempt.send(orders, true) => locked,
-                never = pulse.beat(self, id) => match never {},
-            };
-            let failure = match locked {
+            let (pulse, batch) = (attempt.pulse.clone(), (self, attempt.id));
+            let trouble = match pulse.during(batch, attempt.send(orders, true)).await {
                 Ok(answers) => {
                     let indexes = answers.into_iter().map(|(shard, answer)| (shard, answer.index));
                     return Ok((attempt, indexes.collect()));
                 }
-                Err(failure) => failure,
+                Err(trouble) => trouble,
             };
-            attempt.abort().await;
-            if failure.status != Status::Conflict || begun.elapsed() >= CONTENDED_MAX {
-                return Err(failure);
+            Ending::abort(attempt).finish().await;
+            let is_contended = matches!(trouble.status, Status::Conflict | Status::Busy);
+            if !is_contended || begun.elapsed() >= CONTENDED_MAX {
+                return Err(trouble);
+            }
+            if trouble.status == Status::Busy {
+                tokio::time::sleep(HOLD_MAX).await;
             }
         }
     }

@@ -1,34 +1,55 @@
-//! The coordinator of transactions across shards (decision 0040). A *transaction* here is a whole request.
+//! Runs transactions across shards (decision 0040). A *transaction* here is a whole request. The crate `transaction` has
+//! the protocol, and `batches` the node's state.
 //!
-//! This file takes one through its attempts. `queue` starts batches of those that wait, `batch` runs one, `attempt`
-//! keeps its sessions, and `commit` ends them. `resolver` finishes what failed coordinators have left, `blocking`
-//! waits, `hold` stops all shards for a backup, and `apart` runs a pipeline that was refused as a whole.
+//! | what | where |
+//! |---|---|
+//! | takes a transaction through its attempts | this file; `trouble` waits for a shard |
+//! | starts batches, and takes one from beginning to end | `queue`, `batch` |
+//! | runs its members | `members`; `scripts` with `parts` and the `predictor` |
+//! | keeps its sessions | `attempt`, `pulse`; `locking` while slots move |
+//! | commits it | `ending`; the `resolver` finishes what failed coordinators have left |
+//! | blocks | `blocking`, `waking` |
+//! | stops all shards for a backup | `hold` |
 //!
 //! Invariant: a transaction is sent again only if its batch is certain never to commit.
 
 mod attempt;
 mod batch;
 mod blocking;
-mod commit;
+mod ending;
 mod hold;
+mod locking;
+mod members;
+mod parts;
+mod predictor;
+mod pulse;
 mod queue;
 mod resolver;
+mod scripts;
 mod steps;
+mod trouble;
+mod waking;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use base::Supervisor;
+use keyspace::entry::Record;
 use metrics::stats::count;
-use proto::transaction::Status;
+use proto::transaction::step::Action;
+use proto::transaction::{Answer, Step};
 use resp::Reply;
-use shard::{Outcome, ReplySink, Segment, TaskReplySink, UnknownCause, Watch, lost_segment};
-use tokio::time::{Instant, sleep};
+use shard::{
+    Outcome, Part, ReplySink, Request, Segment, TaskReplySink, UnknownCause, Watch, WatchFlag,
+    lost_segment,
+};
+use tokio::time::Instant;
 
 pub use self::hold::HoldError;
-use crate::coordinator::{Member, Verdict};
-use crate::execute::{HUNG_UP, LOCKED, MOVED_POLL, MOVING_MAX, NO_LEADER, Refused};
-use crate::router::{LEADER_POLL, Router};
+use self::trouble::Trouble;
+use crate::batches::{Member, Verdict};
+use crate::execute::{HUNG_UP, LOCKED, Refused};
+use crate::router::Router;
 
 const TOO_MANY_KEYS: &str = "ERR the keys are in several shards, and more than 'transaction-max-keys': nothing was \
     executed. Send fewer at a time, or raise the setting";
@@ -39,9 +60,25 @@ const TOO_MANY_BYTES: &str = "ERR the keys are in several shards, and more than 
 /// How long a transaction keeps trying behind working batches. A long script may hold its keys.
 const CONTENDED_MAX: Duration = Duration::from_secs(30);
 
-/// Starts the tasks that form batches and resolve old ones.
+/// Into how many pieces a pipeline is divided whose replies are too long, or one of whose scripts is.
+const PIECES: usize = 8;
+
+/// The keys of a transaction whose prefixes are counted.
+const COUNTED_KEYS_MAX: usize = 4;
+
+/// A transaction's segment with its replies, or why it was not executed.
+type Ended = Result<Box<Segment>, Refused>;
+
+impl Member {
+    fn refused(self, outcome: Outcome, error: Reply<'static>) -> Refused {
+        Refused { segment: self.into_segment(), outcome, error }
+    }
+}
+
+/// Starts the tasks that form batches, wake blocked clients, and resolve old batches.
 pub(crate) fn start(router: &Arc<Router>, tasks: &Supervisor) {
     tasks.spawn(queue::run(router.clone()));
+    tasks.spawn(waking::run(router.clone()));
     tasks.spawn(resolver::run(router.clone()));
 }
 
@@ -70,34 +107,48 @@ impl Router {
         self.transact(&TaskReplySink, member).await.unwrap_or_else(|refused| refused.answer(self))
     }
 
-    async fn transact(
-        &self,
-        sink: &impl ReplySink,
-        mut member: Member,
-    ) -> Result<Box<Segment>, Refused> {
-        let (begun, stats) = (Instant::now(), &self.metrics.transactions);
-        member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
-        let segment = self.try_until_deadline(sink, member).await;
-        stats.latency.record(begun.elapsed());
-        let is_done =
-            segment.as_ref().is_ok_and(|segment| segment.response.outcome == Outcome::Done);
-        count(if is_done { &stats.executed } else { &stats.failed }, 1);
-        segment
+    /// Carries out another node's step. `flags` are this node's for the watches that it names.
+    pub(crate) async fn answer_step(&self, step: Step, flags: Vec<Arc<WatchFlag>>) -> Answer {
+        match step.action {
+            Some(Action::Await(asked)) => {
+                waking::answer(self, step.id.unwrap_or_default().boot, asked).await
+            }
+            _ => self.shard.step(step, flags).await,
+        }
     }
 
-    async fn try_until_deadline(
+    async fn transact(&self, sink: &impl ReplySink, mut member: Member) -> Ended {
+        let records_max = self.batches.pace.lock().records_max(member.planned.is_some());
+        if member.may_divide() && member.records() > records_max {
+            return Ok(member.divided(records_max));
+        }
+        let (begun, mut troubled_since) = (Instant::now(), None);
+        let ended = loop {
+            let trouble;
+            (member, trouble) = match self.attempt_across(sink, member, begun).await {
+                Ok(ended) => break ended,
+                Err(troubled) => troubled,
+            };
+            let since = *troubled_since.get_or_insert_with(Instant::now);
+            member = match self.until_usable(sink, member, trouble, since).await {
+                Ok(member) => member,
+                Err(refused) => break Err(refused),
+            };
+        };
+        self.counted(ended, begun)
+    }
+
+    /// Puts a member into one batch after the other, until it ends or has to wait for a shard.
+    async fn attempt_across(
         &self,
         sink: &impl ReplySink,
         mut member: Member,
-    ) -> Result<Box<Segment>, Refused> {
-        let (begun, mut troubled_since) = (Instant::now(), None);
-        let refused = |member: Member, outcome, error| Refused {
-            segment: member.into_segment(),
-            outcome,
-            error,
-        };
-        let refuse = |member, outcome, error| Err(refused(member, outcome, error));
-        let fail = |member, outcome, error| Ok(refused(member, outcome, error).answer(self));
+        begun: Instant,
+    ) -> Result<Ended, (Member, Trouble)> {
+        member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
+        let refuse = |member: Member, outcome, error| Ok(Err(member.refused(outcome, error)));
+        let fail =
+            |member: Member, outcome, error| Ok(Ok(member.refused(outcome, error).answer(self)));
         loop {
             if member.reach.keys.len() > self.settings.transaction_keys_max() {
                 return refuse(member, Outcome::Done, Reply::error(TOO_MANY_KEYS));
@@ -109,43 +160,65 @@ impl Router {
                 return fail(member, Outcome::Unavailable, Reply::error(HUNG_UP));
             }
             let shards = queue::shards_of(&member, self);
-            let Some((returned, verdict)) = self.coordinator.queue.submit(member, shards).await
-            else {
-                return Ok(lost_segment());
+            let Some((returned, verdict)) = self.batches.queue.submit(member, shards).await else {
+                return Ok(Ok(lost_segment()));
             };
             member = returned;
-            let (shard, mut status) = match verdict {
-                Verdict::Executed => return Ok(member.into_segment()),
+            match verdict {
+                Verdict::Executed => return Ok(Ok(member.into_segment())),
                 Verdict::Killed(error) => return fail(member, Outcome::Done, error),
                 Verdict::Refused(error) => return refuse(member, Outcome::Done, error),
                 Verdict::Unknown => {
                     let cause = UnknownCause::Leader;
                     return fail(member, Outcome::Unknown(cause), cause.reply());
                 }
-                Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {
-                    continue;
+                Verdict::Apart if member.may_divide() => {
+                    let records_max = member.records().div_ceil(PIECES);
+                    return Ok(Ok(member.divided(records_max)));
                 }
+                Verdict::Apart => member.is_alone = true,
+                Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {}
                 Verdict::Again => {
                     return refuse(member, Outcome::Unavailable, Reply::error(LOCKED));
                 }
-                Verdict::Troubled(shard, status) => (shard, status),
-            };
-            // It holds no locks at other shards until this one works again.
-            let since = *troubled_since.get_or_insert_with(Instant::now);
-            while status != Status::Done {
-                let (poll, extra) = if status == Status::Moved {
-                    self.check_left_behind();
-                    (MOVED_POLL, MOVING_MAX)
-                } else {
-                    (LEADER_POLL, Duration::ZERO)
-                };
-                if since.elapsed() >= self.forward_timeout() + extra || sink.has_hung_up().await {
-                    let error = if status == Status::InDoubt { LOCKED } else { NO_LEADER };
-                    return refuse(member, Outcome::Unavailable, Reply::error(error));
+                Verdict::Troubled(shard, status) => {
+                    return Err((member, Trouble { shard, status }));
                 }
-                sleep(poll).await;
-                status = attempt::probe(self, shard, &member.reach).await;
             }
         }
+    }
+
+    /// Adds a transaction to the statistics.
+    fn counted(&self, ended: Ended, begun: Instant) -> Ended {
+        let stats = &self.metrics.transactions;
+        match ended.as_ref().map(|segment| (segment.response.outcome, &segment.request)) {
+            Ok((Outcome::TooLong(_), _)) => return ended,
+            Ok((Outcome::Done, request)) => {
+                count(&stats.executed, 1);
+                self.count_prefixes(request);
+            }
+            _ => count(&stats.failed, 1),
+        }
+        stats.latency.record(begun.elapsed());
+        ended
+    }
+
+    fn count_prefixes(&self, request: &Request) {
+        let mut keys = smallvec::SmallVec::<[&[u8]; COUNTED_KEYS_MAX]>::new();
+        let record =
+            |part| if let Part::Record { record, .. } = part { Some(record) } else { None };
+        let records: Vec<Record<'_>> =
+            request.parts().filter_map(record).take(COUNTED_KEYS_MAX).collect();
+        for record in &records {
+            record.each_command(&mut |_, args| {
+                let is_wanted = |_: &_| keys.len() < COUNTED_KEYS_MAX;
+                let Some(command) = keyspace::lookup(args).filter(is_wanted) else { return };
+                // Malformed key arguments name no key.
+                let _ = command.spec.key_indexes(args, &mut |index| {
+                    keys.extend((keys.len() < COUNTED_KEYS_MAX).then_some(args[index]));
+                });
+            });
+        }
+        self.metrics.heat.count_spread(&keys);
     }
 }

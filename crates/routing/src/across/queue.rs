@@ -7,11 +7,11 @@ use shard::{Hangups, Linger};
 use tokio::time::{Instant, sleep_until};
 
 use super::batch;
-use crate::coordinator::{Member, SLOW_AFTER, State, Verdict};
+use crate::batches::{Member, SLOW_AFTER, State, Verdict};
 use crate::router::Router;
 
-/// Batches that run at once. Each may have a thread.
-const RUNNING_MAX: usize = 16;
+/// Batches that run at once. Each may have a thread. Only slow ones add up to so many, since the others need a home each.
+const RUNNING_MAX: usize = 128;
 
 /// A batch's place among those that run, until this is dropped.
 pub(super) struct Running {
@@ -22,7 +22,7 @@ pub(super) struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let queue = &self.router.coordinator.queue;
+        let queue = &self.router.batches.queue;
         let (mut state, now) = (queue.state.lock(), Instant::now());
         let (lane, waiting) = (state.running.remove(&self.number), state.waiting.len());
         if let Some(lane) = lane {
@@ -39,7 +39,7 @@ impl Drop for Running {
 
 /// Starts batches for as long as the node lives.
 pub(super) async fn run(router: Arc<Router>) {
-    let queue = &router.coordinator.queue;
+    let queue = &router.batches.queue;
     loop {
         let next_check = start_batches(&router, &mut queue.state.lock());
         tokio::select! {

@@ -9,8 +9,8 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use metrics::stats::count;
 use proto::transaction::step::Action;
-use proto::transaction::{Finish, Forget, Id, Inquire, Status, Step};
-use shard::Unresolved;
+use proto::transaction::{Answer, Forget, Status, Step};
+use transaction::{BatchId, Heard, Query};
 
 use super::steps::step;
 use crate::router::Router;
@@ -25,18 +25,17 @@ pub(super) async fn run(router: Arc<Router>) {
     loop {
         tokio::select! {
             biased;
-            Some(Id { boot, number }) = resolving.next() => drop(in_progress.remove(&(boot, number))),
+            Some(batch) = resolving.next() => drop(in_progress.remove(&batch)),
             Some(_) = forgetting.next() => {}
             () = &mut tick => {
                 tick.set(base::tick(CHECK_INTERVAL));
-                for unresolved in router.shard.sweep_transactions() {
-                    let (Unresolved::Prepared(id, _) | Unresolved::Committed(id, _)) = unresolved;
-                    if in_progress.insert((id.boot, id.number)) {
-                        resolving.push(resolve(&router, unresolved));
+                for query in router.shard.sweep_transactions() {
+                    if in_progress.insert(query.batch) {
+                        resolving.push(resolve(&router, query));
                     }
                 }
-                let homes: Vec<u32> = router.coordinator.forgettable.lock().keys().copied().collect();
-                let forget = || step(Id::default(), Action::ForgetOnly(Forget {}));
+                let homes: Vec<u32> = router.batches.forgettable.lock().keys().copied().collect();
+                let forget = || step(BatchId::default(), Action::ForgetOnly(Forget {}));
                 forgetting.extend(homes.into_iter().map(|home| router.send_step(home, forget(), Vec::new())));
             }
         }
@@ -44,43 +43,24 @@ pub(super) async fn run(router: Arc<Router>) {
 }
 
 /// One attempt.
-async fn resolve(router: &Router, unresolved: Unresolved) -> Id {
-    let send = async |shard, id, action, not_before_ms| {
-        router.send_step(shard, Step { not_before_ms, ..step(id, action) }, Vec::new()).await
+async fn resolve(router: &Router, query: Query) -> BatchId {
+    let at = |not_before_ms, action| Step { not_before_ms, ..step(query.batch, action) };
+    let now_ms = router.shard.now_ms().max(router.shard.keyspace().last_now_ms());
+    let ask = |shard: &u32| {
+        router.send_step(*shard, at(now_ms, query.request.clone().into()), Vec::new())
     };
-    match unresolved {
-        Unresolved::Prepared(id, prepare) => {
-            let answer = send(prepare.home, id, Action::Inquire(Inquire {}), 0).await;
-            let is_committed = match answer.status() {
-                Status::Done => true,
-                Status::Aborted => false,
-                // It had delivered every outcome before.
-                _ if has_left(router, prepare.home, prepare.epoch) => false,
-                _ => return id,
-            };
-            // Only here: at another leader this could be older than what that one knows.
-            let finish = Step {
-                not_before_ms: answer.now_ms,
-                ..step(id, Action::Finish(Finish { is_committed }))
-            };
-            if router.shard.step(finish, Vec::new()).await.status() == Status::Done {
-                count(&router.metrics.transactions.resolved, 1);
-            }
-            id
-        }
-        Unresolved::Committed(id, commit) => {
-            let now_ms = router.shard.now_ms().max(router.shard.keyspace().last_now_ms());
-            let finishing = commit.prepared.iter().map(async |shard| {
-                let answer =
-                    send(*shard, id, Action::Finish(Finish { is_committed: true }), now_ms).await;
-                answer.status() == Status::Done || has_left(router, *shard, commit.epoch)
-            });
-            if join_all(finishing).await.into_iter().all(|is_finished| is_finished) {
-                router.shard.note_delivered(id);
-            }
-            id
-        }
+    let answers = join_all(query.to.iter().map(ask)).await;
+    let hear = |(shard, answer): (&u32, &Answer)| match answer.status() {
+        status @ (Status::Done | Status::Aborted) => Heard::Answer(status),
+        _ if has_left(router, *shard, query.epoch) => Heard::Left,
+        status => Heard::Answer(status),
+    };
+    let heard: Vec<Heard> = query.to.iter().zip(&answers).map(hear).collect();
+    if let Some(finish) = router.shard.resolve_transaction(&query, &heard) {
+        let finished = router.shard.step(at(answers[0].now_ms, finish.into()), Vec::new()).await;
+        count(&router.metrics.transactions.resolved, u64::from(finished.status() == Status::Done));
     }
+    query.batch
 }
 
 /// Whether a shard that the topology had at `epoch` was removed since.

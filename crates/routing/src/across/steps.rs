@@ -1,61 +1,72 @@
-//! Sends one step to a shard's leader.
+//! Carries one step to a shard's leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use metrics::stats::count;
 use prost::Message;
 use proto::transaction::step::Action;
-use proto::transaction::{Answer, Id, Status, Step};
+use proto::transaction::{Answer, Status, Step};
+use raft::NodeId;
 use shard::WatchFlag;
 use tokio::time::Instant;
+use transaction::BatchId;
 
+use crate::links::Way;
 use crate::router::Router;
 
-/// How long a leader that keeps sending keepalives may take for a step: enough for the largest one.
-const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a leader that keeps sending keepalives may take for a step: the largest one at 10 Mbit/s.
+const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A step without a session.
-pub(super) fn step(id: Id, action: Action) -> Step {
-    Step { id: Some(id), action: Some(action), ..Step::default() }
+pub(super) fn step(batch: BatchId, action: Action) -> Step {
+    Step { id: Some(batch.into()), action: Some(action), ..Step::default() }
 }
 
-fn failed(status: Status) -> Answer {
+pub(super) fn answer_with(status: Status) -> Answer {
     Answer { status: status.into(), ..Answer::default() }
 }
 
 impl Router {
-    pub(super) fn next_batch_id(&self) -> Id {
-        Id {
-            boot: self.coordinator.boot,
-            number: self.coordinator.last_number.fetch_add(1, Ordering::Relaxed) + 1,
-        }
+    pub(super) fn next_batch_id(&self) -> BatchId {
+        let number = self.batches.last_number.fetch_add(1, Ordering::Relaxed) + 1;
+        BatchId { boot: self.batches.boot, number }
     }
 
     /// Sends a step once. `flags` are those of its watches, in case that this node leads.
-    pub(super) async fn send_step(
+    pub(crate) async fn send_step(
         &self,
         shard: u32,
         mut step: Step,
         flags: Vec<Arc<WatchFlag>>,
     ) -> Answer {
-        step.forget = self.coordinator.forgettable.lock().remove(&shard).unwrap_or_default();
+        count(&self.metrics.transactions.steps, 1);
+        if !matches!(step.action, Some(Action::Await(_))) {
+            step.forget = self.batches.forgettable.lock().remove(&shard).unwrap_or_default();
+        }
         if self.leads(shard) {
             return self.shard.step(step, flags).await;
         }
         let Some(leader) = self.leader_of(shard).filter(|leader| *leader != self.node_id) else {
             // A removed shard owns no slots any more.
-            let exists = shard == self.shard.id() || self.topology().shard(shard).is_some();
-            return failed(if exists { Status::Unavailable } else { Status::Moved });
+            return answer_with(if self.has_shard(shard) {
+                Status::Unavailable
+            } else {
+                Status::Moved
+            });
         };
-        let sent = self.links.step(
-            leader,
-            shard,
-            step.encode_to_vec().into(),
-            Instant::now() + STEP_TIMEOUT,
-        );
-        sent.await
-            .and_then(|answer| Answer::decode(answer).ok())
-            .unwrap_or_else(|| failed(Status::Unknown))
+        self.send_step_to((leader, shard), step).await
+    }
+
+    /// The same to another node that is known to lead the shard, or to have led it.
+    pub(crate) async fn send_step_to(&self, (leader, shard): (NodeId, u32), step: Step) -> Answer {
+        let way =
+            if matches!(step.action, Some(Action::KeepAlive(_))) { Way::Urgent } else { Way::Main };
+        let (encoded, deadline) = (step.encode_to_vec().into(), Instant::now() + STEP_TIMEOUT);
+        let answer = self.links.step((leader, way), shard, encoded, deadline).await;
+        answer
+            .and_then(|it| Answer::decode(it).ok())
+            .unwrap_or_else(|| answer_with(Status::Unknown))
     }
 }

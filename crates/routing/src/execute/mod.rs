@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use keyspace::slot::slot_of;
 use resp::Reply;
-use shard::{Ending, Outcome, ReplySink, Segment, Watch, WatchVerdict};
+use shard::{Admission, Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
 
 pub(crate) use self::pieces::Refused;
@@ -83,28 +83,36 @@ impl Router {
         segment
     }
 
-    /// The same for an EXEC with a watch at each of some shards, which is renewed if its leader has lost it and that is
-    /// possible.
+    /// The same for an EXEC with a watch at each of some shards. They are renewed if their leaders have lost them and
+    /// that is possible.
     pub async fn execute_watched(
         &self,
         sink: &impl ReplySink,
         mut segment: Box<Segment>,
-        watches: &mut [Watch],
+        watches: &mut Vec<Watch>,
     ) -> Box<Segment> {
         for _ in 0..RENEWALS_MAX {
             segment = self.execute_with(sink, watches[0].shard, segment, watches).await;
-            let watch = &mut watches[0];
-            if segment.response.outcome != Outcome::WatchOutdated {
+            let mut holds = false;
+            sink.set_in_flight(true);
+            if segment.response.outcome == Outcome::WatchOutdated {
+                match self.renew_watch(&mut watches[0]).await {
+                    Some(true) => holds = true,
+                    Some(false) => segment.abort(),
+                    None => segment = self.unavailable(segment, NO_LEADER),
+                }
+            }
+            if segment.is_aborted() && self.may_have_lost(watches) {
+                holds = self.renew_watches(watches).await;
+                (segment.request.needs_all_slots, segment.request.admission) =
+                    (true, Admission::NONE);
+            }
+            sink.set_in_flight(false);
+            if !holds {
                 return segment;
             }
-            sink.set_in_flight(true);
-            let renewed = self.renew_watch(watch).await;
-            sink.set_in_flight(false);
-            match renewed {
-                Some(true) => segment.request.replace_watch(watch),
-                Some(false) => break,
-                None => return self.unavailable(segment, NO_LEADER),
-            }
+            segment.request.replace_watch(&watches[0]);
+            segment.response = Response::default();
         }
         segment.abort();
         segment
@@ -139,7 +147,9 @@ impl Router {
                     segment.refuse(outcome, &cause.reply(), &self.metrics.errors);
                     return segment;
                 }
-                Outcome::WatchOutdated | Outcome::SpansShards => return segment,
+                Outcome::WatchOutdated | Outcome::SpansShards | Outcome::TooLong(_) => {
+                    return segment;
+                }
                 Outcome::Moved if !split::belongs_to(self, shard, &segment.request) => {
                     return segment;
                 }
@@ -207,8 +217,8 @@ impl Router {
         }
         let Some(leader) = self.leader_of(shard).filter(|&leader| leader != self.node_id) else {
             // A removed shard owns no slots any more.
-            let exists = shard == self.shard.id() || self.topology().shard(shard).is_some();
-            segment.response.outcome = if exists { Outcome::NotLeader } else { Outcome::Moved };
+            segment.response.outcome =
+                if self.has_shard(shard) { Outcome::NotLeader } else { Outcome::Moved };
             return segment;
         };
         forwarding::forward(self, sink, (leader, shard), segment, deadline).await
@@ -222,7 +232,7 @@ impl Router {
 
     /// Why a blocking command has to end instead of being sent again.
     #[inline]
-    fn ending(&self, segment: &Segment) -> Option<Ending> {
+    pub(crate) fn ending(&self, segment: &Segment) -> Option<Ending> {
         let blocking = segment.request.blocking()?;
         let ticket = &blocking.ticket;
         if ticket.ending().is_none() && self.shard.is_stopping() {

@@ -98,6 +98,6 @@ impl Router {
             && request.scripts().is_none()
             && request.blocking().is_none()
             && watches.is_empty();
-        (is_in_one && !(may_join && self.coordinator.queue.is_hot(&reach.keys))).then_some(first)
+        (is_in_one && !(may_join && self.batches.queue.is_hot(&reach.keys))).then_some(first)
     }
 }

@@ -316,8 +316,10 @@ async fn answer(
     let done = ExecuteResponse { outcome: proto::Outcome::Done.into(), ..not_leader.clone() };
     let done_in =
         |term| ExecuteResponse { term, as_of: router.shard.reached_index(), ..done.clone() };
-    if let Watched::Now(term) = watched {
-        return term.map_or(not_leader, done_in);
+    match watched {
+        Watched::Now { term, since } => return ExecuteResponse { index: since, ..done_in(term) },
+        Watched::Refused => return not_leader,
+        _ => {}
     }
     if let Some(revoked) = request.revoke.map(Receipt::from) {
         let is_revoked = router.shard.revoke(revoked).await;

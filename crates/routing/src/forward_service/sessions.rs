@@ -28,8 +28,10 @@ pub(super) struct Sessions {
 pub(super) enum Watched {
     /// Not at all.
     No,
-    /// It watches keys, in this term; `None`: this node does not lead.
-    Now(Option<u64>),
+    /// It watches keys, in this term and after this entry.
+    Now { term: u64, since: u64 },
+    /// It wanted to, but this node does not lead.
+    Refused,
     /// It watches keys of which some are locked or have expired. This segment waits for them or deletes them, then the
     /// other node asks again.
     After(Box<Segment>),
@@ -75,7 +77,7 @@ impl Sessions {
             _ => Vec::new(),
         };
         async move {
-            let answer = router.shard.step(step, flags).await.encode_to_vec().into();
+            let answer = router.answer_step(step, flags).await.encode_to_vec().into();
             ExecuteResponse {
                 id,
                 outcome: proto::Outcome::Done.into(),
@@ -89,7 +91,7 @@ impl Sessions {
         let term = self.router.shard.group().term();
         // A valid lease also means that all entries of earlier leaders are applied here.
         if request.shard != self.router.shard.id() || !self.router.shard.group().lease_valid() {
-            return Watched::Now(None);
+            return Watched::Refused;
         }
         let key = |watched: &proto::WatchedKey| {
             (u8::try_from(watched.db).unwrap_or(0), watched.key.to_vec())
@@ -113,12 +115,12 @@ impl Sessions {
             watch
         };
         let watch = self.watches.entry(request.session).or_insert_with(fresh);
-        self.router.shard.watch(&keys, &watch.flag);
+        let since = self.router.shard.watch(&keys, &watch.flag);
         watch.keys.extend(keys);
         if watch.term != term {
             watch.flag.set();
         }
-        Watched::Now(Some(term))
+        Watched::Now { term, since }
     }
 
     /// Ends a wait, or cancels a request that has not been executed yet. Has no effect if the

@@ -1,13 +1,13 @@
 //! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect =
 //! forward`).
 //!
-//! SCAN and RANDOMKEY ask every shard (`scan`, `random_key`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
+//! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
 //! 0015.
 
-mod random_key;
+mod counts;
 mod scan;
 mod scripts;
 
@@ -32,7 +32,10 @@ use shard::{Outcome, RunAs, ScriptUser, Segment, TaskReplySink, UnknownCause};
 pub fn needs_no_transaction(command: &Command) -> bool {
     match command.spec.coverage {
         Coverage::Database(which) => {
-            matches!(which, DatabaseCommand::Scan | DatabaseCommand::RandomKey)
+            matches!(
+                which,
+                DatabaseCommand::Scan | DatabaseCommand::Size | DatabaseCommand::RandomKey
+            )
         }
         Coverage::Scripts => {
             !command.spec.flags.has(Flags::WRITE) && !command.spec.flags.has(Flags::FORGETS_SCRIPTS)
@@ -53,7 +56,8 @@ pub fn run(
     let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
     async move {
         match command.spec.coverage {
-            Coverage::Database(DatabaseCommand::RandomKey) => random_key::run(&client).await,
+            Coverage::Database(DatabaseCommand::RandomKey) => counts::random_key(&client).await,
+            Coverage::Database(DatabaseCommand::Size) => counts::size(&client).await,
             Coverage::Database(DatabaseCommand::Scan) => {
                 scan::run(&client, 0..SLOTS, &args[1..]).await
             }
@@ -134,14 +138,27 @@ impl ShardClient {
         args_for: impl Fn(u32, &[u16]) -> Vec<Vec<u8>>,
     ) -> Vec<(u32, Value)> {
         let mut left: Vec<u16> = slots.into_iter().collect();
-        let mut answers = Vec::new();
+        let (mut answers, mut is_first) = (Vec::new(), true);
         while !left.is_empty() {
             let topology = self.router.topology();
-            let mut by_owner: BTreeMap<u32, Vec<u16>> = BTreeMap::new();
-            for slot in left.drain(..) {
-                by_owner.entry(self.router.shard.owner(&topology, slot)).or_default().push(slot);
+            // One move follows the other, so a shard may never serve all its slots at once. Each move is asked for alone.
+            let migration = topology.migration().filter(|_| !std::mem::take(&mut is_first));
+            let mut move_of = vec![None; if migration.is_some() { SLOTS.into() } else { 0 }];
+            for planned in migration.iter().flat_map(|migration| migration.pending()) {
+                planned
+                    .slots
+                    .iter()
+                    .for_each(|slot| move_of[usize::from(slot)] = Some(planned.number));
             }
-            let asked = by_owner.into_iter().map(|(shard, slots)| {
+            let mut by_owner: BTreeMap<(u32, Option<u32>), Vec<u16>> = BTreeMap::new();
+            for slot in left.drain(..) {
+                let planned = move_of.get(usize::from(slot)).copied().flatten();
+                by_owner
+                    .entry((self.router.shard.owner(&topology, slot), planned))
+                    .or_default()
+                    .push(slot);
+            }
+            let asked = by_owner.into_iter().map(|((shard, _), slots)| {
                 let args = args_for(shard, &slots);
                 async move {
                     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();

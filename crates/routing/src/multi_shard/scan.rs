@@ -5,8 +5,8 @@
 //! hashes. Hashes differ between shards, so the cursor names the shard. If the slot has moved, it
 //! is scanned from its beginning. Decision 0015 shows that no key is missed.
 //!
-//! Each call asks all shards from the cursor on, and advances as far as the slowest of them. So it
-//! takes one round trip, however the slots are distributed.
+//! A call asks only the owners of the next slots: of as many as should have COUNT keys, judging by this node's replica.
+//! It advances as far as the slowest of them, and asks for more slots if those had too few keys.
 
 use std::ops::Range;
 
@@ -17,6 +17,10 @@ use super::{ShardClient, encode_slots_argument};
 
 /// Keys that a call looks at by default, as in Redis.
 const COUNT: u64 = 10;
+
+/// The slots that a call begins with if it knows nothing of the keys, and by how much it multiplies them at most.
+const WIDTH_FIRST: u64 = 16;
+const GROWTH_MAX: u64 = 32;
 
 /// Bits of the position within a slot, and of the slot's number.
 const HASH_BITS: u32 = 32;
@@ -73,45 +77,79 @@ pub(super) async fn run(
     if cursor != 0 && !slots.contains(&from.slot) {
         return Reply::error("ERR Cursor slot mismatch with SLOT argument");
     }
-    let shards = client.router.topology().shards().len().max(1) as u64;
-    let options = divide_count(&args[1..], shards);
-    let args_for = |shard, slots: &[u16]| {
-        let cursor = from.for_shard(shard).within_shard().to_string().into_bytes();
-        let mut args = vec![b"ringfort.scan".to_vec(), encode_slots_argument(slots), cursor];
-        args.extend(options.iter().cloned());
-        args
-    };
-    let answers = client.execute_on_owners(from.slot.max(slots.start)..slots.end, args_for).await;
-    if let Some(error) = client.failure(answers.iter().map(|(_, answer)| answer), false) {
-        return error;
-    }
-    merge_answers(answers)
-}
-
-/// The options, with COUNT divided among the shards. Malformed options are passed on, and the
-/// shards reply with the error.
-fn divide_count(options: &[Vec<u8>], shards: u64) -> Vec<Vec<u8>> {
-    let mut options = options.to_vec();
-    let mut counted = false;
-    for pair in options.chunks_exact_mut(2) {
-        if pair[0].eq_ignore_ascii_case(b"COUNT")
-            && let Some(count) =
-                std::str::from_utf8(&pair[1]).ok().and_then(|n| n.parse::<u64>().ok())
-            && count > 0
-        {
-            counted = true;
-            pair[1] = count.div_ceil(shards).to_string().into_bytes();
+    let (count, is_filtered) = count_of(&args[1..]);
+    let estimate = estimated_width(client, count);
+    let (mut from, mut found) =
+        (ScanPosition { slot: from.slot.max(slots.start), ..from }, Vec::new());
+    // All keys may have one hash tag.
+    let mut width = if from.hash > 0 { 1 } else { estimate.unwrap_or(WIDTH_FIRST) };
+    let cursor = loop {
+        let end = (u64::from(from.slot).saturating_add(width)).min(slots.end.into()) as u16;
+        let options = with_count(&args[1..], count - found.len() as u64);
+        let args_for = |shard, slots: &[u16]| {
+            let cursor = from.for_shard(shard).within_shard().to_string().into_bytes();
+            let mut args = vec![b"ringfort.scan".to_vec(), encode_slots_argument(slots), cursor];
+            args.extend(options.iter().cloned());
+            args
+        };
+        let answers = client.execute_on_owners(from.slot..end, args_for).await;
+        if let Some(error) = client.failure(answers.iter().map(|(_, answer)| answer), false) {
+            return error;
         }
-    }
-    if !counted && options.len().is_multiple_of(2) {
-        options.splice(0..0, [b"COUNT".to_vec(), COUNT.div_ceil(shards).to_string().into_bytes()]);
-    }
-    options
+        let (before, stop) = (found.len() as u64, merge_answers(answers, &mut found));
+        let (all, has_enough_slots) =
+            (found.len() as u64, estimate.is_some_and(|enough| width >= enough));
+        from = ScanPosition { slot: end, hash: 0, shard: 0 };
+        match stop {
+            Some(stop) => break stop.encode(),
+            None if end == slots.end => break 0,
+            None if all >= count || (is_filtered && has_enough_slots) => break from.encode(),
+            None => {}
+        }
+        let growth = ((count - all).saturating_mul(2) / (all - before).max(1)).clamp(1, GROWTH_MAX);
+        let grown = width.saturating_mul(if all > before { growth } else { GROWTH_MAX });
+        width = estimate.filter(|_| !has_enough_slots).unwrap_or(grown);
+    };
+    Reply::Array(vec![Reply::Bulk(cursor.to_string().into_bytes().into()), Reply::Array(found)])
 }
 
-/// Merges the shards' answers up to the position where the first shard stopped. Keys behind it are
-/// found again by the next call.
-fn merge_answers(answers: Vec<(u32, Value)>) -> Reply<'static> {
+/// How many slots have a little more than `count` keys; `None`: this replica has none to judge by.
+fn estimated_width(client: &ShardClient, count: u64) -> Option<u64> {
+    let shards = client.router.topology().shards().len() as u64;
+    let keys = client.router.shard.keyspace().len(client.db) as u64 * shards;
+    // A small database is scanned in one call, as in Redis.
+    let count = if count.saturating_mul(2) >= keys { keys } else { count + count / 4 };
+    Some((count.saturating_mul(SLOTS.into())).checked_div(keys)? + 1)
+}
+
+/// COUNT, and whether there are other options. The shards reply to malformed ones with the error.
+fn count_of(options: &[Vec<u8>]) -> (u64, bool) {
+    let counts = || options.chunks_exact(2).filter_map(valid_count);
+    (counts().last().unwrap_or(COUNT), options.len() > 2 * counts().count())
+}
+
+/// The options with another COUNT.
+fn with_count(options: &[Vec<u8>], count: u64) -> Vec<Vec<u8>> {
+    let others = options.chunks(2).filter(|pair| valid_count(pair).is_none()).flatten().cloned();
+    [b"COUNT".to_vec(), count.to_string().into_bytes()].into_iter().chain(others).collect()
+}
+
+fn valid_count(pair: &[Vec<u8>]) -> Option<u64> {
+    let [name, count] = pair else { return None };
+    let count = std::str::from_utf8(count)
+        .ok()?
+        .parse::<i64>()
+        .ok()
+        .filter(|count| *count > 0 && name.eq_ignore_ascii_case(b"COUNT"))?;
+    Some(count.unsigned_abs())
+}
+
+/// Adds the shards' keys up to the position where the first shard stopped, and returns that. Keys behind it are found
+/// again by the next call.
+fn merge_answers(
+    answers: Vec<(u32, Value)>,
+    found: &mut Vec<Reply<'static>>,
+) -> Option<ScanPosition> {
     let mut parts = Vec::new();
     for (shard, answer) in answers {
         let Value::Array(answer) = answer else { continue };
@@ -124,7 +162,6 @@ fn merge_answers(answers: Vec<(u32, Value)>) -> Reply<'static> {
         ));
     }
     let end = parts.iter().filter_map(|(next, _)| *next).min();
-    let mut found = Vec::new();
     for (next, keys) in parts {
         let stopped_first = next.is_some() && next == end;
         let is_before = |key: &[u8]| end.is_none_or(|end| slot_of(key) < end.slot);
@@ -133,8 +170,7 @@ fn merge_answers(answers: Vec<(u32, Value)>) -> Reply<'static> {
             _ => false,
         }));
     }
-    let cursor = end.map_or(0, ScanPosition::encode).to_string().into_bytes();
-    Reply::Array(vec![Reply::Bulk(cursor.into()), Reply::Array(found)])
+    end
 }
 
 /// The strings in an array.
@@ -180,24 +216,32 @@ mod tests {
         };
         let stopped = ScanPosition { slot: 7365, hash: 5, shard: 1 };
         let answers = vec![(0, answer(0, &[b, foo])), (1, answer(stopped.within_shard(), &[c]))];
-        let Reply::Array(step) = merge_answers(answers) else { panic!("an array") };
-        assert_eq!(step[0], Reply::Bulk(stopped.encode().to_string().into_bytes().into()));
         let bulk = |text: &str| Reply::Bulk(text.as_bytes().to_vec().into());
-        assert_eq!(step[1], Reply::Array(vec![bulk(b), bulk(c)]));
-        let done = merge_answers(vec![(0, answer(0, &[foo])), (1, answer(0, &[]))]);
-        assert_eq!(done, Reply::Array(vec![bulk("0"), Reply::Array(vec![bulk(foo)])]));
+        let mut found = Vec::new();
+        assert_eq!(merge_answers(answers, &mut found), Some(stopped));
+        assert_eq!(
+            merge_answers(vec![(0, answer(0, &[foo])), (1, answer(0, &[]))], &mut found),
+            None
+        );
+        assert_eq!(found, [b, c, foo].map(bulk));
     }
 
     #[test]
-    fn count_is_divided_among_the_shards() {
-        let options = |words: &[&str]| -> Vec<Vec<u8>> {
-            words.iter().map(|word| word.as_bytes().to_vec()).collect()
+    fn only_a_valid_count_is_replaced() {
+        let options = |line: &str| -> Vec<Vec<u8>> {
+            line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
         };
-        let shared = |words: &[&str]| divide_count(&options(words), 3);
-        assert_eq!(shared(&[]), options(&["COUNT", "4"]));
-        assert_eq!(shared(&["match", "a*", "count", "1"]), options(&["match", "a*", "count", "1"]));
-        assert_eq!(shared(&["COUNT", "100"]), options(&["COUNT", "34"]));
-        assert_eq!(shared(&["COUNT"]), options(&["COUNT"]));
-        assert_eq!(shared(&["COUNT", "0"]), options(&["COUNT", "4", "COUNT", "0"]));
+        for (given, count, sent) in [
+            ("", (10, false), "COUNT 4"),
+            ("match count count 7", (7, true), "COUNT 4 match count"),
+            ("COUNT 1 COUNT 100", (100, false), "COUNT 4"),
+            ("COUNT", (10, true), "COUNT 4 COUNT"),
+            ("COUNT 0", (10, true), "COUNT 4 COUNT 0"),
+        ] {
+            assert_eq!(
+                (count_of(&options(given)), with_count(&options(given), 4)),
+                (count, options(sent))
+            );
+        }
     }
 }

@@ -1,26 +1,43 @@
 //! SCRIPT LOAD, EXISTS and KILL. Every shard has its own copy of the scripts.
 //!
-//! Runs on one shard after the other, so that an error from the first shard stops the command before the others.
+//! One shard is enough: a shard asks the others for a script that it lacks, and gets them with its first slots.
 
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use resp::{Reply, Value};
+use tokio::time::{Instant, timeout_at};
 
 use super::ShardClient;
 
+/// How long the other shards may take after one has answered: many commits. They may have no quorum, or a long script.
+const OTHERS_MAX: Duration = Duration::from_millis(300);
+
 pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static> {
     let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    let mut answers = Vec::new();
-    // A shard asks the others for a script that it lacks, and gets them with its first slots.
-    for shard in client.router.shards_with_slots() {
-        // The command names no key, so no shard can refuse it as moved.
-        let answer = client.execute_on(shard, &args).await.unwrap_or(Value::Null);
-        let failed = matches!(answer, Value::Error(_));
-        answers.push(answer);
-        if failed {
-            break;
+    let shards = client.router.shards_with_slots().into_iter();
+    let mut asked: FuturesUnordered<_> =
+        shards.map(|shard| client.execute_on(shard, &args)).collect();
+    let (mut answers, mut errors, mut deadline) = (Vec::new(), Vec::new(), None);
+    loop {
+        let next = match deadline {
+            Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
+            None => asked.next().await,
+        };
+        // The command names no key, so only a shard that was removed refuses it as moved.
+        let Some(answer) = next else { break };
+        let Some(answer) = answer else { continue };
+        // Every shard says the same of a script that does not compile.
+        if !matches!(&answer, Value::Error(text) if !text.starts_with("ERR")) {
+            deadline.get_or_insert(Instant::now() + OTHERS_MAX);
         }
+        if matches!(answer, Value::Error(_)) { &mut errors } else { &mut answers }.push(answer);
     }
-    let writes = !args[1].eq_ignore_ascii_case(b"exists");
-    client.failure(&answers, writes).unwrap_or_else(|| merged(answers))
+    match answers.is_empty() {
+        true => client.failure(&errors, false).unwrap_or(Reply::error(crate::NO_LEADER)),
+        false => merged(answers),
+    }
 }
 
 /// SCRIPT KILL and FUNCTION KILL: the script may run at any shard.

@@ -14,6 +14,8 @@ pub enum Flaw {
     FullForAll,
     /// A key that is locked late is read at the session's time, although it has expired since.
     ExpiryOverlooked,
+    /// What a replica has predicted is not compared with the leader's replies.
+    PredictionTrusted,
 }
 
 #[cfg(feature = "sim")]

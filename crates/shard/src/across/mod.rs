@@ -1,53 +1,130 @@
-//! A shard's state in transactions across shards (decision 0040): its `locks`, the `ledger` of prepared batches and
-//! outcomes, the leader's `sessions`, and the `records` that wait for an entry.
+//! A shard's state in transactions across shards: the protocol's [`Participant`] behind a lock, the `drafts` of its
+//! sessions, the `claims` that tasks wait for, and the `records` that wait for an entry.
 //!
-//! Only the ledger is replicated. Invariant: from a session's first step until its effects are applied or dropped, the
-//! session or its entry in the ledger holds the locks of their keys.
-//!
-//! Leaves out: the steps (`participant`), applying effects (`apply`), and the coordinator (`routing`).
+//! Leaves out: the protocol (the crate `transaction`), the steps (`participant`), and applying effects (`apply`).
 
+mod claims;
+mod drafts;
 mod flaws;
-mod ledger;
-mod locks;
 mod records;
-mod sessions;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyspace::across::Reach;
+use keyspace::entry::RecordReader;
 use parking_lot::Mutex;
+use proto::transaction::record::Kind;
+use proto::transaction::{Effects, Forget, Record};
+use raft::{UnitId, Unreadable};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+use transaction::{BatchId, ClaimId, Participant, Refusal, Scope, Time};
 
+pub(crate) use self::claims::Claim;
+pub(crate) use self::drafts::{Drafts, RunningScript, Work};
 pub use self::flaws::Flaw;
-pub use self::ledger::{BatchInDoubt, Unresolved, outcome_kept};
-pub(crate) use self::ledger::{LEDGER_UNIT, Ledger};
-pub(crate) use self::locks::{Claim, Locks, Mode, Patience, Refusal, Scope};
-pub(crate) use self::records::{Queued, Records, Stored, each_key};
-pub(crate) use self::sessions::Sessions;
+pub use self::records::each_key;
+pub(crate) use self::records::{Queued, Records, Stored};
 
-/// One attempt at a batch: the coordinator's process, and a number.
-pub type BatchId = (u64, u64);
+/// The ledger's unit in checkpoints, after that of the slots.
+pub(crate) const LEDGER_UNIT: UnitId = (1 << 24) + 1;
 
-pub(crate) fn batch_id(id: Option<proto::transaction::Id>) -> BatchId {
-    id.map_or((0, 0), |id| (id.boot, id.number))
-}
+/// The bits of [`Across::glance`] that count held claims.
+const HELD_BITS: u32 = 32;
 
-pub(crate) fn id_message((boot, number): BatchId) -> Option<proto::transaction::Id> {
-    Some(proto::transaction::Id { boot, number })
-}
-
-/// See the module's documentation. The lock table's mutex is the only one that is taken while another is held.
-#[derive(Default)]
+/// See the module's documentation.
 pub(crate) struct Across {
-    pub(crate) locks: Arc<Locks>,
-    pub(crate) ledger: Mutex<Ledger>,
-    pub(crate) sessions: Sessions,
+    state: Mutex<State>,
+    /// The number of exclusive grants so far, and below it that of the claims which batches hold.
+    glance: AtomicU64,
+    waiter_arrived: Notify,
+    began_at: Instant,
+    pub(crate) drafts: Drafts,
     pub(crate) records: Records,
 }
 
+/// What is behind its lock.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) participant: Participant,
+    /// For each open session.
+    pub(crate) work: BTreeMap<BatchId, Work>,
+    waiters: BTreeMap<ClaimId, oneshot::Sender<Result<(), Refusal>>>,
+}
+
+impl Default for Across {
+    fn default() -> Across {
+        let (state, glance, waiter_arrived, drafts, records) = Default::default();
+        Across { state, glance, waiter_arrived, began_at: Instant::now(), drafts, records }
+    }
+}
+
 impl Across {
+    /// The participant's time.
+    pub(crate) fn now(&self) -> Time {
+        self.began_at.elapsed()
+    }
+
+    /// Reads the state. `look` runs under the lock, and must be quick.
+    pub(crate) fn look<R>(&self, look: impl FnOnce(&State) -> R) -> R {
+        look(&self.state.lock())
+    }
+
+    /// Changes it, wakes those whose claims are decided, and drops the drafts of sessions that have ended.
+    pub(crate) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let State { participant, work, waiters } = &mut *state;
+        let news = participant.locks.take_news();
+        let grants = self.glance.load(Ordering::Relaxed) >> HELD_BITS;
+        let grants = (grants + u64::from(news.has_granted_exclusive)) << HELD_BITS;
+        self.glance.store(grants | participant.locks.held_by_batches() as u64, Ordering::SeqCst);
+        for (claim, decision) in news.decided {
+            // An error means that the waiter has left, and is about to release its claim.
+            let _ = waiters.remove(&claim).map(|waiter| waiter.send(decision));
+        }
+        let ended: Vec<_> = work.extract_if(.., |batch, _| !participant.is_open(*batch)).collect();
+        drop(state);
+        ended.into_iter().filter_map(|(_, work)| work.draft).for_each(|it| self.drafts.recycle(it));
+        result
+    }
+
+    /// Applies a record of the log or of a checkpoint. Returns the effects that are due now.
+    pub(crate) fn apply(&self, record: Record) -> Result<Option<Effects>, Unreadable> {
+        let batch = record.id.unwrap_or_default().into();
+        let kind = record.kind.ok_or(Unreadable::Newer)?;
+        let forgets = matches!(kind, Kind::Committed(_)) && Flaw::DecisionForgotten.is_planted();
+        let reach = |effects: &Effects| match Flaw::LockReleasedEarly.is_planted() {
+            true => Scope::Keys(Vec::new()),
+            false => Reach::of_records(RecordReader::new(&effects.commands)).into(),
+        };
+        Ok(self.change(|State { participant, .. }| {
+            let due = participant.apply((batch, kind), reach, self.now());
+            if forgets {
+                participant.apply((batch, Kind::Forgotten(Forget {})), reach, self.now());
+            }
+            due
+        }))
+    }
+
+    /// The effects of a prepared batch.
+    pub(crate) fn effects(&self, batch: BatchId) -> Option<Effects> {
+        self.look(|state| Some(state.participant.ledger.prepared(batch)?.effects.clone()))
+    }
+
+    /// The prepared batches, each with its home.
+    pub(crate) fn prepared(&self) -> Vec<(BatchId, u32)> {
+        self.look(|state| {
+            let all = state.participant.ledger.all_prepared();
+            all.map(|(batch, prepared)| (batch, prepared.step.home)).collect()
+        })
+    }
+
     /// Gives up a record that is in no entry which runs, and its session with it.
     pub(crate) fn drop_record(&self, queued: Queued) {
         if queued.ends_session() {
-            self.sessions.remove(queued.id());
+            self.change(|state| state.participant.not_logged(queued.batch));
         }
         queued.answer(Stored::Never);
     }

@@ -2,12 +2,10 @@
 
 use keyspace::entry::RecordReader;
 use parking_lot::Mutex;
-use prost::Message;
 use proto::transaction::record::Kind;
 use proto::transaction::{Forget, Record};
 use tokio::sync::oneshot;
-
-use super::{BatchId, batch_id, id_message};
+use transaction::BatchId;
 
 /// Records of one entry, unless a single one is larger.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -23,7 +21,8 @@ pub(crate) enum Stored {
 
 /// A record with the step that waits for it.
 pub(crate) struct Queued {
-    pub(crate) record: Record,
+    pub(crate) batch: BatchId,
+    pub(crate) record: Kind,
     /// The only term in which it may be applied.
     pub(crate) term: u64,
     /// The time that its entry should have at least.
@@ -32,13 +31,14 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    pub(crate) fn id(&self) -> BatchId {
-        batch_id(self.record.id)
+    /// As an entry has it.
+    pub(crate) fn for_entry(&self) -> Record {
+        Record { id: Some(self.batch.into()), kind: Some(self.record.clone()) }
     }
 
     /// Whether its session ends with it.
     pub(crate) fn ends_session(&self) -> bool {
-        matches!(self.record.kind, Some(Kind::Prepared(_) | Kind::Committed(_)))
+        matches!(self.record, Kind::Prepared(_) | Kind::Committed(_))
     }
 
     pub(crate) fn answer(self, stored: Stored) {
@@ -60,14 +60,14 @@ impl Records {
 
     /// Takes a batch's records back, as far as they are in no entry yet.
     pub(crate) fn withdraw(&self, id: BatchId) -> Vec<Queued> {
-        self.queued.lock().extract_if(.., |queued| queued.id() == id).collect()
+        self.queued.lock().extract_if(.., |queued| queued.batch == id).collect()
     }
 
     /// Queues the records that forget outcomes.
     pub(crate) fn forget(&self, ids: &[BatchId], term: u64) {
-        let forget = |id: &BatchId| {
-            let record = Record { id: id_message(*id), kind: Some(Kind::Forgotten(Forget {})) };
-            Queued { record, term, not_before_ms: 0, stored: None }
+        let forget = |&batch: &BatchId| {
+            let record = Kind::Forgotten(Forget {});
+            Queued { batch, record, term, not_before_ms: 0, stored: None }
         };
         self.queued.lock().extend(ids.iter().map(forget));
     }
@@ -91,7 +91,7 @@ impl Records {
 }
 
 /// Calls `look` with the keys that records name.
-pub(crate) fn each_key(records: &[u8], look: &mut dyn FnMut(u8, &[u8])) {
+pub fn each_key(records: &[u8], look: &mut dyn FnMut(u8, &[u8])) {
     let mut records = RecordReader::new(records);
     while let Ok(Some(record)) = records.next_record() {
         record.each_command(&mut |db, args| {

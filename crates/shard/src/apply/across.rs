@@ -4,38 +4,25 @@ use bytes::Bytes;
 use keyspace::Allowance;
 use keyspace::entry::{Record, RecordReader};
 use prost::Message;
-use proto::transaction::record::Kind;
 use proto::transaction::{Effects, Records};
 use raft::Unreadable;
 
 use super::applying::Applying;
-use crate::across::{Claim, batch_id};
 use crate::interpreter::calls;
 use crate::unreadable::of_entry;
 
 impl Applying<'_> {
-    /// Returns the locks that end with the entry.
-    pub(super) fn apply_across(&mut self, encoded: Bytes) -> Result<Vec<Claim>, Unreadable> {
+    /// The locks that end with the entry are held until the participant is told of its end.
+    pub(super) fn apply_across(&mut self, encoded: Bytes) -> Result<(), Unreadable> {
         let records =
             Records::decode(encoded).map_err(|bad| format!("records of transactions: {bad}"))?;
-        let (across, mut ended) = (&self.machine.across, Vec::new());
         self.machine.keyspace.advance(self.clock.now_ms);
         for record in records.records {
-            let session = matches!(record.kind, Some(Kind::Prepared(_) | Kind::Committed(_)))
-                .then(|| batch_id(record.id));
-            let (effects, claim) = across.ledger.lock().apply(record, &across.locks)?;
-            if let Some(effects) = effects {
+            if let Some(effects) = self.machine.across.apply(record)? {
                 self.write_prepared(&effects)?;
             }
-            ended.extend(claim);
-            ended.extend(
-                session
-                    .and_then(|id| across.sessions.remove(id))
-                    .into_iter()
-                    .flat_map(|session| session.claims),
-            );
         }
-        Ok(ended)
+        Ok(())
     }
 
     fn write_prepared(&mut self, effects: &Effects) -> Result<(), Unreadable> {

@@ -20,6 +20,7 @@ use crate::client_events::ClientEvents;
 use crate::interpreter::{self, OnReply, ReadStore, Store, known_command, too_few};
 use crate::request::{Deliveries, Segment};
 use crate::unreadable::of_entry;
+use crate::watch::Changed;
 
 /// What to do with a segment that has run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(super) struct Applied {
     pub(super) commands: u64,
     /// Changes of keys.
     pub(super) changes: u64,
+    /// The keys, for the history of watches.
+    pub(super) changed: Option<Changed>,
     /// Changed keys that waiters on this node wait for.
     pub(super) awaited_changes: Vec<(u8, Vec<u8>)>,
     /// What to send to this node's clients.
@@ -131,13 +134,19 @@ impl<'a> Applying<'a> {
                     let seed = self.clock.seed;
                     self.machine.keyspace.end_entry(if is_as_expected { seed } else { !seed });
                 }
-                let Changes { awaited_changes, client_events, count: changes, stream, .. } =
-                    self.changes;
+                let Changes {
+                    changed, awaited_changes, client_events, count: changes, stream, ..
+                } = self.changes;
                 if let Some(stream) = stream {
                     self.machine.psync.end_entry(stream);
                 }
-                let applied =
-                    Applied { commands: self.commands, changes, awaited_changes, client_events };
+                let applied = Applied {
+                    commands: self.commands,
+                    changes,
+                    changed,
+                    awaited_changes,
+                    client_events,
+                };
                 Ok((applied, self.deliveries))
             }
             Ok(Some(_)) => Err("the entry has more records than its batch".into()),

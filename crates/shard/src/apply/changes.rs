@@ -10,13 +10,15 @@ use super::ShardMachine;
 use super::serving::Serving;
 use crate::blocked::Blocked;
 use crate::client_events::{ClientEvents, KeyspaceEvent, TrackingProgress};
-use crate::watch::Watches;
+use crate::watch::{Changed, Watches};
 
 /// Collects an entry's changes for watches, waiters and tracking clients. While the entry has
 /// watched transactions, it also keeps all changed keys.
 pub(super) struct Changes<'a> {
     watches: &'a Watches,
     changed_in_entry: Option<HashSet<(u8, Vec<u8>)>>,
+    /// For the history; `None` on a standalone node, whose watches have nowhere to go.
+    pub(super) changed: Option<Changed>,
     /// The waiters that the entry lists; most entries list none.
     pub(super) serving: Option<Box<Serving<'a>>>,
     blocked: &'a Blocked,
@@ -36,6 +38,9 @@ impl Observer for Changes<'_> {
     fn touched(&mut self, db: u8, _slot: u16, key: &[u8]) {
         self.count += 1;
         self.watches.touched(db, key);
+        if let Some(changed) = &mut self.changed {
+            changed.add(db, key);
+        }
         if let Some(keys) = &mut self.changed_in_entry {
             keys.insert((db, key.to_vec()));
         }
@@ -66,6 +71,7 @@ impl<'a> Changes<'a> {
         Changes {
             watches: &machine.watches,
             changed_in_entry: has_watched.then(HashSet::new),
+            changed: (!machine.slots.is_standalone()).then(Changed::default),
             serving: None,
             blocked: &machine.blocked,
             awaited_changes: Vec::new(),

@@ -9,21 +9,24 @@ use std::sync::{Arc, OnceLock};
 
 use base::level;
 use base::long_work;
-use cluster::migration::{Effect, Step};
+use cluster::migration::{Effect, MoveId, Step};
 use keyspace::entry::EntryReader;
 use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Call, Clock, Keyspace};
 use metrics::stats::count;
 use metrics::{Meter, Metrics};
+use prost::Message;
+use proto::transaction::{Move, Records};
 use raft::{Committed, Level, Machine, Pinned, UnitId, Unreadable};
 use resp::Reply;
 use settings::Settings;
+use transaction::Scope;
 
 use self::applying::{Applying, Disposition};
 use self::changes::Changes;
 use self::pacing::Pacing;
 pub(crate) use self::skipping::SkippingMachine;
-use crate::across::{Across, LEDGER_UNIT, Ledger, Stored};
+use crate::across::{Across, LEDGER_UNIT, Stored};
 use crate::blocked::{Blocked, Listed};
 use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
@@ -100,7 +103,8 @@ impl Machine for ShardMachine {
         self.metrics.stats.changes_pinned.store(changes, Ordering::Relaxed);
         let has_ledger =
             !self.slots.is_standalone() && self.keyspace.level() >= level::TRANSACTIONS;
-        let ledger = has_ledger.then(|| self.across.ledger.lock().encode());
+        let ledger = has_ledger
+            .then(|| self.across.look(|state| state.participant.ledger.records()).encode_to_vec());
         Box::new(PinnedShard {
             keyspace: self.keyspace.pin(since),
             slots: self.slots.pin(),
@@ -117,8 +121,7 @@ impl Machine for ShardMachine {
         self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
-        self.across.sessions.clear();
-        *self.across.ledger.lock() = Ledger::default();
+        self.across.change(|state| state.participant.clear());
         self.metrics.stats.units_loaded.store(0, Ordering::Relaxed);
         self.metrics.stats.units.store(units.size_hint().0 as u64, Ordering::Relaxed);
         let mut restoring = Restoring::default();
@@ -126,7 +129,10 @@ impl Machine for ShardMachine {
             let (unit, mut bytes) = unit?;
             count(&self.metrics.stats.units_loaded, 1);
             if unit == LEDGER_UNIT {
-                self.across.ledger.lock().restore(bytes.join()?, &self.across.locks)?;
+                let ledger = Records::decode(bytes::Bytes::from(bytes.join()?));
+                for record in ledger.map_err(|bad| format!("the ledger: {bad}"))?.records {
+                    self.across.apply(record)?;
+                }
                 continue;
             }
             if unit >= SLOTS_UNIT {
@@ -145,6 +151,7 @@ impl Machine for ShardMachine {
     fn restored(&self, last: u64) {
         self.consistency.replaced(last);
         self.witness.missed_through(last);
+        self.watches.history.add(last, None);
     }
 
     fn set_level(&self, level: Level) {
@@ -213,10 +220,9 @@ impl ShardMachine {
         let is_ours = flight.is_some();
         let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
         applying.begin(reader.growth_max());
-        let ending_locks = match reader.across() {
-            [] => Vec::new(),
-            encoded => applying.apply_across(entry.payload.slice_ref(encoded))?,
-        };
+        if !reader.across().is_empty() {
+            applying.apply_across(entry.payload.slice_ref(reader.across()))?;
+        }
         let mut meter = Meter::new(self.metrics.clone());
         let mut published = Vec::new();
         let listed = match flight {
@@ -261,6 +267,7 @@ impl ShardMachine {
         let (applied, mut deliveries) = applying.end()?;
         count(&self.metrics.stats.writes, applied.commands);
         count(&self.metrics.stats.changes, applied.changes);
+        self.watches.history.add(entry.index, applied.changed);
         self.update_waiters(applied.awaited_changes, listed, &mut deliveries);
         // Before the replies: a client that sees a write as done may expect other clients to know
         // of it.
@@ -268,7 +275,9 @@ impl ShardMachine {
             self.notifier.notify(&applied.client_events, is_ours);
         }
         self.scripts.get().inspect(|scripts| scripts.publish(&published));
-        drop(ending_locks);
+        if !reader.across().is_empty() {
+            self.across.change(|state| state.participant.entry_applied());
+        }
         records.into_iter().for_each(|queued| queued.answer(Stored::Applied));
         deliveries.flush();
         Ok(())
@@ -285,12 +294,19 @@ impl ShardMachine {
         if let Step::Freeze { id } = &step
             && let Some(slots) =
                 self.slots.look(|group| group.outgoing().get(id).map(|given| given.slots.clone()))
-            && self.across.ledger.lock().changes_any(&slots)
+            && self.across.look(|state| state.participant.locks.is_prepared(&Scope::Slots(slots)))
         {
             // Its proposer waited for the locks in an earlier term. The attempt fails, and is repeated.
             return Ok(());
         }
         let _replacing = self.psync.begin_replacing();
+        let targets: Vec<(MoveId, u32)> = self
+            .slots
+            .look(|group| group.outgoing().iter().map(|(id, given)| (*id, given.to)).collect());
+        let by = |id: MoveId| {
+            let to = targets.iter().find(|(of, _)| *of == id).map_or(0, |(_, to)| *to);
+            Move { migration: id.migration, number: id.number, to }
+        };
         let effect = long_work::run(|| self.slots.apply(&step, entry.term, &self.keyspace));
         debug_assert!(self.serves_only_own_slots(), "the log decides which slots are served");
         // The held segments check again who owns their slots.
@@ -305,7 +321,12 @@ impl ShardMachine {
                 deliveries.flush();
             }
             Effect::Frozen(_, slots) => self.notifier.slots_frozen(&slots),
-            Effect::Released(_, slots) => {
+            Effect::Activated(id, slots) => {
+                self.watches.history.add_move(entry.index, by(id), &slots, true)
+            }
+            Effect::Reclaimed(_) => self.watches.history.add(entry.index, None),
+            Effect::Released(id, slots) => {
+                self.watches.history.add_move(entry.index, by(id), &slots, false);
                 let is_gone = |key: &[u8]| slots.contains(slot_of(key));
                 self.watches.break_matching(is_gone);
                 self.notifier.slots_gone(&slots);

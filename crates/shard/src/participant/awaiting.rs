@@ -1,13 +1,14 @@
-//! The step Await: tells a coordinator when a blocking command on one key would find something. It is only a hint, so
-//! it needs neither locks nor a lease.
+//! Finds out when a blocking command on one key would find something, for clients that block on several shards. It is
+//! only a hint, so it needs neither locks nor a lease.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use keyspace::across::Reach;
 use keyspace::entry::{EntryWriter, Record, RecordReader};
 use keyspace::{Args, Call, Clock, DATABASES_MAX};
-use proto::transaction::{Answer, Status};
+use proto::transaction::Status;
 use tokio::time::{Instant, timeout_at};
 
 use crate::blocked::Keys;
@@ -16,6 +17,14 @@ use crate::watch::{WatchFlag, WatchedKey};
 
 /// The longest wait. Then the coordinator asks again, if it still has clients for it.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How a wait has ended.
+pub enum Awaited {
+    /// So many clients would find something.
+    Clients(u32),
+    /// This record has to replace the probe, whose `$` means another id from now on.
+    Later(Bytes),
+}
 
 /// A watch that ends when it is dropped.
 struct Watching<'a>(&'a Shard, &'a [WatchedKey], Arc<WatchFlag>);
@@ -27,11 +36,12 @@ impl Drop for Watching<'_> {
 }
 
 impl Shard {
-    pub(super) async fn await_data(
+    /// Waits until the probe in `record` finds something for some of the `clients`. `PENDING`: not for a while.
+    pub async fn await_data(
         &self,
         record: &[u8],
-        answer: &mut Answer,
-    ) -> Result<(), Status> {
+        clients: impl Fn() -> u32,
+    ) -> Result<Awaited, Status> {
         let Ok(Some(Record::Command { db, args })) = RecordReader::new(record).next_record() else {
             return Err(Status::Unavailable);
         };
@@ -47,24 +57,23 @@ impl Shard {
             if !reach.keys.iter().all(|key| self.gate().serves(key.slot())) {
                 return Err(Status::Moved);
             }
-            if self.finds(db, &args)? {
-                return Ok(());
+            if let served @ 1.. = self.serves(db, &args, clients().max(1))? {
+                return Ok(Awaited::Clients(served));
             }
             if let Some(later) = self.keyspace.later(&Call { command, args: &args, db }) {
                 let mut record = EntryWriter::default();
                 record.command(db, &later.iter().map(Vec::as_slice).collect::<Vec<_>>());
-                answer.replies = record.raw().to_vec().into();
-                return Err(Status::Pending);
+                return Ok(Awaited::Later(record.raw().to_vec().into()));
             }
             timeout_at(deadline, watching.2.until_set()).await.map_err(|_| Status::Pending)?;
         }
     }
 
-    fn finds(&self, db: u8, args: Args<'_>) -> Result<bool, Status> {
-        let mut draft = self.across.sessions.draft(&self.keyspace);
+    fn serves(&self, db: u8, args: Args<'_>, clients: u32) -> Result<u32, Status> {
+        let mut draft = self.across.drafts.take(&self.keyspace);
         draft.begin(Clock { now_ms: self.now_ms(), seed: 1 }, None);
-        let finds = draft.finds(db, args);
-        self.across.sessions.recycle(Some(draft));
-        finds.map_err(|_| Status::Unavailable)
+        let served = draft.serves(db, args, clients);
+        self.across.drafts.recycle(draft);
+        served.map_err(|_| Status::Unavailable)
     }
 }

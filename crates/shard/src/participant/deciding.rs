@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use proto::transaction::record::Kind;
-use proto::transaction::{Commit, Committed, Effects, Finish, Prepare, Prepared, Record, Status};
+use proto::transaction::{Committed, Effects, Prepared, Status};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use transaction::{Envelope, Proof, Reaction, Request};
 
-use super::SessionKey;
-use crate::across::{Queued, Stored, id_message};
+use crate::across::{Queued, Stored};
 use crate::shard::Shard;
 
 /// Interval of the check whether a record can still be committed.
@@ -19,105 +19,74 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const FINISH_DELAY: Duration = Duration::from_millis(10);
 
 impl Shard {
-    pub(super) async fn prepare(
+    pub(super) async fn decide(
         &self,
-        key: SessionKey,
-        step: Prepare,
+        request: Request,
+        step: Envelope,
         not_before_ms: u64,
     ) -> Result<(), Status> {
-        let kind =
-            Kind::Prepared(Prepared { step: Some(step), effects: Some(self.close_session(key)?) });
-        self.store(key, kind, not_before_ms, false).await
-    }
-
-    pub(super) async fn commit(
-        &self,
-        key: SessionKey,
-        step: Commit,
-        not_before_ms: u64,
-    ) -> Result<(), Status> {
-        let kind = Kind::Committed(Committed {
-            step: Some(step),
-            effects: Some(self.close_session(key)?),
+        let mut proof = Proof::None;
+        let draft = loop {
+            let (reaction, draft) = self.across.change(|state| {
+                let reaction = state.participant.handle(&request, self.renewed(step), proof);
+                let work = state.work.get_mut(&step.batch).filter(|_| reaction == Reaction::Log);
+                (reaction, work.and_then(|work| work.draft.take()))
+            });
+            if self.blocked.has_ready_keys() {
+                self.batcher.wake();
+            }
+            match reaction {
+                Reaction::Log => break draft,
+                // Entries of a later leader may have been applied since the proof.
+                Reaction::Answer(_) if self.group.term() != step.term => {
+                    return Err(Status::Unavailable);
+                }
+                Reaction::Answer(Status::Done) => return Ok(()),
+                Reaction::Answer(status) => return Err(status),
+                Reaction::Prove(needed) => proof = self.prove(needed, step).await?,
+            }
+        };
+        let effects = draft.map(|mut draft| {
+            let (now_ms, commands) = (draft.now_ms(), draft.finish().raw().to_vec().into());
+            self.across.drafts.recycle(draft);
+            Effects { now_ms, commands }
         });
-        self.store(key, kind, not_before_ms, false).await
+        let has_effects = effects.is_some();
+        let record = match request {
+            Request::Prepare(step) => Kind::Prepared(Prepared { step: Some(step), effects }),
+            Request::Commit(step) => Kind::Committed(Committed { step: Some(step), effects }),
+            Request::Finish(step) => Kind::Finished(step),
+            Request::Release | Request::Inquire => unreachable!("they have no record"),
+        };
+        assert!(
+            has_effects || matches!(record, Kind::Finished(_)),
+            "an idle session has its draft"
+        );
+        self.store(step, record, not_before_ms).await
     }
 
-    pub(super) async fn release(&self, (id, number, term): SessionKey) -> Result<(), Status> {
-        // No other leader has changed the keys before this moment, at which the batch held all its locks.
-        let leads = self.read_barrier().await.is_ok() && self.group.term() == term;
-        let was_open = self.end_session((id, number, term)) == Some((number, term));
-        if leads && was_open { Ok(()) } else { Err(Status::Unavailable) }
+    async fn prove(&self, needed: Proof, step: Envelope) -> Result<Proof, Status> {
+        let proved = match needed {
+            Proof::None | Proof::Read => self.read_barrier().await,
+            Proof::Quorum => self.confirm_leadership().await,
+        };
+        (proved.is_ok() && self.group.term() == step.term)
+            .then_some(needed)
+            .ok_or(Status::Unavailable)
     }
 
-    pub(super) async fn finish(
-        &self,
-        key: SessionKey,
-        step: Finish,
-        not_before_ms: u64,
-    ) -> Result<(), Status> {
-        if self.end_session(key).is_some() && !step.is_committed {
-            return Ok(());
-        }
-        self.read_barrier().await.map_err(|_| Status::Unavailable)?;
-        // The session first: apply adds the prepared batch before it removes that.
-        if !self.across.sessions.has(key.0, key.2)
-            && self.across.ledger.lock().effects(key.0).is_none()
-        {
-            return Ok(());
-        }
-        let may_wait = !(self.blocked.any() || self.watches.any() || self.is_tracked());
-        self.store(key, Kind::Finished(step), not_before_ms, may_wait).await
-    }
-
-    pub(super) async fn inquire(&self, (id, _, term): SessionKey) -> Result<(), Status> {
-        // Not by the lease: this answer is final.
-        self.confirm_leadership().await.map_err(|_| Status::Unavailable)?;
-        // As above.
-        let may_commit = self.across.sessions.has(id, term);
-        match self.across.ledger.lock().is_committed(id) {
-            true => Ok(()),
-            false if self.group.term() != term => Err(Status::Unavailable),
-            false => Err(if may_commit { Status::Pending } else { Status::Aborted }),
-        }
-    }
-
-    fn end_session(&self, (id, ..): SessionKey) -> Option<(u64, u64)> {
-        let ended = self.across.sessions.end_if_open(id);
-        if self.blocked.has_ready_keys() {
-            self.batcher.wake();
-        }
-        ended
-    }
-
-    /// Takes a session's effects. It keeps its locks, and can no longer expire.
-    fn close_session(&self, key: SessionKey) -> Result<Effects, Status> {
-        let draft = self.across.sessions.with(key, |session| {
-            session.is_closing = session.draft.is_some();
-            session.draft.take()
-        });
-        let mut draft = draft.flatten().ok_or(Status::Unavailable)?;
-        self.across.locks.end_growth(key.0);
-        let effects =
-            Effects { now_ms: draft.now_ms(), commands: draft.finish().raw().to_vec().into() };
-        self.across.sessions.recycle(Some(draft));
-        Ok(effects)
-    }
-
-    /// Waits until a record is applied, or until this node has no quorum.
-    async fn store(
-        &self,
-        (id, _, term): SessionKey,
-        kind: Kind,
-        not_before_ms: u64,
-        may_wait: bool,
-    ) -> Result<(), Status> {
-        let (sender, mut receiver) = oneshot::channel();
-        let record = Record { id: id_message(id), kind: Some(kind) };
-        self.across.records.push(Queued { record, term, not_before_ms, stored: Some(sender) });
+    /// Waits until a record is applied, or until this node has no quorum. A session does not wait behind a long script,
+    /// since its batch keeps keys of other shards locked.
+    async fn store(&self, step: Envelope, record: Kind, not_before_ms: u64) -> Result<(), Status> {
+        let ((sender, mut receiver), Envelope { batch, term, .. }) = (oneshot::channel(), step);
+        let queued = Queued { batch, record, term, not_before_ms, stored: Some(sender) };
+        let ends_session = queued.ends_session();
+        let may_wait =
+            !(ends_session || self.blocked.any() || self.watches.any() || self.is_tracked());
+        self.across.records.push(queued);
         let mut wake = std::pin::pin!(async {
             if may_wait {
-                let _ = timeout(FINISH_DELAY, self.across.locks.contended()).await;
+                let _ = timeout(FINISH_DELAY, self.across.contended()).await;
             }
             self.batcher.wake();
             std::future::pending::<std::convert::Infallible>().await
@@ -133,19 +102,18 @@ impl Shard {
                 Ok(Ok(Stored::Applied)) => return Ok(()),
                 Ok(Ok(Stored::Never)) => return Err(Status::Unavailable),
                 Ok(_) => return Err(Status::Unknown),
-                Err(_) if self.group.leads() && !self.batcher.quorum().is_silent() => {
-                    self.batcher.wake();
-                    continue;
-                }
                 Err(_) => {}
             }
-            self.across
-                .records
-                .withdraw(id)
-                .into_iter()
-                .for_each(|queued| self.across.drop_record(queued));
-            let is_withdrawn = receiver.try_recv() == Ok(Stored::Never);
-            return Err(if is_withdrawn { Status::Unavailable } else { Status::Unknown });
+            let has_quorum = self.group.leads() && !self.batcher.quorum().is_silent();
+            if !has_quorum || (ends_session && self.batcher.turns_away()) {
+                let withdrawn = self.across.records.withdraw(batch);
+                withdrawn.into_iter().for_each(|queued| self.across.drop_record(queued));
+            }
+            if !has_quorum {
+                let is_withdrawn = receiver.try_recv() == Ok(Stored::Never);
+                return Err(if is_withdrawn { Status::Unavailable } else { Status::Unknown });
+            }
+            self.batcher.wake();
         }
     }
 }

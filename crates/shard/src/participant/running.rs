@@ -9,9 +9,9 @@ use keyspace::entry::{Record, RecordReader};
 use keyspace::{Clock, DATABASES_MAX};
 use proto::transaction::{self as message, Answer, Run, Status, Watched};
 use tokio::time::Instant;
+use transaction::{Envelope, Mode, Patience, Refusal, Scope, SessionId};
 
-use super::SessionKey;
-use crate::across::{Claim, Flaw, Mode, Patience, Refusal, Scope, each_key};
+use crate::across::{Claim, Flaw, Work, each_key};
 use crate::eviction::room_bytes;
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
@@ -22,73 +22,55 @@ const BYTES_MAX: usize = 512 << 20;
 impl Shard {
     pub(super) async fn run_step(
         &self,
-        mut key: SessionKey,
+        mut step: Envelope,
         run: Run,
         flags: &[Arc<WatchFlag>],
         answer: &mut Answer,
     ) -> Result<(), Status> {
-        let (is_first, mut locked_ms) = (key.1 == 0, 0);
-        if is_first || run.locks_all || !run.keys.is_empty() {
-            let claim;
-            (claim, locked_ms) = self.lock(key, &run).await?;
-            if run.locks_all {
-                answer.slots = self.gate().served_count().ok_or(Status::Moved)? as u32;
-                if answer.slots == 0 {
-                    return Ok(());
-                }
+        let (mut claim, mut locked_ms) = (None, 0);
+        if step.session.is_none() || run.locks_all || !run.keys.is_empty() {
+            let locked = self.lock(step, &run).await?;
+            (claim, locked_ms) = (Some(locked.0), locked.1);
+            let unserved = run.keys.iter().filter(|key| !self.gate().serves(KeyId(**key).slot()));
+            answer.unserved = unserved.copied().collect();
+            if !answer.unserved.is_empty() && !run.is_partial {
+                return Err(Status::Moved);
             }
-            if is_first {
-                key.1 = self.open_session(key, locked_ms)?;
+        }
+        if run.locks_all {
+            answer.slots = self.gate().served_count().ok_or(Status::Moved)? as u32;
+            if answer.slots == 0 && step.session.is_none() {
+                return Ok(());
             }
-            let kept = self.across.sessions.with(key, |session| {
-                session.claims.push(claim);
-                session.keys.extend(run.keys.iter().copied().map(KeyId));
-                session.locks_all |= run.locks_all;
-            });
-            kept.ok_or(Status::Unavailable)?;
         }
-        answer.session = key.1;
-        answer.is_full = self.is_out_of_memory();
-        answer.keeps_no_replies =
-            self.keyspace.kept_replies_bytes() as u64 >= self.settings.once_maxmemory_bytes();
-        answer.tokens_lost_ms = self.keyspace.tokens_lost_ms();
-        if run.needs_memory && answer.is_full {
-            return Err(Status::Full);
+        let (mut draft, mut seed) = self.begin_work(&mut step, claim)?;
+        // A draft's time is after its locks, as long as it can still begin again.
+        if seed == 0 || (run.is_partial && draft.effects_bytes() == 0) {
+            seed = random_u64() | 1;
+            let clock = Clock { now_ms: self.now_ms().max(locked_ms), seed };
+            draft.begin(clock, room_bytes(&self.settings, &self.keyspace));
         }
-        let taken = self.across.sessions.with(key, |session| {
-            self.check_locked(&run.commands, |key| {
-                session.locks_all || key.is_some_and(|key| session.keys.contains(&key))
-            })?;
-            session.draft.take().ok_or(Status::Unavailable)
-        });
-        let mut draft = taken.ok_or(Status::Unavailable)??;
-        let holds = |(watched, flag): (&Watched, &Arc<WatchFlag>)| {
-            watched.term == key.2 && !flag.is_set() && !self.has_expired(watched, draft.now_ms())
-        };
-        answer.watches_hold = run.watches.iter().zip(flags).map(holds).collect();
-        let replies = match has_missed_expiry(&draft, &run, locked_ms) {
-            // The next attempt locks these keys before its time is fixed.
-            true => Err(Status::Conflict),
-            false => run_commands(&mut draft, &run.commands),
-        };
-        answer.effects_bytes = draft.effects_bytes() as u64;
-        self.across
-            .sessions
-            .with(key, |session| session.draft = Some(draft))
-            .ok_or(Status::Unavailable)?;
-        answer.replies = replies?.into();
-        Ok(())
+        answer.session = SessionId::encode(step.session);
+        if run.is_predicted {
+            (answer.draft_ms, answer.draft_seed) = (draft.now_ms(), seed);
+            self.group.announce_commit();
+        }
+        let ran = self.work((step, &run), (flags, locked_ms), &mut draft, answer);
+        self.across.change(|state| {
+            let is_open = state.participant.end_work(self.renewed(step));
+            let work =
+                state.work.get_mut(&step.batch).filter(|_| is_open).ok_or(Status::Unavailable)?;
+            (work.draft, work.seed) = (Some(draft), seed);
+            ran
+        })
     }
 
     /// Locks a step's keys, and waits until no write to them is in flight. Also returns the latest time at
     /// which another client may have read them.
-    async fn lock(
-        &self,
-        (id, number, term): SessionKey,
-        run: &Run,
-    ) -> Result<(Claim, u64), Status> {
+    async fn lock(&self, step: Envelope, run: &Run) -> Result<(Claim, u64), Status> {
         let mode = match run.mode() {
             message::Mode::Shared => Mode::Shared,
+            message::Mode::Exclusive if self.batcher.turns_away() => return Err(Status::Busy),
             message::Mode::Exclusive => Mode::Exclusive,
             _ => return Err(Status::Unavailable),
         };
@@ -96,57 +78,94 @@ impl Shard {
         self.read_barrier().await.map_err(|_| Status::Unavailable)?;
         let keys = run.keys.iter().copied().map(KeyId).collect();
         let scope = Scope::from(Reach { keys, is_all: run.locks_all, has_patterns: false });
-        let patience = match (number, run.waits) {
-            (0, true) => Patience::Waits,
-            (0, false) => Patience::Tries,
-            _ => Patience::Extends,
+        let patience = match (step.session, run.waits) {
+            (None, true) => Patience::Waits,
+            (None, false) => Patience::Tries,
+            (Some(_), _) => Patience::Extends,
         };
         let since = Instant::now();
         let (claim, has_waited) =
-            self.across.locks.claim((mode, scope.clone()), Some(id), patience).await;
+            self.across.claim((mode, scope.clone()), Some(step.batch), patience).await;
         if has_waited {
             self.metrics.transactions.lock_waits.record(since.elapsed());
         }
         let claim = claim.map_err(|refusal| match refusal {
             Refusal::Conflict => Status::Conflict,
+            Refusal::Busy => Status::Busy,
             Refusal::InDoubt => Status::InDoubt,
         })?;
-        let in_flight_ms = self.batcher.wait_for_writes_to(scope, &self.group).await;
-        let in_flight_ms = in_flight_ms.ok_or(Status::Unavailable)?;
+        let in_flight_ms = self.batcher.wait_for_writes_to(scope, &self.group).await?;
         // An entry that sets the time back would change locked keys.
-        if self.group.term() != term || self.slots.sets_time_back(&self.keyspace, self.now_ms()) {
+        if self.group.term() != step.term
+            || self.slots.sets_time_back(&self.keyspace, self.now_ms())
+        {
             return Err(Status::Unavailable);
         }
-        match run.keys.iter().all(|key| self.gate().serves(KeyId(*key).slot())) {
-            true => Ok((claim, in_flight_ms.max(self.keyspace.last_now_ms()))),
-            false => Err(Status::Moved),
-        }
+        Ok((claim, in_flight_ms.max(self.keyspace.last_now_ms())))
     }
 
-    fn open_session(&self, (id, _, term): SessionKey, locked_ms: u64) -> Result<u64, Status> {
-        let mut draft = self.across.sessions.draft(&self.keyspace);
-        let clock = Clock { now_ms: self.now_ms().max(locked_ms), seed: random_u64() };
-        draft.begin(clock, room_bytes(&self.settings, &self.keyspace));
-        self.across.sessions.open(id, term, draft).ok_or(Status::Unavailable)
-    }
-
-    /// Checks that commands reach only what is served here and locked: a key, or with `None` the whole shard.
-    fn check_locked(
+    /// Gives a claim to the step's session, which it may open, and takes the draft with its seed; 0: it has not begun.
+    fn begin_work(
         &self,
-        commands: &[u8],
-        is_locked: impl Fn(Option<KeyId>) -> bool,
+        step: &mut Envelope,
+        claim: Option<Claim>,
+    ) -> Result<(Box<PartDraft>, u64), Status> {
+        let claim = claim.map(Claim::into_id);
+        let work = self.across.change(|state| {
+            *step = self.renewed(*step);
+            if let Some(claim) = claim {
+                step.session = Some(state.participant.adopt(*step, claim)?);
+            }
+            state.participant.begin_work(*step).then_some(())?;
+            let Work { draft, seed, .. } = state.work.entry(step.batch).or_default();
+            Some((draft.take(), *seed))
+        });
+        let (draft, seed) = work.ok_or(Status::Unavailable)?;
+        Ok((draft.unwrap_or_else(|| self.across.drafts.take(&self.keyspace)), seed))
+    }
+
+    /// Checks the step's watches, and runs its commands.
+    fn work(
+        &self,
+        (step, run): (Envelope, &Run),
+        (flags, locked_ms): (&[Arc<WatchFlag>], u64),
+        draft: &mut PartDraft,
+        answer: &mut Answer,
     ) -> Result<(), Status> {
+        answer.is_full = self.is_out_of_memory();
+        answer.keeps_no_replies =
+            self.keyspace.kept_replies_bytes() as u64 >= self.settings.once_maxmemory_bytes();
+        answer.tokens_lost_ms = self.keyspace.tokens_lost_ms();
+        if run.needs_memory && answer.is_full {
+            return Err(Status::Full);
+        }
+        self.check_locked(step, &run.commands)?;
+        let holds = |(watched, flag): (&Watched, &Arc<WatchFlag>)| {
+            watched.term == step.term
+                && !flag.is_set()
+                && !self.has_expired(watched, draft.now_ms())
+        };
+        answer.watches_hold = run.watches.iter().zip(flags).map(holds).collect();
+        if has_missed_expiry(draft, run, locked_ms) {
+            // The next attempt locks these keys before its time is fixed.
+            return Err(Status::Conflict);
+        }
+        answer.replies = run_commands(draft, run)?.into();
+        answer.effects_bytes = draft.effects_bytes() as u64;
+        Ok(())
+    }
+
+    /// Checks that commands reach only what is served here and locked.
+    fn check_locked(&self, step: Envelope, commands: &[u8]) -> Result<(), Status> {
         let reach = Reach::of_records(RecordReader::new(commands));
-        let is_whole = reach.is_all || reach.has_patterns;
-        if (is_whole && !is_locked(None)) || !reach.keys.iter().all(|key| is_locked(Some(*key))) {
+        let whole = (reach.is_all || reach.has_patterns).then_some(None);
+        let mut needed = reach.keys.iter().copied().map(Some).chain(whole);
+        if !self.across.look(|state| needed.all(|key| state.participant.has_locked(step, key))) {
             tracing::warn!("refused commands of a transaction on keys that it has not locked");
             return Err(Status::Unavailable);
         }
-        if reach.keys.iter().all(|key| self.gate().serves(key.slot())) {
-            Ok(())
-        } else {
-            Err(Status::Moved)
-        }
+        let is_served = reach.keys.iter().all(|key| self.gate().serves(key.slot()));
+        is_served.then_some(()).ok_or(Status::Moved)
     }
 
     fn has_expired(&self, watched: &Watched, now_ms: u64) -> bool {
@@ -171,18 +190,20 @@ fn has_missed_expiry(draft: &PartDraft, run: &Run, locked_ms: u64) -> bool {
 }
 
 /// Returns the replies.
-fn run_commands(draft: &mut PartDraft, commands: &[u8]) -> Result<Vec<u8>, Status> {
+fn run_commands(draft: &mut PartDraft, run: &Run) -> Result<Vec<u8>, Status> {
+    let wanted_max = usize::try_from(run.replies_bytes_max).ok().filter(|bytes| *bytes > 0);
+    let replies_bytes_max = wanted_max.unwrap_or(BYTES_MAX).min(BYTES_MAX);
     let malformed = |why: &str| {
         tracing::warn!("refused a malformed step of a transaction: {why}");
         Status::Unavailable
     };
-    let (mut records, mut replies) = (RecordReader::new(commands), Vec::new());
+    let (mut records, mut replies) = (RecordReader::new(&run.commands), Vec::new());
     while let Some(record) = records.next_record().map_err(|bad| malformed(bad.0))? {
         let Record::Command { db, args } = record else {
             return Err(malformed("a record that is no command"));
         };
         draft.run(db, &args, &mut replies).map_err(malformed)?;
-        if replies.len().max(draft.effects_bytes()) > BYTES_MAX {
+        if replies.len() > replies_bytes_max || draft.effects_bytes() > BYTES_MAX {
             return Err(Status::TooLarge);
         }
     }

@@ -6,9 +6,10 @@ use prost::Message;
 use proto::transaction::Records;
 use proto::transaction::record::Kind;
 use raft::PAYLOAD_BYTES_MAX;
+use transaction::{BatchId, Mode};
 
 use super::Parts;
-use crate::across::{BatchId, Mode, Queued, each_key};
+use crate::across::{Queued, each_key};
 use crate::request::{Outcome, Request};
 
 /// How far another shard's time may take an entry ahead of this leader's clock. The next entries must not set it back.
@@ -38,13 +39,13 @@ pub(super) fn take_records(parts: &Parts, term: u64, other_bytes: usize) -> Take
             parts.across.drop_record(queued);
             continue;
         }
-        let effects = match &queued.record.kind {
-            Some(Kind::Committed(committed)) => committed.effects.clone(),
-            Some(Kind::Finished(_)) => parts.across.ledger.lock().effects(queued.id()).cloned(),
+        let effects = match &queued.record {
+            Kind::Committed(committed) => committed.effects.clone(),
+            Kind::Finished(_) => parts.across.effects(queued.batch),
             _ => None,
         };
         if let Some(effects) = effects {
-            taken.ending.push(queued.id());
+            taken.ending.push(queued.batch);
             taken.effects_bytes += effects.commands.len();
             if parts.blocked.any() {
                 each_key(&effects.commands, &mut |db, key| parts.blocked.make_ready(db, key));
@@ -53,7 +54,7 @@ pub(super) fn take_records(parts: &Parts, term: u64, other_bytes: usize) -> Take
         taken.queued.push(queued);
     }
     if !taken.queued.is_empty() {
-        let records = taken.queued.iter().map(|queued| queued.record.clone()).collect();
+        let records = taken.queued.iter().map(Queued::for_entry).collect();
         taken.encoded = Records { records }.encode_to_vec();
     }
     taken
@@ -61,7 +62,7 @@ pub(super) fn take_records(parts: &Parts, term: u64, other_bytes: usize) -> Take
 
 /// The time of an entry with these records, by this leader's clock.
 pub(super) fn entry_time(parts: &Parts, now_ms: u64, records: &TakenRecords) -> u64 {
-    if parts.across.locks.glance().any() && parts.keyspace.is_ahead_of(now_ms) {
+    if parts.across.glance().any() && parts.keyspace.is_ahead_of(now_ms) {
         // Setting the time back would change locked keys. No new locks are granted until it is done.
         return parts.keyspace.last_now_ms();
     }
@@ -75,5 +76,5 @@ pub(super) fn obstacle(parts: &Parts, request: &Request) -> Option<Outcome> {
     if parts.slots.is_moving() && parts.slots.is_spanned_by(request) {
         return Some(Outcome::SpansShards);
     }
-    parts.across.locks.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)
+    parts.across.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)
 }

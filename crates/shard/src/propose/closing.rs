@@ -115,7 +115,7 @@ impl Closer {
         let term = fence.filter(|_| preamble != Preamble::None);
         let records = term.map(|term| take_records(parts, term, bytes)).unwrap_or_default();
         let now_ms = entry_time(parts, now_ms, &records);
-        let is_locked = |key: &[u8]| parts.across.locks.blocks_write(key, &records.ending);
+        let is_locked = |key: &[u8]| parts.across.blocks_write(key, &records.ending);
         let is_open = |slot| parts.slots.gate().takes_writes(slot, number);
         let seed = seed(parts.boot, number);
         let evictor =

@@ -104,7 +104,9 @@ pub(super) async fn run(
     let now_ms = shard_ms(group, keyspace).max(keyspace.last_now_ms()).max(before.now_ms());
     let clock = Clock { now_ms, seed: seed(*boot, batch) };
     let running = scripts.run(Job { segments, clock, term: draft.term, batch, before });
-    let Some(drafted) = wait(running, scripts, batcher, group).await else { return draft };
+    let drafted = wait(running, scripts, batcher, group).await;
+    scripts.set_running_since(None);
+    let Some(drafted) = drafted else { return draft };
     let Drafted { segments, killed, interrupted, deferred, effects, published } = drafted;
     draft.deferred = deferred;
     interrupted.into_iter().for_each(Segment::deliver);
@@ -149,6 +151,7 @@ async fn wait(
         if started != scripts.started() {
             (started, since) = (scripts.started(), Instant::now());
         }
+        scripts.set_running_since(Some(since));
         let threshold = batcher.parts.settings.busy_reply_threshold();
         if !threshold.is_zero() && since.elapsed() >= threshold {
             batcher.inbox.send(Event::Busy);

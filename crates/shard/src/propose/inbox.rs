@@ -9,10 +9,10 @@ use std::task::{Poll, Waker};
 use cluster::migration::SlotSet;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use transaction::Scope;
 
 use super::HeldWrites;
 use super::queue::Queue;
-use crate::across::Scope;
 use crate::request::{Receipt, Segment};
 
 /// What the proposer has to know at once. The methods of `Batcher` say more.

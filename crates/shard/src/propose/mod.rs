@@ -43,10 +43,12 @@ use base::Supervisor;
 use cluster::migration::SlotSet;
 use keyspace::Keyspace;
 use metrics::Metrics;
+use proto::transaction::Status;
 use raft::Group;
 use settings::Settings;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use transaction::Scope;
 
 pub(crate) use self::closing::{Batch, Closer, Contents, Preamble};
 pub(crate) use self::flights::{Flights, InFlight};
@@ -54,7 +56,7 @@ use self::inbox::{Event, Inbox};
 pub use self::linger::Linger;
 use self::proposer::Proposer;
 pub(crate) use self::quorum::Quorum;
-use crate::across::{Across, Scope};
+use crate::across::Across;
 use crate::blocked::Blocked;
 use crate::request::{Receipt, Segment};
 use crate::scripts::Scripts;
@@ -136,18 +138,30 @@ impl Batcher {
         }
     }
 
-    /// Waits until no entry in flight changes what was just locked. `None`: that cannot be known now.
+    /// Waits until no entry in flight changes what was just locked, unless that cannot be known soon.
     /// Returns the latest time of the entries that stay in flight, whose reads may yet find those keys expired.
-    pub(crate) async fn wait_for_writes_to(&self, scope: Scope, group: &Group) -> Option<u64> {
+    pub(crate) async fn wait_for_writes_to(
+        &self,
+        scope: Scope,
+        group: &Group,
+    ) -> Result<u64, Status> {
         let (answer, mut answered) = oneshot::channel();
         self.inbox.send(Event::Locked { scope, answer });
         loop {
             match timeout(CHECK_INTERVAL, &mut answered).await {
-                Ok(answered) => return answered.ok()?,
-                Err(_) if !group.leads() || self.quorum().is_silent() => return None,
+                Ok(answered) => return answered.ok().flatten().ok_or(Status::Unavailable),
+                Err(_) if !group.leads() || self.quorum().is_silent() => {
+                    return Err(Status::Unavailable);
+                }
+                Err(_) if self.turns_away() => return Err(Status::Busy),
                 Err(_) => {}
             }
         }
+    }
+
+    /// [`Scripts::turns_away`]
+    pub(crate) fn turns_away(&self) -> bool {
+        self.parts.scripts.get().is_some_and(Scripts::turns_away)
     }
 
     /// Revokes a request, and the earlier ones of its process. Returns whether it is certain now that no entry

@@ -14,6 +14,7 @@ use keyspace::entry::EntriesInFlight;
 use raft::Group;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
+use transaction::Scope;
 
 use super::drafting::{self, Draft};
 use super::inbox::Event;
@@ -23,7 +24,6 @@ use super::queue::Queue;
 use super::revoked::Revoked;
 use super::taking::{Selection, Taking};
 use super::{Batch, Batcher, Closer, Contents, HeldWrites, Parts, Preamble};
-use crate::across::Scope;
 use crate::clock::shard_ms;
 use crate::request::{Deliveries, Receipt, Segment};
 
@@ -33,6 +33,10 @@ const BEFORE_SCRIPTS_MAX: usize = 2;
 
 /// Interval of the check whether this node still leads, while segments are held back.
 const HELD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long scripts pause after a long one has turned transactions across shards away: three of their probes. One long
+/// script after the other would starve them otherwise.
+const SCRIPTS_PAUSE: Duration = Duration::from_millis(60);
 
 /// See the module's documentation.
 pub(super) struct Proposer {
@@ -51,6 +55,15 @@ pub(super) struct Proposer {
     confirmed: Option<(u64, u64)>,
     /// Entries that preceded the waiting scripts.
     before_scripts: usize,
+    scripts: Scripting,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scripting {
+    MayRun,
+    /// The last batch runs on a draft, and has no entry yet.
+    Drafting,
+    PausedUntil(Instant),
 }
 
 enum Prepared {
@@ -100,6 +113,7 @@ impl Proposer {
             barriers: VecDeque::new(),
             confirmed: None,
             before_scripts: 0,
+            scripts: Scripting::MayRun,
         }
     }
 
@@ -207,8 +221,11 @@ impl Proposer {
 
     /// The latest time of the entries in flight, or 0. `None`: one of them may change these keys.
     fn time_in_flight(&self, scope: &Scope) -> Option<u64> {
-        let entries = self.closer.entries(self.queue.batches_in_flight())?;
-        let may_change = entries.may_change(&|_, key| scope.contains(KeyId::of(key)));
+        let is_drafting = self.scripts == Scripting::Drafting;
+        let entries =
+            self.closer.entries(self.queue.batches_in_flight() - usize::from(is_drafting))?;
+        let may_change = entries.may_change(&|_, key| scope.contains(KeyId::of(key)))
+            || (is_drafting && self.parts().scripts.get().is_some_and(|it| it.have_touched(scope)));
         (!may_change && !self.proposals.is_submitting()).then(|| entries.now_ms())
     }
 
@@ -229,7 +246,12 @@ impl Proposer {
 
     /// Begins as many batches as it may, and returns what the next one waits for.
     fn begin_batches(&mut self, leadership: Leadership, now: Instant) -> Wait {
-        const WORK: Wait = Wait { segments: Some(1), until: None };
+        let mut work = Wait { segments: Some(1), until: None };
+        match self.scripts {
+            Scripting::PausedUntil(end) if end <= now => self.scripts = Scripting::MayRun,
+            Scripting::PausedUntil(end) => work.until = Some(end),
+            Scripting::MayRun | Scripting::Drafting => {}
+        }
         self.pace.measure(&self.group, now);
         loop {
             let waiting = self.queue.len();
@@ -239,13 +261,13 @@ impl Proposer {
             {
                 return wait;
             } else if leadership == Leadership::JustRefused {
-                return WORK;
+                return work;
             } else if leadership == Leadership::AsBefore && self.confirm_if_needed() {
                 return Wait::default();
             } else if self.begin_batch() {
                 self.pace.begun(now);
             } else if self.queue.len() >= waiting {
-                return WORK;
+                return work;
             }
         }
     }
@@ -280,6 +302,11 @@ impl Proposer {
                 Leadership::JustRefused
             }
             Prepared::Drafted(draft) => {
+                self.scripts =
+                    match self.parts().scripts.get().is_some_and(|it| it.take_turned_away()) {
+                        true => Scripting::PausedUntil(Instant::now() + SCRIPTS_PAUSE),
+                        false => Scripting::MayRun,
+                    };
                 self.close_draft(*draft);
                 Leadership::AsBefore
             }
@@ -298,7 +325,8 @@ impl Proposer {
             number: self.queue.begin(slots.gate()),
             fence: is_fenced.then(|| self.group.term()),
         };
-        if let Some(before) = before.as_ref().filter(|_| self.queue.has_scripts()) {
+        let runs_scripts = self.scripts == Scripting::MayRun && self.queue.has_scripts();
+        if let Some(before) = before.as_ref().filter(|_| runs_scripts) {
             let scripts = self.take(batch, Selection::Scripts, Some(before));
             if !scripts.is_empty() {
                 self.begin_with_scripts(batch, scripts, before);
@@ -336,7 +364,7 @@ impl Proposer {
                 return self.propose(batch, 0, payload);
             }
         }
-        self.before_scripts = 0;
+        (self.before_scripts, self.scripts) = (0, Scripting::Drafting);
         let (batcher, group) = (self.batcher.clone(), self.group.clone());
         let draft = Draft::begin(batch, before.clone(), &self.queue, &batcher, &group);
         self.preparing = Some(Box::pin(async move {

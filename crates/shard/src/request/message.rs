@@ -83,9 +83,10 @@ impl Segment {
         };
         let outcome = match response.outcome {
             Outcome::Done => proto::Outcome::Done,
-            Outcome::NotLeader | Outcome::Unavailable | Outcome::WatchOutdated => {
-                proto::Outcome::NotExecuted
-            }
+            Outcome::NotLeader
+            | Outcome::Unavailable
+            | Outcome::WatchOutdated
+            | Outcome::TooLong(_) => proto::Outcome::NotExecuted,
             Outcome::Moved => proto::Outcome::Moved,
             Outcome::Locked => proto::Outcome::Locked,
             Outcome::SpansShards => proto::Outcome::SpansShards,

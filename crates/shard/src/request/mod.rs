@@ -21,6 +21,7 @@ use base::long_work;
 use bytes::BytesMut;
 use keyspace::Args;
 use keyspace::across::Reach;
+use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record, RequestId};
 use resp::{ArgVec, Protocol, Reply};
 
@@ -54,6 +55,8 @@ pub struct Request {
     /// A command has keys of several slots, or reaches keys that it does not name. Then the request runs only on a
     /// shard that owns all slots.
     pub needs_all_slots: bool,
+    /// Its sender takes [`Outcome::TooLong`], and then sends [`Request::pieces`].
+    pub may_divide: bool,
     /// If it is forwarded: by what the node of its client recognizes it in the log.
     pub receipt: Option<Receipt>,
     kind: Kind,
@@ -258,7 +261,7 @@ impl Request {
         }
         clear_buffer(&mut self.literals);
         (self.client, self.admission, self.needs_all_slots) = (0, Admission::NONE, false);
-        (self.alias, self.receipt, self.kind) = (0, None, Kind::Pipeline);
+        (self.alias, self.receipt, self.kind, self.may_divide) = (0, None, Kind::Pipeline, false);
     }
 }
 
@@ -272,6 +275,21 @@ impl Request {
     /// Bytes of the commands and known replies.
     pub fn bytes(&self) -> usize {
         self.writes.bytes() + self.reads.bytes() + self.literals.len()
+    }
+
+    /// How many commands and transactions it has.
+    pub fn records(&self) -> usize {
+        self.writes.records() + self.reads.records()
+    }
+
+    /// Whether it only lists or counts keys of this shard (SCAN, DBSIZE), outside of a transaction.
+    pub(crate) fn is_survey(&self) -> bool {
+        let mut is_survey = !self.needs_all_slots && !self.has_writes();
+        self.each_command(&mut |args| {
+            is_survey &=
+                keyspace::lookup(args).is_some_and(|it| it.spec.flags.has(Flags::KEYLESS_DATA));
+        });
+        is_survey
     }
 
     /// Whether it must go through the log.
@@ -381,6 +399,28 @@ impl Request {
         Request { protocol: self.protocol, client: self.client, kind, ..Request::default() }
     }
 
+    /// A pipeline as several, each with at most so many records, for keys of any slots.
+    pub fn pieces(&self, records_max: usize) -> Vec<Request> {
+        let empty = || Request { needs_all_slots: true, may_divide: true, ..self.empty_piece() };
+        let (mut pieces, mut piece) = (Vec::new(), empty());
+        for part in self.parts() {
+            match part {
+                Part::Reply(reply) => {
+                    piece.literals.extend_from_slice(reply);
+                    piece.push(OpKind::Literal, reply.len() as u32, false);
+                }
+                Part::Record { record, is_write, silent } => {
+                    if piece.records() >= records_max.max(1) {
+                        pieces.push(std::mem::replace(&mut piece, empty()));
+                    }
+                    piece.add_record(&record, is_write, silent);
+                }
+            }
+        }
+        pieces.push(piece);
+        pieces
+    }
+
     /// Adds a record of [`Request::parts`].
     pub fn add_record(&mut self, record: &Record<'_>, is_write: bool, silent: bool) {
         let (to, kind) = match is_write {
@@ -404,13 +444,14 @@ impl Request {
     /// Replaces the watch of a watched EXEC by the renewed one.
     pub fn replace_watch(&mut self, renewed: &Watch) {
         let before = std::mem::take(&mut self.writes);
-        let (Kind::Watched(watch, _), Ok(Some(Record::Transaction { watched, commands, .. }))) =
+        let (Kind::Watched(watch, _), Ok(Some(Record::Transaction { commands, .. }))) =
             (&mut self.kind, before.reader().next_record())
         else {
             panic!("only a watched EXEC has a watch to replace");
         };
         let commands = commands.iter().map(|(db, args)| (*db, &args[..]));
-        self.writes.transaction(renewed.term, watched.into_iter(), commands);
+        let watched = renewed.keys.iter().map(|(db, key)| (*db, &key[..]));
+        self.writes.transaction(renewed.term, watched, commands);
         *watch = renewed.for_exec();
     }
 

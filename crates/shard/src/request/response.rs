@@ -50,6 +50,8 @@ pub enum Outcome {
     Locked,
     /// Certainly not executed: it reaches data of another shard, so it needs a transaction across shards.
     SpansShards,
+    /// Certainly not executed: it is a pipeline across shards that has to be sent in pieces of so many records.
+    TooLong(u32),
 }
 
 impl Outcome {

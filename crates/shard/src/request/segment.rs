@@ -67,6 +67,12 @@ impl Segment {
         self.response.outcome = Outcome::Done;
     }
 
+    /// Whether it is such an EXEC, and could be sent again. A large one has left its commands in the log.
+    pub fn is_aborted(&self) -> bool {
+        let is_null = matches!(&self.response.out[..], b"*-1\r\n" | b"_\r\n");
+        self.response.outcome == Outcome::Done && is_null && self.request.has_writes()
+    }
+
     /// Answers a blocking command without running it again.
     pub fn end_wait(&mut self, ending: Ending, errors: &ErrorCounts) {
         assert!(self.request.blocking().is_some(), "only a blocking command waits");

@@ -48,7 +48,12 @@ impl Blocking {
     /// Whether its timeout passed so long ago that its client may have stopped reading. Sidekiq does, and leaves
     /// the connection open.
     pub fn is_overdue(&self) -> bool {
-        self.deadline.is_some_and(|deadline| deadline.elapsed() > OVERDUE_AFTER)
+        self.overdue_at().is_some_and(|at| Instant::now() > at)
+    }
+
+    /// When that is.
+    pub fn overdue_at(&self) -> Option<Instant> {
+        self.deadline?.checked_add(OVERDUE_AFTER)
     }
 
     /// Whether the command may change data. If so, it is not retried after an unknown outcome.

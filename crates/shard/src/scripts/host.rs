@@ -10,8 +10,10 @@ use keyspace::slot::slot_of;
 use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;
 use resp::Reply;
+use transaction::Mode;
 
-use crate::across::{Locks, Mode};
+use super::touched::Touched;
+use crate::across::Across;
 use crate::eviction::{is_full, room_bytes};
 use crate::request::{Outcome, ScriptUser};
 use crate::slots::{SlotState, Slots};
@@ -65,7 +67,11 @@ pub(crate) struct ShardScriptHost {
     batch: AtomicU64,
     /// The user that the script runs as; `None`: without restrictions.
     user: Mutex<Option<ScriptUser>>,
-    locks: Arc<Locks>,
+    across: Arc<Across>,
+    /// What the scripts of the batch have used.
+    pub(super) touched: Touched,
+    /// Scripts and other commands of clients that have started.
+    started: AtomicU64,
     /// Why the last script could not go on, and what its command reached.
     interruption: Mutex<Option<(Outcome, Reach)>>,
     /// For scripts across shards, which do not use this node's data.
@@ -74,7 +80,7 @@ pub(crate) struct ShardScriptHost {
 
 impl ShardScriptHost {
     pub(crate) fn new(
-        (keyspace, slots, locks): (Arc<Keyspace>, Arc<Slots>, Arc<Locks>),
+        (keyspace, slots, across): (Arc<Keyspace>, Arc<Slots>, Arc<Across>),
         settings: Arc<Settings>,
         server: Arc<dyn ScriptServer>,
         cluster: Arc<dyn ClusterRules>,
@@ -89,7 +95,9 @@ impl ShardScriptHost {
             cluster,
             batch,
             user,
-            locks,
+            across,
+            touched: Touched::default(),
+            started: AtomicU64::new(0),
             interruption,
             shards,
         }
@@ -97,7 +105,7 @@ impl ShardScriptHost {
 
     /// A host for scripts that run on shards with this state.
     pub(super) fn across(&self, shards: Arc<Mutex<ShardsState>>) -> ShardScriptHost {
-        let data = (self.keyspace.clone(), self.slots.clone(), self.locks.clone());
+        let data = (self.keyspace.clone(), self.slots.clone(), self.across.clone());
         let host = ShardScriptHost::new(
             data,
             self.settings.clone(),
@@ -139,6 +147,28 @@ impl ShardScriptHost {
     /// Sets the batch of the next scripts.
     pub(super) fn set_batch(&self, batch: u64) {
         self.batch.store(batch, Ordering::Relaxed);
+        self.touched.clear();
+    }
+
+    /// Notes that a client's command starts. `false`: it has to wait for a transaction across shards.
+    pub(super) fn starts(&self, call: &Call<'_>) -> bool {
+        self.started.fetch_add(1, Ordering::Relaxed);
+        self.cluster().is_none() || self.shards.is_some() || !self.meets_lock(call)
+    }
+
+    pub(super) fn started(&self) -> u64 {
+        self.started.load(Ordering::Relaxed)
+    }
+
+    /// Marks what a call reaches, and interrupts it if that is locked.
+    fn meets_lock(&self, call: &Call<'_>) -> bool {
+        let reach = reach_of(call);
+        self.touched.add(&reach);
+        let is_locked = self.across.blocks(Mode::Write, || reach.clone().into());
+        if is_locked {
+            self.interruption.lock().get_or_insert((Outcome::Locked, reach));
+        }
+        is_locked
     }
 
     /// Sets the user that the next scripts run as.
@@ -170,22 +200,13 @@ impl ScriptHost for ShardScriptHost {
         let Some(cluster) = self.cluster().filter(|_| self.shards.is_none()) else {
             return false;
         };
-        let reach = || {
-            let mut reach = Reach::default();
-            reach.add_command(call.args);
-            reach
-        };
         let leaves =
             self.serves(cluster, call) == Ok(false) || self.slots.spans_outgoing_slots(call);
-        let outcome = if leaves && cluster.admits_any_slot() {
-            Outcome::SpansShards
-        } else if self.locks.blocks(Mode::Write, || reach().into()) {
-            Outcome::Locked
-        } else {
-            return false;
-        };
-        self.interruption.lock().get_or_insert((outcome, reach()));
-        true
+        if leaves && cluster.admits_any_slot() {
+            self.interruption.lock().get_or_insert((Outcome::SpansShards, reach_of(call)));
+            return true;
+        }
+        self.meets_lock(call)
     }
 
     fn interrupts_for_script(&self) -> bool {
@@ -255,6 +276,12 @@ impl ScriptHost for ShardScriptHost {
             _ => tracing::warn!("script: {text}"),
         }
     }
+}
+
+fn reach_of(call: &Call<'_>) -> Reach {
+    let mut reach = Reach::default();
+    reach.add_command(call.args);
+    reach
 }
 
 #[cfg(test)]

@@ -10,21 +10,29 @@ mod host;
 mod run;
 mod runner;
 mod threads;
+mod touched;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use keyspace::entry::{Effects, EntriesInFlight};
 use keyspace::script::{Engine, Published};
 use keyspace::{Clock, Keyspace};
 use metrics::Metrics;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
+use transaction::Scope;
 
 pub(crate) use self::host::ShardScriptHost;
 pub use self::host::{ClusterRules, ScriptServer};
-pub use self::runner::{Ran, Runner, RunnerEvent};
+pub use self::runner::{Predict, Ran, Runner, RunnerEvent};
 use self::threads::Tenant;
 use crate::request::Segment;
+
+/// Transactions across shards do not wait for a script that has run for this long: they keep keys of other shards locked.
+const LONG: Duration = Duration::from_millis(100);
 
 /// Segments to run, with their context.
 pub(crate) struct Job {
@@ -60,8 +68,6 @@ pub(crate) struct Drafted {
 /// What the script thread publishes.
 #[derive(Default)]
 struct Progress {
-    /// Number of segments that have started.
-    started: AtomicU64,
     /// Memory of the Lua states for scripts and for functions, after the last job.
     memory_bytes: [AtomicU64; 2],
 }
@@ -74,9 +80,12 @@ pub(crate) struct Scripts {
     server: Arc<dyn ScriptServer>,
     host: Arc<ShardScriptHost>,
     progress: Arc<Progress>,
+    /// Since when the same script runs, once it has done so for a moment.
+    running_since: Mutex<Option<Instant>>,
+    has_turned_away: AtomicBool,
     /// Whether [`Scripts::run`] waits for the job.
     #[cfg(feature = "sim")]
-    in_lockstep: std::sync::atomic::AtomicBool,
+    in_lockstep: AtomicBool,
 }
 
 impl Scripts {
@@ -89,6 +98,8 @@ impl Scripts {
             server: host.server.clone(),
             host: Arc::new(host),
             progress: Arc::default(),
+            running_since: Mutex::default(),
+            has_turned_away: AtomicBool::new(false),
             #[cfg(feature = "sim")]
             in_lockstep: false.into(),
         })
@@ -106,7 +117,7 @@ impl Scripts {
             let engine =
                 engine.get_or_insert_with(|| Engine::new(host.keyspace.clone(), host.clone()));
             host.set_batch(job.batch);
-            let drafted = run::run(engine, job, &host, &progress.started, &metrics);
+            let drafted = run::run(engine, job, &host, &metrics);
             for (bytes, taken) in progress.memory_bytes.iter().zip(engine.memory_bytes()) {
                 bytes.store(taken as u64, Ordering::Relaxed);
             }
@@ -138,9 +149,36 @@ impl Scripts {
         self.tenant.overtake();
     }
 
-    /// Number of segments that have started. While it does not change, the same segment is running.
+    /// Number of scripts and other commands that have started. While it does not change, the same one is running.
     pub(crate) fn started(&self) -> u64 {
-        self.progress.started.load(Ordering::Relaxed)
+        self.host.started()
+    }
+
+    pub(crate) fn running_since(&self) -> Option<Instant> {
+        *self.running_since.lock()
+    }
+
+    pub(crate) fn set_running_since(&self, since: Option<Instant>) {
+        *self.running_since.lock() = since;
+    }
+
+    /// Whether a transaction across shards has to come again, since a long script runs.
+    pub(crate) fn turns_away(&self) -> bool {
+        let is_long = self.running_since().is_some_and(|since| since.elapsed() >= LONG);
+        if is_long {
+            self.has_turned_away.store(true, Ordering::Relaxed);
+        }
+        is_long
+    }
+
+    /// Whether that has happened since the last call.
+    pub(crate) fn take_turned_away(&self) -> bool {
+        self.has_turned_away.swap(false, Ordering::Relaxed)
+    }
+
+    /// Whether the last job may have used something that was just locked.
+    pub(crate) fn have_touched(&self, scope: &Scope) -> bool {
+        self.host.touched.overlaps(scope)
     }
 
     /// Memory of the Lua states for scripts and for functions.

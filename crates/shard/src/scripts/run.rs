@@ -1,7 +1,5 @@
 //! Runs a job's segments on one draft of the keyspace, one after the other.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use std::sync::Arc;
 
 use keyspace::entry::{Record, RecordReader};
@@ -34,7 +32,6 @@ pub(super) fn run(
     engine: &mut Engine,
     job: Job,
     host: &ShardScriptHost,
-    started: &AtomicU64,
     metrics: &Arc<Metrics>,
 ) -> Drafted {
     let Job { segments, clock, term, before, .. } = job;
@@ -51,7 +48,6 @@ pub(super) fn run(
         {
             break;
         }
-        started.fetch_add(1, Ordering::Relaxed);
         if run_request(engine, &mut segments[ran], term, host, &mut meter) {
             ran += 1;
         } else if let Some((outcome, met)) = host.take_interruption() {
@@ -91,7 +87,7 @@ pub(super) fn run_request(
 ) -> bool {
     response.clear_replies();
     host.set_user(request.scripts().and_then(|RunAs(user)| user.clone()));
-    let mut draft = Draft { engine, writes: request.writes.reader(), term };
+    let mut draft = Draft { engine, host, writes: request.writes.reader(), term };
     let result = interpreter::run(&mut draft, None, (request, response), meter);
     meter.pause();
     result.is_ok()
@@ -100,6 +96,7 @@ pub(super) fn run_request(
 /// The draft, while one request runs on it.
 struct Draft<'a> {
     engine: &'a mut Engine,
+    host: &'a ShardScriptHost,
     writes: RecordReader<'a>,
     term: u64,
 }
@@ -126,7 +123,8 @@ impl<'a> Store<'a> for Draft<'a> {
     }
 
     fn write(&mut self, calls: &[Call<'_>], reply: OnReply<'_>) -> Result<(), DraftKilled> {
-        calls.iter().all(|call| self.engine.call(call, reply)).then_some(()).ok_or(DraftKilled)
+        let run = |call| self.host.starts(call) && self.engine.call(call, reply);
+        calls.iter().all(run).then_some(()).ok_or(DraftKilled)
     }
 
     fn term(&self) -> u64 {
@@ -187,7 +185,7 @@ mod tests {
         let segments = segments.into_iter().map(Box::new).collect();
         let clock = Clock { now_ms: 1_800_000_000_000, seed: 5 };
         let job = Job { segments, clock, term: 1, batch: 0, before: Default::default() };
-        run(&mut engine, job, &host, &AtomicU64::default(), &Arc::default())
+        run(&mut engine, job, &host, &Arc::default())
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! A thread that runs requests across shards whose commands depend on each other's replies: scripts, ONCE, LMOVE.
 //!
-//! It blocks while the coordinator carries its parts to the shards, so each batch in flight has a runner of its own.
+//! It blocks while the coordinator carries its parts to the shards, unless their replies can be predicted. So each batch
+//! in flight has a runner of its own.
 
 use std::sync::{Arc, mpsc};
 
@@ -17,6 +18,9 @@ use super::Scripts;
 use super::host::ShardScriptHost;
 use super::run::{KILLED, run_request};
 use crate::request::Segment;
+
+/// Gives the replies to parts on the runner's thread; `None`: the shards have to be asked.
+pub type Predict = Arc<dyn Fn(&EntryWriter) -> Option<Vec<Reply<'static>>> + Send + Sync>;
 
 /// What a runner needs next. It then waits, so at most one is queued.
 pub enum RunnerEvent {
@@ -53,6 +57,8 @@ pub struct Runner {
     answers: mpsc::Sender<Option<Vec<Reply<'static>>>>,
     events: UnboundedReceiver<RunnerEvent>,
     state: Arc<Mutex<ShardsState>>,
+    predict: Arc<Mutex<Option<Predict>>>,
+    host: Arc<ShardScriptHost>,
     keyspace: Arc<Keyspace>,
     is_in_lockstep: bool,
 }
@@ -63,12 +69,21 @@ impl Scripts {
         let (sender, events) = unbounded_channel();
         let (state, keyspace) =
             (Arc::<Mutex<ShardsState>>::default(), Arc::new(Keyspace::new(DATABASES_MAX)));
-        let shards = Coordinator { events: sender.clone(), answered, state: state.clone() };
-        let (host, empty) = (Arc::new(self.host.across(state.clone())), keyspace.clone());
+        let predict = Arc::<Mutex<Option<Predict>>>::default();
+        let shards = Coordinator {
+            events: sender.clone(),
+            answered,
+            state: state.clone(),
+            predict: predict.clone(),
+        };
+        let host = Arc::new(self.host.across(state.clone()));
+        let shared = (host.clone(), keyspace.clone(), predict.clone());
         let work = move || {
+            let (host, empty, predict) = shared;
             let mut engine = Engine::across(empty, host.clone(), Box::new(shards));
             while let Ok(mut job) = waiting.recv() {
                 let ran = run(&mut engine, &mut job, &host, &metrics);
+                *predict.lock() = None;
                 // An error means that the node is stopping.
                 let _ = sender.send(RunnerEvent::Ended(job.segment, ran));
             }
@@ -77,7 +92,8 @@ impl Scripts {
             .name("transactions".into())
             .stack_size(STACK_BYTES)
             .spawn(work)?;
-        Ok(Runner { jobs, answers, events, state, keyspace, is_in_lockstep: self.is_in_lockstep() })
+        let is_in_lockstep = self.is_in_lockstep();
+        Ok(Runner { jobs, answers, events, state, predict, host, keyspace, is_in_lockstep })
     }
 }
 
@@ -104,8 +120,9 @@ impl Runner {
         segment: Box<Segment>,
         clock: Option<Clock>,
         bytes_max: usize,
-        state: ShardsState,
+        (state, predict): (ShardsState, Option<Predict>),
     ) {
+        *self.predict.lock() = predict;
         *self.state.lock() = state;
         self.jobs
             .send(Job { segment, clock, bytes_max })
@@ -134,6 +151,11 @@ impl Runner {
         self.keyspace.runs_function()
     }
 
+    /// How many scripts and other commands it has started.
+    pub fn started(&self) -> u64 {
+        self.host.started()
+    }
+
     /// Kills the running script.
     pub fn kill(&self) {
         self.keyspace.kill_script();
@@ -151,6 +173,7 @@ struct Coordinator {
     events: UnboundedSender<RunnerEvent>,
     answered: mpsc::Receiver<Option<Vec<Reply<'static>>>>,
     state: Arc<Mutex<ShardsState>>,
+    predict: Arc<Mutex<Option<Predict>>>,
 }
 
 impl Coordinator {
@@ -162,7 +185,8 @@ impl Coordinator {
 
 impl Shards for Coordinator {
     fn run(&mut self, parts: EntryWriter) -> Option<Vec<Reply<'static>>> {
-        self.ask(RunnerEvent::Run(parts))
+        let predicted = self.predict.lock().as_ref().and_then(|predict| predict(&parts));
+        predicted.or_else(|| self.ask(RunnerEvent::Run(parts)))
     }
 
     fn find_script(&mut self, sha: &[u8]) -> Option<Option<Vec<u8>>> {

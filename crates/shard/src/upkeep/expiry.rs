@@ -56,7 +56,7 @@ async fn delete_some(shard: &Shard, count_max: usize) -> bool {
     let may_delete = |slot| shard.slots.gate().takes_writes(slot, NEXT_BATCH);
     let mut found = Vec::new();
     shard.keyspace.expired(shard.now_ms(), count_max, &may_delete, &mut found);
-    found.retain(|expired| !shard.across.locks.blocks_write(&expired.key, &[]));
+    found.retain(|expired| !shard.across.blocks_write(&expired.key, &[]));
     if found.is_empty() {
         return false;
     }

@@ -1,7 +1,9 @@
 //! WATCH: notices changes of watched keys.
 //!
-//! A watch lives on the leader, as a flag that apply sets. `verdict` decides whether its EXEC runs.
+//! A watch lives on the leader, as a flag that apply sets. `verdict` decides whether its EXEC runs. If the
+//! leader or the key goes, the `history` tells what the flag has missed.
 
+mod history;
 mod verdict;
 
 use std::collections::HashMap;
@@ -12,6 +14,8 @@ use parking_lot::Mutex;
 use raft::NodeId;
 use tokio::sync::Notify;
 
+pub(crate) use self::history::Changed;
+use self::history::History;
 pub(crate) use self::verdict::holds_in_entry;
 pub use self::verdict::{ExecWatch, WatchVerdict};
 
@@ -67,8 +71,23 @@ pub struct Watch {
     pub home: Home,
     /// Database and key.
     pub keys: Vec<(u8, Vec<u8>)>,
+    /// For each key: the last entry of the shard that had ended before it was watched.
+    pub since: Vec<u64>,
+    /// The state of the cluster when the leader took all keys; `None`: it has not.
+    pub placed_in: Option<Placement>,
+    /// A key has changed, or nothing can tell any more. It is not placed again.
+    pub is_lost: bool,
     /// With `single-redis`.
     pub shadow: Option<Box<Shadow>>,
+}
+
+/// While this stays the same and no slots move, only a change of a key sets a watch's flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Placement {
+    /// The shard's term and the node's streams.
+    pub epoch: WatchEpoch,
+    /// The topology's epoch.
+    pub topology: u64,
 }
 
 /// Watches the same keys in this node's own replica, so that a watch can be renewed after its leader has lost it.
@@ -95,8 +114,25 @@ pub struct WatchEpoch {
 impl Watch {
     /// A watch without keys.
     pub fn new(session: u64, shard: u32) -> Watch {
-        let flag = Arc::default();
-        Watch { flag, term: 0, session, shard, home: Home::Here, keys: Vec::new(), shadow: None }
+        let (flag, keys, since, placed_in, shadow) = Default::default();
+        let home = Home::Here;
+        Watch {
+            flag,
+            term: 0,
+            session,
+            shard,
+            home,
+            keys,
+            since,
+            placed_in,
+            is_lost: false,
+            shadow,
+        }
+    }
+
+    /// Stands for a watch whose EXEC has to abort.
+    pub fn lost(session: u64, shard: u32) -> Watch {
+        Watch { flag: WatchFlag::broken(), is_lost: true, ..Watch::new(session, shard) }
     }
 }
 
@@ -109,6 +145,7 @@ pub(crate) struct Watches {
     /// Number of watched keys, so that `apply` skips the lock while there are none.
     count: AtomicUsize,
     by_key: Mutex<HashMap<WatchedKey, Vec<Arc<WatchFlag>>>>,
+    pub(crate) history: History,
 }
 
 impl Watches {

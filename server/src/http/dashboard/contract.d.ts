@@ -103,6 +103,7 @@ export interface Keys {
   hot: HotKey[];
   big: BigKey[];
   slow: SlowCommand[];
+  spread: SpreadPrefix[];
   locked: (InDoubt & { keys: string[] })[];
 }
 
@@ -113,6 +114,12 @@ export interface HotKey {
   shard: number;
   share: number;
   commands_per_second: number;
+}
+
+export interface SpreadPrefix {
+  prefix: string;
+  share: number;
+  per_second: number;
 }
 
 export interface BigKey {

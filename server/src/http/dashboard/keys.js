@@ -1,4 +1,4 @@
-// Hot keys, big keys and slow commands: numbers for everyone, names after a login.
+// Hot keys, big keys, slow commands and keys across shards: numbers for everyone, names after a login.
 // @ts-check
 /** @import { Keys, Status } from "./contract" */
 
@@ -13,6 +13,7 @@ export class KeyLists {
   #hot = byId("hot");
   #big = byId("big");
   #slow = byId("slow");
+  #spread = byId("spread");
   #form = byId("login", HTMLFormElement);
   #message = byId("login-message");
   #logout = byId("logout", HTMLButtonElement);
@@ -69,7 +70,7 @@ export class KeyLists {
   }
 
   /** @param {Keys} keys */
-  #showNames({ hot, big, slow, locked }) {
+  #showNames({ hot, big, slow, spread, locked }) {
     this.#hasNames = true;
     this.#form.hidden = true;
     this.#logout.hidden = this.#credentials === null;
@@ -85,6 +86,10 @@ export class KeyLists {
       name: command.map(visible).join(" "), value: latency(us), size: us,
       about: `${time(at_ms, "both")}, node ${node}`,
     })));
+    showBars(this.#spread, spread.map(({ prefix, share, per_second }) => ({
+      name: `${visible(prefix)}*`, value: percent(share), size: share, about: `${count(per_second)}/s`,
+    })));
+    byId("spread-section").hidden = spread.length === 0;
     showLocked(locked);
   }
 
@@ -99,7 +104,8 @@ export class KeyLists {
     this.#form.hidden = false;
     this.#logout.hidden = true;
     setText(this.#message, why);
-    for (const list of [this.#hot, this.#big, this.#slow]) showBars(list, []);
+    for (const list of [this.#hot, this.#big, this.#slow, this.#spread]) showBars(list, []);
+    byId("spread-section").hidden = true;
     showLocked([]);
   }
 }

@@ -2,7 +2,9 @@
 
 use cluster::overview::ClusterView;
 use cluster::overview::in_doubt::{LockedKeys, locked_keys};
-use cluster::overview::keys::{BigKey, HotKey, SlowCommand, biggest, hottest, slowest};
+use cluster::overview::keys::{
+    BigKey, HotKey, SlowCommand, SpreadPrefix, biggest, hottest, most_spread, slowest,
+};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -10,11 +12,18 @@ struct Keys {
     hot: Vec<HotKey>,
     big: Vec<BigKey>,
     slow: Vec<SlowCommand>,
+    spread: Vec<SpreadPrefix>,
     locked: Vec<LockedKeys>,
 }
 
 pub(super) fn json(view: &ClusterView) -> String {
     let locked = locked_keys(view.answers());
-    let keys = Keys { hot: hottest(view), big: biggest(view), slow: slowest(view), locked };
+    let keys = Keys {
+        hot: hottest(view),
+        big: biggest(view),
+        slow: slowest(view),
+        spread: most_spread(view),
+        locked,
+    };
     serde_json::to_string(&keys).expect("it has only text keys")
 }

@@ -157,6 +157,12 @@ impl Draft {
         }
     }
 
+    /// Runs its commands at this time, whatever the base's is.
+    pub(crate) fn fix_time(&mut self, now_ms: u64) {
+        self.now_ms = now_ms;
+        self.overlay.fix_write_time(Some(now_ms));
+    }
+
     pub(crate) fn mark(&self) -> Mark {
         Mark { effects: self.effects.mark(), changes: self.changed.count }
     }

@@ -259,7 +259,9 @@ impl World {
                 Outcome::Unavailable | Outcome::WatchOutdated => {
                     unreachable!("only the router says so")
                 }
-                Outcome::Locked | Outcome::SpansShards => unreachable!("no command has two keys"),
+                Outcome::Locked | Outcome::SpansShards | Outcome::TooLong(_) => {
+                    unreachable!("no command has two keys")
+                }
                 Outcome::Moved | Outcome::NotLeader | Outcome::Pending => {
                     tokio::time::sleep(POLL).await
                 }

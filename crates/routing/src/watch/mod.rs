@@ -1,4 +1,9 @@
-//! Places a client's watch at its shard's leader, renews it there, and removes it.
+//! Places a client's watch at its shard's leader, and removes it.
+//!
+//! A watch that its leader has lost is renewed by its shadow in this node's replica, however old it is and whichever
+//! version leads. Without a shadow, or after a move, the shards' histories decide (`renewal`).
+
+mod renewal;
 
 use std::sync::Arc;
 
@@ -7,13 +12,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::links::Answer;
 use crate::router::{LEADER_POLL, Router};
-use shard::{Home, Outcome, Shadow, TaskReplySink, Watch, WatchEpoch, WatchedKey};
+use shard::{Home, Outcome, Placement, Shadow, TaskReplySink, Watch, WatchEpoch, WatchedKey};
 
 impl Router {
     /// Adds keys to a client's WATCH, which the shard's leader keeps. `watch` names the shard and session. `None`: the
     /// shard has no leader, and the whole watch is gone.
     pub async fn watch(&self, mut watch: Watch, keys: Vec<WatchedKey>) -> Option<Watch> {
-        let (is_first, link_breaks) = (watch.keys.is_empty(), self.links.breaks());
+        let (is_first, mut placement) = (watch.keys.is_empty(), self.placement(watch.shard));
         if is_first
             && self.mode() == (settings::Mode::SingleRedis { has_peers: true })
             && watch.shard == self.shard.id()
@@ -27,7 +32,7 @@ impl Router {
         }
         let placed = self.place(&watch, &keys, Instant::now() + self.forward_timeout()).await;
         watch.keys.extend(keys);
-        let Some((home, Answer { term, .. })) = placed else {
+        let Some((home, Answer { term, since, .. })) = placed else {
             self.forget_watch(&watch);
             return None;
         };
@@ -40,9 +45,13 @@ impl Router {
                 watch.flag = Arc::default();
             }
         }
-        (watch.home, watch.term) = (home, term);
+        (watch.home, watch.term, placement.epoch.term) = (home, term, term);
+        watch.since.resize(watch.keys.len(), since);
+        if is_first || has_moved {
+            watch.placed_in = is_first.then_some(placement);
+        }
         match &mut watch.shadow {
-            Some(shadow) if is_first => shadow.epoch = WatchEpoch { term, link_breaks },
+            Some(shadow) if is_first => shadow.epoch = placement.epoch,
             Some(shadow) if has_moved => shadow.epoch = WatchEpoch::default(),
             _ => {}
         }
@@ -57,6 +66,15 @@ impl Router {
     /// The epoch of watches that are placed now.
     pub(crate) fn watch_epoch(&self) -> WatchEpoch {
         WatchEpoch { term: self.shard.group().term(), link_breaks: self.links.breaks() }
+    }
+
+    /// The same for a watch at any shard.
+    fn placement(&self, shard: u32) -> Placement {
+        let mut epoch = self.watch_epoch();
+        if shard != self.shard.id() {
+            epoch.term = self.leaders.with_term(shard).map_or(0, |(term, _)| term);
+        }
+        Placement { epoch, topology: self.topology().epoch() }
     }
 
     /// Places a watch with a shadow at the present leader. Returns whether its keys are unchanged since they were
@@ -134,7 +152,10 @@ impl Router {
         if !self.shard.group().leads() || self.shard.group().term() != term {
             return None;
         }
-        self.shard.watch(keys, &watch.flag);
-        Some((Home::Here, Answer { term, as_of: self.shard.reached_index(), ..Answer::default() }))
+        let since = self.shard.watch(keys, &watch.flag);
+        Some((
+            Home::Here,
+            Answer { term, since, as_of: self.shard.reached_index(), ..Answer::default() },
+        ))
     }
 }

@@ -127,14 +127,15 @@ impl State {
             let member = &seat.member;
             // A member that locks whole shards needs all of them, and would make the others need them too.
             let is_apart = |other: &Member| {
-                other.is_alone || member.is_alone || other.reach.is_all != member.reach.is_all
+                other.is_alone
+                    || member.is_alone
+                    || other.reach.is_all != member.reach.is_all
+                    || other.is_unpredictable != member.is_unpredictable
             };
             let joins = seats.first().is_none_or(|first| {
                 !is_apart(&first.member)
                     && bytes + member.bytes() <= bytes_max
                     && unplanned < UNPLANNED_MAX
-                    && (member.watches.is_empty()
-                        || !seats.iter().any(|earlier| earlier.member.may_break(member)))
             });
             if joins && fits(&seat, home) {
                 bytes += member.bytes();

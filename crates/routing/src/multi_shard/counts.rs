@@ -1,4 +1,4 @@
-//! RANDOMKEY in a database that is spread over all shards.
+//! DBSIZE and RANDOMKEY in a database that is spread over all shards. They lock nothing.
 
 use base::random::random_u64;
 use keyspace::slot::{SLOTS, slot_of};
@@ -26,8 +26,14 @@ async fn counts(client: &ShardClient) -> Result<Vec<(u32, u64)>, Reply<'static>>
     }
 }
 
+/// DBSIZE.
+pub(super) async fn size(client: &ShardClient) -> Reply<'static> {
+    let sum = |counts: Vec<(u32, u64)>| counts.iter().map(|(_, count)| *count as i64).sum();
+    counts(client).await.map_or_else(|error| error, |counts| Reply::Integer(sum(counts)))
+}
+
 /// RANDOMKEY: chooses a shard, weighted by its number of keys, then any key of it.
-pub(super) async fn run(client: &ShardClient) -> Reply<'static> {
+pub(super) async fn random_key(client: &ShardClient) -> Reply<'static> {
     for _ in 0..RANDOMKEY_ATTEMPTS_MAX {
         let counts = match counts(client).await {
             Ok(counts) => counts,

@@ -1,5 +1,6 @@
 //! A transaction on its way through batches.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keyspace::across::{KeyId, Reach};
@@ -7,10 +8,10 @@ use keyspace::command::Flags;
 use keyspace::{Run, inner_command};
 use proto::transaction::{Key, Status, Watched};
 use resp::Reply;
-use shard::{Home, Part, Planned, Seen, Segment, Watch, WatchFlag};
+use shard::{Home, Outcome, Planned, Seen, Segment, Watch, WatchFlag};
 
 /// After so many conflicts over keys that it had not declared, a script locks whole shards.
-const CONFLICTS_MAX: u32 = 3;
+const CONFLICTS_MAX: u32 = 5;
 
 /// See the module's documentation.
 pub(crate) struct Member {
@@ -28,8 +29,10 @@ pub(crate) struct Member {
     pub(crate) waits: bool,
     /// It waits for its outcome without a deadline, since what it has popped may have to be put back.
     pub(crate) awaits_outcome: bool,
-    /// Its batch has no other members, since they were too large together, or one of them was refused.
+    /// Its batch has no other members, since they were too large or too slow together, or one of them was refused.
     pub(crate) is_alone: bool,
+    /// A replica has predicted one of its replies wrongly, so its calls go to the leaders.
+    pub(crate) is_unpredictable: bool,
     conflicts: u32,
 }
 
@@ -52,6 +55,8 @@ pub(crate) enum Verdict {
     Killed(Reply<'static>),
     /// Not executed; the next batch may succeed.
     Again,
+    /// Not executed; it has to run without the other members, and a pipeline in pieces.
+    Apart,
     /// Not executed, because of this shard.
     Troubled(u32, Status),
     Unknown,
@@ -91,6 +96,7 @@ impl Member {
             waits: false,
             awaits_outcome: false,
             is_alone: false,
+            is_unpredictable: false,
             conflicts: 0,
         }
     }
@@ -106,31 +112,32 @@ impl Member {
         self.segment.as_ref().map_or(0, |segment| segment.request.bytes())
     }
 
-    /// Whether it has several commands or transactions, which need not run together.
-    pub(crate) fn is_pipeline(&self) -> bool {
-        self.segment.as_ref().is_some_and(|segment| {
-            let mut records =
-                segment.request.parts().filter(|part| matches!(part, Part::Record { .. }));
-            records.nth(1).is_some()
-        })
+    /// Its segment, to be sent again in pieces of so many records.
+    pub(crate) fn divided(self, records_max: usize) -> Box<Segment> {
+        let mut segment = self.into_segment();
+        segment.response.clear_replies();
+        segment.response.outcome = Outcome::TooLong(u32::try_from(records_max).unwrap_or(u32::MAX));
+        segment
     }
 
-    /// Declares what it has met and found taken.
-    pub(crate) fn learn(&mut self, met: &Reach) {
-        self.conflicts += 1;
-        self.reach.add(met);
-        self.reach.is_all |= self.conflicts >= CONFLICTS_MAX;
-        self.reach = std::mem::take(&mut self.reach).sorted();
+    /// How many commands or transactions it has, which need not run together.
+    pub(crate) fn records(&self) -> usize {
+        self.segment.as_ref().map_or(0, |segment| segment.request.records())
     }
 
-    /// Whether it may change a key that a later member watches.
-    pub(crate) fn may_break(&self, later: &Member) -> bool {
-        let mut watched = later
-            .watches
-            .iter()
-            .flat_map(|watch| &watch.message.keys)
-            .map(|key| KeyId::of(&key.name));
-        let reaches_any = self.reach.is_all || self.planned.is_none();
-        self.writes && watched.any(|key| reaches_any || self.reach.keys.binary_search(&key).is_ok())
+    /// Whether it is a pipeline that its sender would send in pieces.
+    pub(crate) fn may_divide(&self) -> bool {
+        self.records() > 1
+            && self.segment.as_ref().is_some_and(|segment| segment.request.may_divide)
+    }
+
+    /// Declares what it has met. `is_contended`: that was taken, or on its way to another shard.
+    pub(crate) fn learn(&mut self, keys: &BTreeSet<KeyId>, is_all: bool, is_contended: bool) {
+        self.conflicts += u32::from(is_contended);
+        self.reach.is_all |= is_all || self.conflicts >= CONFLICTS_MAX;
+        if !keys.is_empty() {
+            self.reach.keys.extend(keys);
+            self.reach = std::mem::take(&mut self.reach).sorted();
+        }
     }
 }

@@ -1,0 +1,188 @@
+//! The lines in which clients that block on several shards wait for a key: one for each probe.
+//!
+//! At the key's leader, other nodes stand in the line too, each for its own line and in the place of its first client.
+//! So an element wakes a client of the node that has waited longest. Bounded by the keys of blocked clients.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, mpsc, oneshot};
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(crate) struct Lines {
+    state: Mutex<State>,
+    opened: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    by_probe: BTreeMap<Bytes, Line>,
+    /// The lines that nothing serves yet.
+    opened: Vec<Bytes>,
+    last_number: u64,
+}
+
+#[derive(Default)]
+struct Line {
+    askers: BTreeMap<Place, Asker>,
+    clients: u32,
+    /// The turns of other nodes, by their processes.
+    turns: BTreeMap<u64, Turn>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    since_ms: u64,
+    number: u64,
+}
+
+struct Asker {
+    clients: u32,
+    woken: oneshot::Sender<Woken>,
+}
+
+/// Held while woken clients try. The line wakes no others until all are dropped.
+pub(crate) type Turn = mpsc::Sender<Infallible>;
+
+/// Why a wait has ended.
+pub(crate) enum Woken {
+    /// So many of the asker's clients may find something.
+    Turn(u32, Turn),
+    /// This probe has to replace the asker's.
+    Later(Bytes),
+}
+
+/// Who stands in a line.
+#[derive(Clone, Copy)]
+pub(crate) struct Demand {
+    /// Since when the first one waits, in Unix milliseconds.
+    pub(crate) since_ms: u64,
+    pub(crate) clients: u32,
+    /// The number of the last asker of any line.
+    pub(crate) last_number: u64,
+}
+
+/// A place in a line, until it is dropped.
+struct Standing<'a>(&'a Lines, Bytes, Place);
+
+impl Drop for Standing<'_> {
+    fn drop(&mut self) {
+        if let Some(line) = self.0.state.lock().by_probe.get_mut(&self.1) {
+            line.clients -= line.askers.remove(&self.2).map_or(0, |asker| asker.clients);
+        }
+    }
+}
+
+/// For those who wait.
+impl Lines {
+    /// Joins a line at once, for so many clients. `None`: the node is stopping.
+    pub(crate) fn join(
+        &self,
+        probe: Bytes,
+        since_ms: u64,
+        clients: u32,
+    ) -> impl Future<Output = Option<Woken>> {
+        let ((woken, answer), state) = (oneshot::channel(), &mut *self.state.lock());
+        state.last_number += 1;
+        let place = Place { since_ms, number: state.last_number };
+        let line = state.by_probe.entry(probe.clone()).or_insert_with(|| {
+            state.opened.push(probe.clone());
+            self.opened.notify_one();
+            Line::default()
+        });
+        let clients = clients.min(u32::MAX - line.clients);
+        line.clients += clients;
+        line.askers.insert(place, Asker { clients, woken });
+        let standing = Standing(self, probe, place);
+        async move {
+            let _standing = standing;
+            answer.await.ok()
+        }
+    }
+
+    /// Keeps another node's turn or, with `None`, ends it.
+    pub(crate) fn set_turn(&self, probe: &Bytes, boot: u64, turn: Option<Turn>) {
+        if let Some(line) = self.state.lock().by_probe.get_mut(probe) {
+            line.turns.remove(&boot);
+            line.turns.extend(turn.map(|turn| (boot, turn)));
+        }
+    }
+}
+
+/// For the task that serves them.
+impl Lines {
+    /// Waits for new lines. Cancel-safe.
+    pub(crate) async fn opened(&self) -> Vec<Bytes> {
+        self.opened.notified().await;
+        std::mem::take(&mut self.state.lock().opened)
+    }
+
+    pub(crate) fn clients(&self, probe: &Bytes) -> u32 {
+        self.state.lock().by_probe.get(probe).map_or(0, |line| line.clients)
+    }
+
+    /// Who waits in a line. `None`: nobody does, or it `closes` anyway, and the line is gone.
+    pub(crate) fn demand(&self, probe: &Bytes, closes: bool) -> Option<Demand> {
+        let State { by_probe, last_number, .. } = &mut *self.state.lock();
+        let line = by_probe.get_mut(probe)?;
+        line.turns.clear();
+        let Some((first, _)) = line.askers.first_key_value().filter(|_| !closes) else {
+            by_probe.remove(probe);
+            return None;
+        };
+        Some(Demand { since_ms: first.since_ms, clients: line.clients, last_number: *last_number })
+    }
+
+    /// Wakes the first so many clients. The result closes when they have tried.
+    pub(crate) fn wake(&self, probe: &Bytes, mut clients: u32) -> mpsc::Receiver<Infallible> {
+        let ((turn, ended), mut state) = (mpsc::channel(1), self.state.lock());
+        while clients > 0
+            && let Some(line) = state.by_probe.get_mut(probe)
+            && let Some((_, asker)) = line.askers.pop_first()
+        {
+            line.clients -= asker.clients;
+            let share = asker.clients.min(clients);
+            clients -= asker.woken.send(Woken::Turn(share, turn.clone())).map_or(0, |()| share);
+        }
+        ended
+    }
+
+    /// Gives another probe to the askers up to that number. For those that came later, it may be too early.
+    pub(crate) fn replace(&self, probe: &Bytes, later: &Bytes, last_number: u64) {
+        let mut state = self.state.lock();
+        let Some(line) = state.by_probe.get_mut(probe) else { return };
+        for (_, asker) in line.askers.extract_if(.., |place, _| place.number <= last_number) {
+            line.clients -= asker.clients;
+            // An error means that it is about to leave.
+            let _ = asker.woken.send(Woken::Later(later.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn elements_wake_as_many_clients_as_there_are_and_those_that_have_waited_longest() {
+        let (lines, probe) = (Lines::default(), Bytes::from("probe"));
+        let join = |(since_ms, clients)| Box::pin(lines.join(probe.clone(), since_ms, clients));
+        let [mut late, mut node, mut first, gone] = [(30, 1), (20, 5), (10, 1), (5, 1)].map(join);
+        drop(gone);
+        assert_eq!(lines.demand(&probe, false).map(|it| (it.since_ms, it.clients)), Some((10, 7)));
+        let ended = lines.wake(&probe, 3);
+        let turns = [&mut first, &mut node].map(|asker| match asker.now_or_never() {
+            Some(Some(Woken::Turn(clients, turn))) => (clients, turn),
+            _ => panic!("it is woken"),
+        });
+        assert_eq!(turns.each_ref().map(|(clients, _)| *clients), [1, 2]);
+        assert!((&mut late).now_or_never().is_none() && !ended.is_closed());
+        drop((turns, late));
+        assert!(ended.is_closed() && lines.demand(&probe, false).is_none());
+    }
+}
