@@ -55,7 +55,7 @@ pub struct Clients {
     pub history: RefCell<History>,
     /// The same for the clients of `transactions`.
     pub transactions: RefCell<Workload>,
-    /// What a client of `transaction_limits` has found wrong.
+    /// What a client of `transaction_limits` or `pipelines` has found wrong.
     pub violation: RefCell<Option<String>>,
     /// Set to make them stop.
     pub over: Cell<bool>,
@@ -63,7 +63,8 @@ pub struct Clients {
     pub busy: Cell<usize>,
     /// Whether they send BLPOP. A single Redis puts back what it pops too late, which is not linearizable.
     pub pops: Cell<bool>,
-    servers: usize,
+    /// They connect to the first so many hosts.
+    pub servers: usize,
     /// How many of [`KINDS`] they use.
     kinds: u64,
     /// Whether they send scripts and ONCE.

@@ -12,6 +12,7 @@ use cluster::topology::Change;
 use keyspace::{Call, Clock};
 use raft::{Hang, Survival};
 
+use super::aim::Aim;
 use super::net::{Host, LinkQuality};
 use super::node::{Death, Plan};
 use super::planted::Planted;
@@ -133,6 +134,9 @@ pub struct Faults {
     random: Option<Random>,
     pause_ms: (u64, u64),
     next_ns: u64,
+    aim: Option<Aim>,
+    /// How often a fault has met each step of a transaction.
+    pub steps_hit: BTreeMap<String, u64>,
     repairs: BTreeMap<u64, Repair>,
     /// Machines that will lose their power during a change of their disk.
     torn: BTreeMap<Host, Survival>,
@@ -207,6 +211,7 @@ impl Faults {
                 }
             }
         }
+        self.follow_aim(world);
         if self.next_ns > world.now_ns {
             return;
         }
@@ -214,18 +219,43 @@ impl Faults {
         let frequent = !self.frequent.is_empty() && random.percent(50);
         let kind = *random.pick(if frequent { &self.frequent } else { &self.kinds });
         let host = choose_host(world, &mut random);
-        if self.inject(world, &mut random, kind, host) {
-            trace::note(&format!("fault: {kind:?} at node {}", host + 1));
-            *self.counts.entry(kind).or_default() += 1;
+        self.aim = world.plan.transactions.and_then(|_| Aim::choose(kind, host, &mut random));
+        if self.aim.is_none() {
+            self.strike(world, &mut random, kind, host);
         }
         self.next_ns = world.now_ns + random.between(self.pause_ms.0, self.pause_ms.1) * MS;
         self.random = Some(random);
     }
 
+    /// Whether a fault waits for a step of a transaction.
+    pub fn is_aiming(&self) -> bool {
+        self.aim.is_some()
+    }
+
+    /// Carries it out if that step has just been taken.
+    fn follow_aim(&mut self, world: &mut World) {
+        let Some(host) = self.aim.as_mut().and_then(|aim| aim.victim(&world.nodes)) else { return };
+        let (Aim { kind, step, .. }, mut random) =
+            self.aim.take().zip(self.random.take()).expect("both are there");
+        if self.strike(world, &mut random, kind, host) {
+            *self.steps_hit.entry(format!("at {step:?}")).or_default() += 1;
+        }
+        self.random = Some(random);
+    }
+
+    fn strike(&mut self, world: &mut World, random: &mut Random, kind: Kind, host: Host) -> bool {
+        let is_injected = self.inject(world, random, kind, host);
+        if is_injected {
+            trace::note(&format!("fault: {kind:?} at node {}", host + 1));
+            *self.counts.entry(kind).or_default() += 1;
+        }
+        is_injected
+    }
+
     /// Ends all faults for good.
     pub fn cease(&mut self, world: &mut World) {
         trace::note("all faults are over");
-        self.next_ns = u64::MAX;
+        (self.next_ns, self.aim) = (u64::MAX, None);
         self.repairs.clear();
         os::net(|net| {
             net.restore_links();

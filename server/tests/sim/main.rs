@@ -25,6 +25,7 @@
 #![allow(unreachable_pub)]
 
 mod accidents;
+mod aim;
 mod clients;
 mod copies;
 mod faults;
@@ -36,6 +37,7 @@ mod names;
 mod net;
 mod node;
 mod os;
+mod pipelines;
 mod planted;
 mod runs;
 mod stories;
@@ -261,12 +263,15 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         |world| (world.clients.busy.get() == 0).then_some(()),
     )?;
     if options.has_transactions {
-        transactions::check(world)?;
+        transactions::check(&world.clients)?;
         transactions::expect_enough(world, options.seconds)?;
     }
     read_and_converge(world, random)?;
     // With a replica gone for good, the next accident is one too many.
     let is_whole = !world.nodes.iter().any(|node| node.is_damaged);
+    if options.has_transactions {
+        transactions::expect_answers(world, random)?;
+    }
     let accident = Accident::of(options.seed, options.planted).filter(|_| is_whole);
     if let Some(accident) = accident {
         accident.happen(world, random)?;
@@ -295,7 +300,7 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
         transactions::write_all(world, random.branch());
         let error = "transactions: some keys cannot be written after the last fault was repaired";
         wait_until(world, FINISH_NS, error, |world| (world.clients.busy.get() == 0).then_some(()))?;
-        transactions::check(world)?;
+        transactions::check(&world.clients)?;
     }
     let mut different = String::new();
     wait_until(world, CONVERGE_NS, "convergence: the replicas still differ", |world| {
@@ -373,7 +378,7 @@ fn report(world: &World, violation: Option<String>) -> Report {
         leaders: world.invariants.seen.leaders,
         entries: world.invariants.seen.entries,
         compared: world.invariants.seen.compared,
-        faults: faults.collect(),
+        faults: faults.chain(world.faults.steps_hit.clone()).collect(),
         checksum: trace::checksum(),
     }
 }

@@ -55,7 +55,7 @@ pub enum Planted {
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 25] = [
+pub const ALL: [(&str, Planted, &[&str]); 26] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -84,6 +84,7 @@ pub const ALL: [(&str, Planted, &[&str]); 25] = [
     ("read-past-lock", Planted::Across(Flaw::ReadPastLock), &["transactions: "]),
     ("full-for-all", Planted::Across(Flaw::FullForAll), &["maxmemory: "]),
     ("expiry-overlooked", Planted::Across(Flaw::ExpiryOverlooked), &["expiry: lease"]),
+    ("prediction-trusted", Planted::Across(Flaw::PredictionTrusted), &["transactions: "]),
     ("decision-forgotten", Planted::Across(Flaw::DecisionForgotten), &["transactions: "]),
 ];
 

@@ -148,7 +148,9 @@ fn one_seed() {
     let has_transactions =
         env::var_os("SIM_TRANSACTIONS").is_some() || matches!(planted, Some(Planted::Across(_)));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
-    let has_machines = env::var_os("SIM_FLEET").is_some();
+    // Only a machine has replicas of other shards to predict with.
+    let has_machines = env::var_os("SIM_FLEET").is_some()
+        || planted == Some(Planted::Across(shard::Flaw::PredictionTrusted));
     let options = RunOptions { seed, seconds, is_traced, has_transactions, has_machines, planted };
     let dir = tempfile::tempdir().expect("a temporary folder");
     let keep_trace = move || {

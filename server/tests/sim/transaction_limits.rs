@@ -53,7 +53,7 @@ pub fn fill_a_shard(world: &mut World) -> Result<(), String> {
         (format!("EVAL redis.call('incr',KEYS[1])redis.call('incr',ARGV[1]) 1 {a}n {b}n"), false),
         (format!("MULTI;DEL {a}stays;RENAME {b}source {full}new;EXEC"), true),
     ] {
-        let mut client = Client::new(world, NAME, Random::new(0)).at_first_node();
+        let mut client = Client::new(&world.clients, NAME, Random::new(0)).at_first_node();
         let lines: Vec<String> = commands.split(';').map(str::to_owned).collect();
         world.add_client(async move {
             for _ in 0..if is_refused { 1 } else { FULL_ROUNDS } {
@@ -86,8 +86,8 @@ fn insist(world: &mut World, line: &str) -> Result<String, String> {
 /// Starts a client whose script renews leases while they expire, and one that reads them. A lease is set once, so it
 /// must stay absent once it was found so.
 pub fn renew_leases(world: &mut World, random: &mut Random) {
-    let mut holder = Client::new(world, NAME + 1, random.branch());
-    let mut observer = Client::new(world, NAME + 2, random.branch());
+    let mut holder = Client::new(&world.clients, NAME + 1, random.branch());
+    let mut observer = Client::new(&world.clients, NAME + 2, random.branch());
     world.add_client(async move {
         let mut round = 0;
         while !holder.all.over.get() {

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
 use super::net::Host;
 use super::world::World;
-use super::{MS, faults, trace, transaction_limits, wait_until};
+use super::{FINISH_NS, MS, faults, pipelines, trace, transaction_limits, wait_until};
 use test_support::Random;
 
 /// Time for a new cluster to reach the feature level that has transactions across shards.
@@ -21,6 +21,8 @@ const RISE_NS: u64 = 10_000 * MS;
 const WRITES_MIN: u64 = 1;
 /// Time for them before the first fault, which may leave a shard without a quorum for most of a run.
 const CALM_MS: u64 = 300;
+/// Operations of each client after the last fault.
+const CALM_OPERATIONS: usize = 6;
 /// Pause after an operation that was not executed or not answered.
 const RETRY_MS: (u64, u64) = (5, 40);
 
@@ -39,21 +41,36 @@ pub fn start(world: &mut World, random: &mut Random) -> Result<(), String> {
     }
     transaction_limits::renew_leases(world, random);
     for (name, role) in Role::CLIENTS.into_iter().enumerate() {
-        let mut client = Client::new(world, name, random.branch());
+        world.add_client(Client::new(&world.clients, name, random.branch()).work(role));
+    }
+    world.add_client(pipelines::run(&world.clients, 0, random));
+    world.run_for(CALM_MS)
+}
+
+/// Once the faults have stopped, every command ends in bounded time: all clients work at once again, and each of their
+/// operations is executed within [`ANSWER_TIMEOUT`], unless its WATCH has not held.
+pub fn expect_answers(world: &mut World, random: &mut Random) -> Result<(), String> {
+    for (name, role) in Role::CLIENTS.into_iter().enumerate() {
+        let mut client = Client::new(&world.clients, name, random.branch());
         world.add_client(async move {
-            while !client.all.over.get() {
-                client.pause(PAUSE_MS).await;
+            for _ in 0..CALM_OPERATIONS {
                 let operation = client.all.transactions.borrow_mut().choose(role);
                 client.attempt(&operation).await;
+                if let Some(trouble) = client.trouble.take() {
+                    let why = format!("progress: without faults, {operation:?} gets {trouble}");
+                    client.all.violation.replace(Some(why));
+                }
             }
         });
     }
-    world.run_for(CALM_MS)
+    let error = "progress: without faults, clients do not finish";
+    wait_until(world, FINISH_NS, error, |world| (world.clients.busy.get() == 0).then_some(()))?;
+    check(&world.clients)
 }
 
 /// Adds a client that writes and reads every key. It stays busy while a key is locked.
 pub fn write_all(world: &mut World, random: Random) {
-    let mut client = Client::new(world, Role::CLIENTS.len(), random);
+    let mut client = Client::new(&world.clients, Role::CLIENTS.len(), random);
     let operations = world.clients.transactions.borrow().closing();
     world.add_client(async move {
         for operation in operations {
@@ -63,9 +80,9 @@ pub fn write_all(world: &mut World, random: Random) {
 }
 
 /// Checks what the clients saw.
-pub fn check(world: &World) -> Result<(), String> {
-    world.clients.violation.take().map_or(Ok(()), Err)?;
-    world.clients.transactions.borrow().check().map_err(|why| format!("transactions: {why}"))
+pub fn check(clients: &Clients) -> Result<(), String> {
+    clients.violation.take().map_or(Ok(()), Err)?;
+    clients.transactions.borrow().check().map_err(|why| format!("transactions: {why}"))
 }
 
 /// Fails if the clients have executed too few transactions in this many seconds of faults.
@@ -84,13 +101,30 @@ pub struct Client {
     nodes: usize,
     random: Random,
     connection: Option<(Host, Connection)>,
+    /// The last error of a node that it could connect to, or its silence.
+    trouble: Option<String>,
 }
 
 impl Client {
-    pub fn new(world: &World, name: usize, random: Random) -> Client {
-        let all = world.clients.clone();
+    pub fn new(all: &Rc<Clients>, name: usize, random: Random) -> Client {
         all.busy.set(all.busy.get() + 1);
-        Client { all, name, nodes: world.nodes.len(), random, connection: None }
+        Client {
+            all: all.clone(),
+            name,
+            nodes: all.servers,
+            random,
+            connection: None,
+            trouble: None,
+        }
+    }
+
+    /// Sends the operations of a role until the run is over.
+    pub async fn work(mut self, role: Role) {
+        while !self.all.over.get() {
+            self.pause(PAUSE_MS).await;
+            let operation = self.all.transactions.borrow_mut().choose(role);
+            self.attempt(&operation).await;
+        }
     }
 
     async fn attempt(&mut self, operation: &Operation) -> Outcome {
@@ -111,12 +145,17 @@ impl Client {
 
     /// Sends commands whose words are separated by spaces. Returns the last reply; `None`: there is none.
     pub async fn say(&mut self, lines: &[String]) -> Option<Reply> {
+        self.say_all(lines).await?.pop()
+    }
+
+    /// The same with all replies.
+    pub async fn say_all(&mut self, lines: &[String]) -> Option<Vec<Reply>> {
         let words = |line: &String| line.split(' ').map(str::to_owned).collect();
         let replies = self.send(&lines.iter().map(words).collect::<Vec<_>>()).await;
         if replies.is_err() {
             self.connection = None;
         }
-        replies.ok()?.pop()
+        replies.ok()
     }
 
     /// Connects only to the first node, so that it shares batches with other such clients.
@@ -134,7 +173,10 @@ impl Client {
         let name = format!("transaction client {} at node {}", self.name, *host + 1);
         trace::note(&format!("{name}: {requests:?}"));
         let values = connection.exchange(requests, ANSWER_TIMEOUT).await;
-        let replies = values.map(|values| values.iter().map(reply).collect());
+        let replies = values.map(|values| values.iter().map(reply).collect::<Vec<_>>());
+        if !replies.as_ref().is_ok_and(|all| !all.iter().any(|it| matches!(it, Reply::Error(_)))) {
+            self.trouble = Some(format!("{replies:?} from node {}", *host + 1));
+        }
         trace::note(&format!("{name} gets {replies:?}"));
         replies
     }

@@ -171,7 +171,7 @@ impl World {
                 copy.die(&self.plan, self.now_ns, Death::Process, u64::MAX - self.now_ns);
             }
             self.client_machine.turn_if_due(self.now_ns);
-            if self.faults.next_ns() <= self.now_ns {
+            if self.faults.next_ns() <= self.now_ns || self.faults.is_aiming() {
                 let mut faults = std::mem::take(&mut self.faults);
                 faults.act(self);
                 self.faults = faults;

@@ -1,5 +1,5 @@
 //! A seed of machines: the cluster grows, shrinks, is drained, loses disks and is recovered, while clients work and
-//! machines crash. Their history has to be linearizable, and each change has to end with all replicas.
+//! machines crash. Their history has to be strictly serializable, and each change has to end with all replicas.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,19 +7,23 @@ use std::rc::Rc;
 
 use raft::Survival;
 use test_support::Random;
+use test_transactions::Role;
 
 use super::{FIRST, Fleet};
 use crate::clients::Clients;
 use crate::history::Outcome;
 use crate::net::{Host, address};
 use crate::node::Death;
-use crate::{CLIENT_PORT, MS, Report, RunOptions, invariants, os, trace};
+use crate::transactions::{self, Client};
+use crate::{CLIENT_PORT, MS, Report, RunOptions, invariants, os, pipelines, trace};
 
 /// Machines that may run. Clients try them all.
 const HOSTS: usize = 5;
 const REPLICAS: usize = 3;
 const SHARDS_MAX: u64 = 3;
 const CLIENTS: usize = 3;
+/// Of further clients, whose transactions span shards.
+const ROLES: [Role; 4] = [Role::Lists, Role::Lists, Role::Lists, Role::Reader];
 
 /// A seed makes as many changes as `--seconds` says. It begins at one of these, so a few seeds make them all.
 const CHANGES: [Change; 6] =
@@ -64,6 +68,7 @@ pub fn run(options: &RunOptions, dir: &Path) -> Report {
         done: outcomes().filter(|it| matches!(it, Outcome::Done(_))).count() as u64,
         refused: outcomes().filter(|it| **it == Outcome::NotExecuted).count() as u64,
         unknown: outcomes().filter(|it| **it == Outcome::Unknown).count() as u64,
+        across: run.clients.transactions.borrow().counts().done_across,
         faults: run.counts,
         checksum: trace::checksum(),
         ..Report::default()
@@ -91,6 +96,7 @@ impl Run {
         self.stop_clients()?;
         let reading = self.clients.clone().read_all(self.random.branch());
         self.fleet.complete("the last reads", reading)?;
+        transactions::check(&self.clients)?;
         invariants::judge(&self.clients.history.borrow())
     }
 
@@ -106,6 +112,12 @@ impl Run {
                 .outside
                 .spawn(self.fleet.now_ns, self.clients.clone().run(name, self.random.branch()));
         }
+        let (outside, now_ns) = (&mut self.fleet.outside, self.fleet.now_ns);
+        for (name, role) in ROLES.into_iter().enumerate() {
+            outside
+                .spawn(now_ns, Client::new(&self.clients, name, self.random.branch()).work(role));
+        }
+        outside.spawn(now_ns, pipelines::run(&self.clients, now_ns, &mut self.random));
     }
 
     /// Returns when all replicas have all writes.
