@@ -94,6 +94,13 @@ impl Network {
         (0..self.hosts).for_each(|host| self.nft(host, &rule));
     }
 
+    /// Limits what a host sends, and what it receives, to a rate such as `16mbit`, for good.
+    pub fn throttle(&self, host: u16, rate: &str) {
+        let limit = ["root", "tbf", "rate", rate, "burst", "64kb", "latency", "20ms"];
+        run(&[&["tc", "qdisc", "add", "dev", &self.cable(host)][..], &limit].concat());
+        run(&[&["tc", "-n", &self.name(host), "qdisc", "add", "dev", "eth0"][..], &limit].concat());
+    }
+
     /// Ends all faults.
     pub fn heal(&self) {
         (0..self.hosts).for_each(|host| self.nft(host, "flush table inet faults"));

@@ -96,8 +96,7 @@ pub const FRAMEWORKS: [Framework; 12] = [
         name: "arq",
         pin: ("python-redis5/requirements.txt", "arq=="),
         needs: SUPERVISOR,
-        needs_single_redis: "its defaults; with several shards, \
-            [a check of `enqueue_job`](single-redis.md#more-shards)",
+        needs_single_redis: "its defaults",
         can_share_a_slot: false,
         abandons_jobs: true,
         needs_supervisor: true,

@@ -3,6 +3,7 @@
 mod across_limits;
 mod across_shards;
 mod addresses;
+mod as_one_shard;
 mod clients;
 mod cost;
 mod databases;

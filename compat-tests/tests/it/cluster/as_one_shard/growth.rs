@@ -1,0 +1,130 @@
+//! What a job costs does not grow faster than the job: in messages, entries and instructions of all nodes.
+
+use compat_tests::client::Client;
+use compat_tests::cluster::{Cluster, Site};
+use compat_tests::cost::Instructions;
+use compat_tests::machines::Machines;
+use compat_tests::resp::Value;
+use compat_tests::{ports, wait};
+
+use super::workers::idle;
+use super::{PATIENCE, SINGLE_REDIS, ask, patient, pipeline, tags, total};
+
+/// The least of these counts: the nodes' own work comes and goes meanwhile.
+const ROUNDS: usize = 2;
+
+/// A cluster under valgrind.
+struct Counted {
+    cluster: Cluster,
+    instructions: Instructions,
+}
+
+impl Counted {
+    fn start(shards: usize) -> Counted {
+        let instructions = Instructions::new().expect("a temporary folder");
+        let through = instructions.prefix().map(str::to_owned).to_vec();
+        let site = |_| Site { through: through.clone(), ..Site::default() };
+        let settings = [SINGLE_REDIS, &["io-threads=1"]].concat();
+        let cluster =
+            Cluster::start_at(ports::free_block(shards as u16), shards, 1, &settings, site);
+        Counted { cluster, instructions }
+    }
+
+    /// Messages, entries and instructions.
+    fn cost(&self, mut job: impl FnMut()) -> [u64; 3] {
+        let cluster = &self.cluster;
+        let processes = cluster.nodes.iter().map(|node| node.process.as_ref().unwrap().id());
+        let instructions =
+            || processes.clone().map(|id| self.instructions.count(id).unwrap()).sum();
+        let messages =
+            || total(cluster, "cross_shard_steps") + total(cluster, "total_forwarded_requests");
+        let entries = || total(cluster, "raft_last_log_index");
+        let round = |_| {
+            let before = (messages(), entries(), instructions());
+            job();
+            let instructions = instructions();
+            [messages() - before.0, entries() - before.1, instructions]
+        };
+        (0..ROUNDS).map(round).reduce(|a, b| [0, 1, 2].map(|kind| a[kind].min(b[kind]))).unwrap()
+    }
+}
+
+#[track_caller]
+fn expect_growth(what: &str, [small, large]: [[u64; 3]; 2], factors_max: [f64; 3]) {
+    println!("{what}: {small:?}, then {large:?}");
+    for (kind, name) in ["messages", "entries", "instructions"].into_iter().enumerate() {
+        let factor = large[kind] as f64 / small[kind] as f64;
+        assert!(factor <= factors_max[kind], "{what}: {name} grow {factor:.2} times");
+    }
+}
+
+#[test]
+#[ignore = "cargo xtask test: profilers, alone"]
+fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys() {
+    let (two, four) = (Counted::start(2), Counted::start(4));
+    let enqueue = |counted: &Counted| {
+        let (tags, mut client) = (tags(&counted.cluster), patient(&counted.cluster, 0));
+        let (job, push) = (format!("HSET {}job a 1", tags[0]), format!("LPUSH {}jobs 1", tags[1]));
+        counted.cost(|| {
+            (0..100).for_each(|_| drop(pipeline(&mut client, &["MULTI", &job, &push, "EXEC"])))
+        })
+    };
+    expect_growth("twice the shards", [enqueue(&two), enqueue(&four)], [1.2, 1.2, 1.3]);
+    drop(four);
+
+    let (tags, mut client) = (tags(&two.cluster), patient(&two.cluster, 0));
+    let mut write = |keys: usize| {
+        let script = format!("EVAL for~n=1,{keys}~do~redis.call('set','key'..n,n)end 0");
+        two.cost(|| assert_eq!(ask(&mut client, &script), Value::Null))
+    };
+    expect_growth("eight times the keys", [write(100), write(800)], [9.0, 2.0, 9.0]);
+
+    let queues = tags.join(" ");
+    let mut work = |count: usize| {
+        let workers = idle(&two.cluster, count, &queues);
+        let mut served = 0;
+        let cost = two.cost(|| {
+            for job in 0..10 {
+                ask(&mut client, &format!("LPUSH {} job", tags[job % 2]));
+                served += 1;
+                wait::until_true("a worker to take it", PATIENCE, || {
+                    total(&two.cluster, "blocked_clients") == (count - served) as u64
+                });
+            }
+        });
+        drop(workers);
+        wait::until_true("the workers to leave", PATIENCE, || {
+            total(&two.cluster, "blocked_clients") == 0
+        });
+        cost
+    };
+    expect_growth("thirty times the idle workers", [work(20), work(600)], [1.5; 3]);
+}
+
+/// A machine has a replica of every shard, on which it predicts the replies to a script's calls.
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_script_takes_few_messages_on_machines_and_sees_what_was_written_before() {
+    let mut machines = Machines::create(3, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --shards 3 --single-redis --password-file password");
+    (0..3).for_each(|host| machines.wait_until_ready(host));
+    let mut clients = [0, 1, 2].map(|host| machines.client(host));
+    let script =
+        "EVAL local~sum=0~for~n=1,200~do~sum=sum+redis.call('incr','key'..n)end~return~sum 0";
+    let steps = |client: &mut Client| {
+        let info = ask(client, "INFO everything").text();
+        let steps = info.lines().find_map(|line| line.strip_prefix("cross_shard_steps:"));
+        steps.unwrap().parse::<u64>().unwrap()
+    };
+    for round in 1..=90 {
+        assert_eq!(ask(&mut clients[round % 3], script).integer(), 200 * round as i64);
+    }
+    let least = (0..5).map(|_| {
+        let before = steps(&mut clients[0]);
+        ask(&mut clients[0], script);
+        steps(&mut clients[0]) - before
+    });
+    let least = least.min().unwrap();
+    assert!(least <= 20, "{least} messages for 200 calls");
+}

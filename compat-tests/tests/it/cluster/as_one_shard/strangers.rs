@@ -1,0 +1,96 @@
+//! What is slow or dead holds up only the commands on its keys.
+
+use std::time::{Duration, Instant};
+
+use compat_tests::cluster::Cluster;
+use compat_tests::resp::Value;
+use compat_tests::{http, timing, wait};
+
+use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, pipeline, send, tags};
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_pipeline_of_short_scripts_gives_nobody_busy() {
+    let cluster = Cluster::start(3, 1, &[SINGLE_REDIS, &["busy-reply-threshold=500"]].concat());
+    let [a, b, _] = &tags(&cluster)[..] else { panic!("three shards") };
+    let spin = "for~n=1,1e6~do~end~redis.call('incr',KEYS[1])";
+    let script = format!("EVAL {spin}return~redis.call('incr',KEYS[2]) 2 {a} {b}");
+    let (mut runner, mut stranger) = (patient(&cluster, 0), patient(&cluster, 1));
+    let mut refusals = Vec::new();
+    let read =
+        || refusals.extend(Some(ask(&mut stranger, &format!("GET {a}"))).filter(Value::is_error));
+    let replies = meanwhile(read, || pipeline(&mut runner, &vec![script; 400]));
+    assert!(replies.iter().map(Value::integer).eq(1..=400));
+    timing::expect(refusals.is_empty(), &format!("{refusals:?}"));
+}
+
+/// The scripts end only when the test lets them, so nothing that it asks meanwhile has waited for them.
+#[test]
+fn a_slow_script_holds_up_only_commands_on_its_keys() {
+    let cluster = Cluster::start(3, 1, &[SINGLE_REDIS, &["busy-reply-threshold=50000"]].concat());
+    let [a, b, c] = &tags(&cluster)[..] else { panic!("three shards") };
+    let wait = "while~redis.call('publish',ARGV[1],'')==0~do~for~n=1,1e5~do~end~end";
+    for (channel, keys) in [("across", format!("2 {a} {b}")), ("local", format!("1 {b}"))] {
+        let (mut runner, mut stranger) = (cluster.client(0), cluster.client(0));
+        send(&mut runner, &format!("EVAL redis.call('incr',KEYS[1]){wait} {keys} {channel}"));
+        for round in 1..=30 {
+            let write = format!("MSET {a}other {round} {c}other {round}");
+            assert_eq!(ask(&mut stranger, &write).to_string(), "+OK");
+            let read = ask(&mut stranger, &format!("MGET {a}other {b}other {c}other"));
+            assert_eq!(read.items()[2].text(), round.to_string());
+            assert!(ask(&mut stranger, "DBSIZE").integer() >= 2);
+            assert!(!ask(&mut stranger, "INFO keyspace").is_error());
+        }
+        let mut subscribers = [0, 1].map(|node| cluster.client(node));
+        subscribers.iter_mut().for_each(|it| drop(it.call(&["SUBSCRIBE", channel])));
+        assert_eq!(runner.reply().unwrap(), Value::Null);
+    }
+}
+
+#[test]
+fn a_dead_shard_holds_up_only_commands_on_its_keys() {
+    let mut cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [a, b, dead] = &tags(&cluster)[..] else { panic!("three shards") };
+    let (mut client, mut unlucky) = (cluster.client(0), cluster.client(0));
+    cluster.kill_node(2);
+    send(&mut unlucky, &format!("MSET {a}x 1 {dead}x 1"));
+    for round in 0..20 {
+        assert_eq!(ask(&mut client, &format!("MSET {a}y {round} {b}y 1")).to_string(), "+OK");
+    }
+    let sha = ask(&mut client, "SCRIPT LOAD return~redis.call('incr',KEYS[1])").text();
+    assert_eq!(ask(&mut client, &format!("EVALSHA {sha} 1 {b}y")).integer(), 2);
+
+    ask(&mut client, &format!("LPUSH {b} job"));
+    let popped = ask(&mut client, &format!("BRPOP {a} {b} {dead} 1"));
+    assert_eq!(popped.items()[1].text(), "job");
+    let began = Instant::now();
+    let nothing = ask(&mut client, &format!("BRPOP {a} {dead} 0.3"));
+    let waited = began.elapsed();
+    assert!(!matches!(nothing, Value::Array(_)), "{nothing}");
+
+    cluster.start_node(2);
+    wait::until_true("the script to reach the shard", PATIENCE, || {
+        let reply = cluster.client(0).try_call(&["EVALSHA", &sha, "1", dead]);
+        reply.is_ok_and(|reply| reply == Value::Integer(1))
+    });
+    timing::expect(waited < Duration::from_secs(2), &format!("BRPOP took {waited:?}"));
+}
+
+#[test]
+fn the_prefixes_that_cause_transactions_are_named() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [a, b, _] = &tags(&cluster)[..] else { panic!("three shards") };
+    let mut client = cluster.client(1);
+    let lines = [format!("MSET jobs:{a} 1 jobs:{b} 1"), format!("MSET local:{a}1 1 local:{a}2 1")];
+    let write = || lines.iter().for_each(|line| drop(ask(&mut client, line)));
+    meanwhile(write, || {
+        wait::until_true("the prefix in admin top", PATIENCE, || {
+            cluster.admin(&["top"]).1.contains("jobs:*")
+        });
+        let page = wait::until("the prefix on the dashboard", PATIENCE, || {
+            http::get(cluster.ports()[0], "/keys.json")
+                .filter(|it| it.contains(r#""prefix":"jobs:""#))
+        });
+        assert!(!page.contains(r#""prefix":"local:""#), "{page}");
+    });
+}

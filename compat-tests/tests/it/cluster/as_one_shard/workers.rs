@@ -1,0 +1,82 @@
+//! Clients that block on keys of several shards.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use compat_tests::client::Client;
+use compat_tests::cluster::Cluster;
+use compat_tests::resp::Value;
+use compat_tests::wait;
+
+use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, send, tags, total};
+
+/// Clients at all nodes in turn, once each of them waits at every shard that has one of the keys.
+pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
+    let waiting = total(cluster, "blocked_clients") + count as u64;
+    let block = |worker: usize| {
+        let mut client = patient(cluster, worker % cluster.nodes.len());
+        send(&mut client, &format!("BRPOP {keys} 0"));
+        client
+    };
+    let workers = (0..count).map(block).collect();
+    let mut steps = 0;
+    wait::until_true("the workers to be idle", PATIENCE, || {
+        let before = std::mem::replace(&mut steps, total(cluster, "cross_shard_steps"));
+        total(cluster, "blocked_clients") == waiting && steps == before
+    });
+    workers
+}
+
+#[test]
+fn the_workers_of_a_node_get_elements_in_the_order_in_which_they_came() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let tags = tags(&cluster);
+    let mut workers: Vec<Client> =
+        (0..9).flat_map(|_| idle(&cluster, 1, &tags.join(" "))).collect();
+    let mut producer = cluster.client(1);
+    for (job, worker) in workers.iter_mut().enumerate() {
+        ask(&mut producer, &format!("LPUSH {} {job}", tags[job % 3]));
+        assert_eq!(worker.reply().unwrap().items()[1].text(), job.to_string());
+    }
+}
+
+#[test]
+fn a_worker_far_from_the_queue_does_not_starve_beside_eager_ones_at_its_leader() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let tags = tags(&cluster);
+    let (mut eager, mut producer) = (cluster.client(0), cluster.client(0));
+    let pop = format!("BRPOP {} {} 0.2", tags[0], tags[1]);
+    let taken = AtomicU64::new(0);
+    let work = || {
+        let has_job = matches!(ask(&mut eager, &pop), Value::Array(_));
+        taken.fetch_add(u64::from(has_job), Ordering::Relaxed);
+    };
+    let mut far = patient(&cluster, 2);
+    send(&mut far, &format!("BRPOP {} {} 0", tags[0], tags[1]));
+    wait::until_true("it to block", PATIENCE, || total(&cluster, "blocked_clients") == 1);
+    meanwhile(work, || {
+        for job in 0..10 {
+            ask(&mut producer, &format!("LPUSH {} {job}", tags[0]));
+            wait::until_true("a worker to take it", PATIENCE, || {
+                ask(&mut producer, &format!("LLEN {}", tags[0])).integer() == 0
+            });
+        }
+    });
+    assert_eq!(taken.into_inner(), 9);
+    assert!(matches!(far.reply().unwrap(), Value::Array(_)));
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_crowd_on_the_same_keys_gets_every_element_once() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let tags = tags(&cluster);
+    let mut workers = idle(&cluster, 600, &tags.join(" "));
+    let mut producer = patient(&cluster, 0);
+    for (queue, tag) in tags.iter().enumerate() {
+        let jobs: Vec<String> = (0..200).map(|job| (queue * 200 + job).to_string()).collect();
+        ask(&mut producer, &format!("LPUSH {tag} {}", jobs.join(" ")));
+    }
+    let jobs = workers.iter_mut().map(|worker| worker.reply().unwrap().items()[1].text());
+    assert_eq!(jobs.collect::<BTreeSet<_>>().len(), 600);
+}
