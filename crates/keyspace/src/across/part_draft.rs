@@ -99,7 +99,13 @@ impl PartDraft {
                 return Ok(clients);
             } else if command.spec.spread == Spread::ListMove {
                 // Its probe puts the element back.
-                return Ok(1);
+                let mut elements = 1;
+                self.call(db, &[b"llen", args[1]], &mut |reply| {
+                    if let Reply::Integer(count @ 1..) = reply {
+                        elements = count.min(PROBES_MAX.into()) as u32;
+                    }
+                })?;
+                return Ok(clients.min(elements));
             }
         }
         Ok(clients.min(PROBES_MAX))

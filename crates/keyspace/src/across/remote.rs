@@ -2,6 +2,7 @@
 
 use resp::{ArgVec, Reply};
 
+use super::copies::Copies;
 use super::plan::{Plan, key_indexes, with_one_key};
 use super::{Spread, copies, moves};
 use crate::argument::SYNTAX;
@@ -55,6 +56,7 @@ pub(crate) struct Remote {
     /// The current transaction has to be refused as a whole, because of `maxmemory`.
     pub(crate) lacks_memory: bool,
     pub(crate) random: u64,
+    pub(crate) copies: Copies,
     /// Whether the draft has the shards' libraries.
     pub(crate) has_libraries: bool,
     /// While an imported command runs: its time at the source.
@@ -62,8 +64,17 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// Runs a command that is no script. `scratch` is an empty keyspace, and stays so.
+    /// Sends what the last commands have changed in their copies.
+    pub(crate) fn write_back(&mut self, scratch: &Keyspace) -> Sent<()> {
+        copies::write_back(self, scratch)
+    }
+
+    /// Runs a command that is no script. `scratch` has nothing but the copies.
     pub(crate) fn call(&mut self, call: &Call<'_>, scratch: &Keyspace, now_ms: u64) -> Sent {
+        if self.copies.serve(call, scratch) {
+            return copies::run(self, call, scratch, now_ms);
+        }
+        self.write_back(scratch)?;
         let mut parts = EntryWriter::default();
         if let Some(plan) = Plan::of(call, &mut parts) {
             let random = next_random(&mut self.random);

@@ -103,6 +103,11 @@ impl Engine {
         self.context.borrow_mut().draft.limit_bytes(bytes_max);
     }
 
+    /// Ends those commands, which were interrupted unless `is_whole`. Returns whether the shards have all their changes.
+    pub fn end_request(&self, is_whole: bool) -> bool {
+        self.context.borrow_mut().draft.end_request(is_whole)
+    }
+
     /// Whether they have tried to exceed that.
     pub fn is_too_large(&self) -> bool {
         self.context.borrow().draft.is_too_large()

@@ -33,7 +33,7 @@ pub(super) struct Session {
     tokens_lost_ms: u64,
     pub(super) keys: BTreeSet<KeyId>,
     /// How many slots it has locked as a whole.
-    slots: Option<u32>,
+    pub(super) slots: Option<u32>,
 }
 
 /// What a shard is asked to do next.

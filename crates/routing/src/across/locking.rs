@@ -12,13 +12,14 @@ use keyspace::across::Reach;
 use proto::transaction::Status;
 use tokio::time::{Instant, sleep};
 
-use super::attempt::{Attempt, Order};
+use super::attempt::{Attempt, Order, Session};
 use super::trouble::Trouble;
 use crate::execute::MOVED_POLL;
 use crate::router::Router;
 
-/// How long a batch keeps its locks while it waits for a move. One that takes longer has lost a leader.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a batch keeps its locks without getting another key. A move that takes longer has lost a leader, even on a
+/// busy machine.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Router {
     /// Whether slots move, and every shard can lock a part of a step's keys.
@@ -34,7 +35,7 @@ impl Attempt<'_> {
         reach: &Reach,
         mut waits: bool,
     ) -> Result<(), Trouble> {
-        let mut deadline = None;
+        let (mut deadline, mut locked) = (None, 0);
         loop {
             let mut orders = BTreeMap::<u32, Order>::new();
             if reach.is_all && !self.has_all_slots() {
@@ -62,7 +63,9 @@ impl Attempt<'_> {
             }
             orders.values_mut().for_each(|order| order.run.is_partial = true);
             self.send(orders, std::mem::take(&mut waits)).await?;
-            deadline.get_or_insert(Instant::now() + WAIT_MAX);
+            let count = |it: &Session| it.keys.len() + it.slots.unwrap_or(0) as usize;
+            let before = std::mem::replace(&mut locked, self.sessions.values().map(count).sum());
+            deadline = deadline.filter(|_| locked == before).or(Some(Instant::now() + WAIT_MAX));
         }
     }
 }

@@ -146,18 +146,16 @@ impl Router {
         begun: Instant,
     ) -> Result<Ended, (Member, Trouble)> {
         member.segment.iter_mut().for_each(|segment| segment.response.clear_replies());
-        let refuse = |member: Member, outcome, error| Ok(Err(member.refused(outcome, error)));
-        let fail =
-            |member: Member, outcome, error| Ok(Ok(member.refused(outcome, error).answer(self)));
+        let fail = |member: Member, outcome, error| member.refused(outcome, error).answer(self);
         loop {
             if member.reach.keys.len() > self.settings.transaction_keys_max() {
-                return refuse(member, Outcome::Done, Reply::error(TOO_MANY_KEYS));
+                return Ok(Err(member.refused(Outcome::Done, Reply::error(TOO_MANY_KEYS))));
             }
             if member.bytes() > self.settings.transaction_bytes_max() {
-                return refuse(member, Outcome::Done, Reply::error(TOO_MANY_BYTES));
+                return Ok(Err(member.refused(Outcome::Done, Reply::error(TOO_MANY_BYTES))));
             }
             if sink.has_hung_up().await {
-                return fail(member, Outcome::Unavailable, Reply::error(HUNG_UP));
+                return Ok(Ok(fail(member, Outcome::Unavailable, Reply::error(HUNG_UP))));
             }
             let shards = queue::shards_of(&member, self);
             let Some((returned, verdict)) = self.batches.queue.submit(member, shards).await else {
@@ -166,11 +164,11 @@ impl Router {
             member = returned;
             match verdict {
                 Verdict::Executed => return Ok(Ok(member.into_segment())),
-                Verdict::Killed(error) => return fail(member, Outcome::Done, error),
-                Verdict::Refused(error) => return refuse(member, Outcome::Done, error),
+                Verdict::Killed(error) => return Ok(Ok(fail(member, Outcome::Done, error))),
+                Verdict::Refused(error) => return Ok(Err(member.refused(Outcome::Done, error))),
                 Verdict::Unknown => {
                     let cause = UnknownCause::Leader;
-                    return fail(member, Outcome::Unknown(cause), cause.reply());
+                    return Ok(Ok(fail(member, Outcome::Unknown(cause), cause.reply())));
                 }
                 Verdict::Apart if member.may_divide() => {
                     let records_max = member.records().div_ceil(PIECES);
@@ -179,7 +177,7 @@ impl Router {
                 Verdict::Apart => member.is_alone = true,
                 Verdict::Again if begun.elapsed() < CONTENDED_MAX.max(self.forward_timeout()) => {}
                 Verdict::Again => {
-                    return refuse(member, Outcome::Unavailable, Reply::error(LOCKED));
+                    return Ok(Err(member.refused(Outcome::Unavailable, Reply::error(LOCKED))));
                 }
                 Verdict::Troubled(shard, status) => {
                     return Err((member, Trouble { shard, status }));

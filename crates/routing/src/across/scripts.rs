@@ -13,7 +13,7 @@ use keyspace::script::Published;
 use keyspace::{Clock, OUT_OF_MEMORY};
 use proto::transaction::{KeepAlive, Status};
 use resp::{Reply, Value};
-use shard::{Predict, Ran, Runner, RunnerEvent, Segment, TaskReplySink};
+use shard::{Predict, Ran, Runner, RunnerEvent, Segment, TaskReplySink, each_key};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::attempt::Attempt;
@@ -50,6 +50,8 @@ impl From<Trouble> for Stop {
 pub(super) struct Met {
     pub(super) keys: BTreeSet<KeyId>,
     pub(super) is_all: bool,
+    /// It declares no key, and the prefix of one that it has used is in the statistics.
+    is_counted: bool,
 }
 
 /// One member on a runner.
@@ -171,6 +173,13 @@ impl Script<'_, '_> {
         self.met.is_all |= reach.is_all && !self.member.reach.is_all;
         self.note_met(&reach.keys);
         self.check_keys()?;
+        if !self.met.is_counted && self.member.reach.keys.is_empty() {
+            each_key(parts.raw(), &mut |_, key| {
+                if !std::mem::replace(&mut self.met.is_counted, true) {
+                    self.attempt.router.metrics.heat.count_spread(&[key]);
+                }
+            });
+        }
         let replies = self.attempt.run_met(parts, &reach).await?;
         let of_parts = self.attempt.state_of(&reach);
         if of_parts.is_full && !state.is_full && self.member.writes {

@@ -125,7 +125,7 @@ fn estimated_width(client: &ShardClient, count: u64) -> Option<u64> {
 /// COUNT, and whether there are other options. The shards reply to malformed ones with the error.
 fn count_of(options: &[Vec<u8>]) -> (u64, bool) {
     let counts = || options.chunks_exact(2).filter_map(valid_count);
-    (counts().last().unwrap_or(COUNT), options.len() > 2 * counts().count())
+    (counts().next_back().unwrap_or(COUNT), options.len() > 2 * counts().count())
 }
 
 /// The options with another COUNT.

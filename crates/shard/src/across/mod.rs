@@ -6,6 +6,7 @@
 mod claims;
 mod drafts;
 mod flaws;
+mod passed_over;
 mod records;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use transaction::{BatchId, ClaimId, Participant, Refusal, Scope, Time};
 pub(crate) use self::claims::Claim;
 pub(crate) use self::drafts::{Drafts, RunningScript, Work};
 pub use self::flaws::Flaw;
+use self::passed_over::PassedOver;
 pub use self::records::each_key;
 pub(crate) use self::records::{Queued, Records, Stored};
 
@@ -42,6 +44,7 @@ pub(crate) struct Across {
     began_at: Instant,
     pub(crate) drafts: Drafts,
     pub(crate) records: Records,
+    pub(crate) passed_over: PassedOver,
 }
 
 /// What is behind its lock.
@@ -55,8 +58,16 @@ pub(crate) struct State {
 
 impl Default for Across {
     fn default() -> Across {
-        let (state, glance, waiter_arrived, drafts, records) = Default::default();
-        Across { state, glance, waiter_arrived, began_at: Instant::now(), drafts, records }
+        let (state, glance, waiter_arrived, drafts, records, passed_over) = Default::default();
+        Across {
+            state,
+            glance,
+            waiter_arrived,
+            began_at: Instant::now(),
+            drafts,
+            records,
+            passed_over,
+        }
     }
 }
 

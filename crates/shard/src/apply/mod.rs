@@ -223,8 +223,7 @@ impl ShardMachine {
         if !reader.across().is_empty() {
             applying.apply_across(entry.payload.slice_ref(reader.across()))?;
         }
-        let mut meter = Meter::new(self.metrics.clone());
-        let mut published = Vec::new();
+        let (mut meter, mut published) = (Meter::new(self.metrics.clone()), Vec::new());
         let listed = match flight {
             None if !reader.receipts().is_empty() => {
                 applying.run_forwarded(reader.receipts(), entry.index, &mut meter)?;

@@ -51,6 +51,7 @@ impl Shard {
             Keys::of(command, &args).awaited.iter().map(|key| (db, key.to_vec())).collect();
         let (reach, deadline) =
             (Reach::of_records(RecordReader::new(record)), Instant::now() + WAIT_MAX);
+        let mut has_changed = false;
         loop {
             let watching = Watching(self, &keys, Arc::default());
             self.watch(&keys, &watching.2);
@@ -58,14 +59,17 @@ impl Shard {
                 return Err(Status::Moved);
             }
             if let served @ 1.. = self.serves(db, &args, clients().max(1))? {
+                self.across.passed_over.found_something(&reach.keys);
                 return Ok(Awaited::Clients(served));
             }
+            self.across.passed_over.found_nothing(&reach.keys, has_changed && command.run.writes());
             if let Some(later) = self.keyspace.later(&Call { command, args: &args, db }) {
                 let mut record = EntryWriter::default();
                 record.command(db, &later.iter().map(Vec::as_slice).collect::<Vec<_>>());
                 return Ok(Awaited::Later(record.raw().to_vec().into()));
             }
             timeout_at(deadline, watching.2.until_set()).await.map_err(|_| Status::Pending)?;
+            has_changed = true;
         }
     }
 

@@ -73,7 +73,9 @@ pub(super) fn entry_time(parts: &Parts, now_ms: u64, records: &TakenRecords) -> 
 /// Why a request cannot be in a batch now, though its slots are served.
 #[inline]
 pub(super) fn obstacle(parts: &Parts, request: &Request) -> Option<Outcome> {
-    if parts.slots.is_moving() && parts.slots.is_spanned_by(request) {
+    let must_queue = request.blocking().is_some_and(|blocking| blocking.writes())
+        && parts.across.passed_over.has_any(|| request.reach().keys);
+    if must_queue || (parts.slots.is_moving() && parts.slots.is_spanned_by(request)) {
         return Some(Outcome::SpansShards);
     }
     parts.across.blocks(Mode::Write, || request.reach().into()).then_some(Outcome::Locked)

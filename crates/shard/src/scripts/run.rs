@@ -37,21 +37,27 @@ pub(super) fn run(
     let Job { segments, clock, term, before, .. } = job;
     let mut meter = Meter::new(metrics.clone());
     let (mut segments, mut killed, mut ran) = (segments, Vec::new(), 0);
-    let mut interrupted = Vec::new();
+    // After an interruption, the later segments run without the earlier ones, only to find further interruptions.
+    // Beginning again after each would take time by the square of their number.
+    let (mut interrupted, mut lacks_earlier) = (Vec::new(), false);
     engine.begin_after(clock, &before);
-    while ran < segments.len() {
-        if ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
+    loop {
+        if ran < segments.len() && ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
             engine.prefetch(segments[ran..].iter().map(|segment| &segment.request.writes));
         }
-        if engine.effects_bytes() > EFFECTS_BYTES_MAX
-            || engine.would_wait(&segments[ran].request.writes)
-        {
+        let is_end = ran == segments.len()
+            || engine.effects_bytes() > EFFECTS_BYTES_MAX
+            || engine.would_wait(&segments[ran].request.writes);
+        if is_end && std::mem::take(&mut lacks_earlier) {
+            ran = 0;
+            engine.begin_after(clock, &before);
+        } else if is_end {
             break;
-        }
-        if run_request(engine, &mut segments[ran], term, host, &mut meter) {
+        } else if run_request(engine, &mut segments[ran], term, host, &mut meter) {
             ran += 1;
         } else if let Some((outcome, met)) = host.take_interruption() {
-            let mut segment = segments.remove(std::mem::take(&mut ran));
+            let mut segment = segments.remove(ran);
+            lacks_earlier = ran > 0;
             segment.response.clear_replies();
             segment.response.outcome = outcome;
             segment.met.get_or_insert_default().add(&met);
@@ -68,6 +74,7 @@ pub(super) fn run(
             // all replies.
             segment.refuse(Outcome::Done, &KILLED, &metrics.errors);
             killed.push(segment);
+            lacks_earlier = false;
             engine.begin_after(clock, &before);
         }
     }

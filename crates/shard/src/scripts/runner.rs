@@ -104,6 +104,7 @@ fn run(engine: &mut Engine, job: &mut Job, host: &ShardScriptHost, metrics: &Arc
     engine.limit_bytes(job.bytes_max);
     let (mut meter, term) = (Meter::new(metrics.clone()), job.segment.request.watch_term());
     let is_whole = run_request(engine, &mut job.segment, term, host, &mut meter);
+    let is_whole = engine.end_request(is_whole);
     let (_, published) = engine.finish();
     match is_whole {
         true => Ran::Whole(published),

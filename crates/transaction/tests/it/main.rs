@@ -54,7 +54,7 @@ fn explore(model: &Model) -> Result<usize, &'static str> {
 
 fn expect_correct(models: &[Model]) {
     for model in models {
-        println!("{} states", explore(model).unwrap());
+        println!("{} states", explore(model).expect("nothing is violated"));
     }
 }
 

@@ -33,9 +33,11 @@ impl Counted {
     /// Messages, entries and instructions.
     fn cost(&self, mut job: impl FnMut()) -> [u64; 3] {
         let cluster = &self.cluster;
-        let processes = cluster.nodes.iter().map(|node| node.process.as_ref().unwrap().id());
-        let instructions =
-            || processes.clone().map(|id| self.instructions.count(id).unwrap()).sum();
+        let processes =
+            cluster.nodes.iter().map(|node| node.process.as_ref().expect("it runs").id());
+        let instructions = || {
+            processes.clone().map(|id| self.instructions.count(id).expect("valgrind counts")).sum()
+        };
         let messages =
             || total(cluster, "cross_shard_steps") + total(cluster, "total_forwarded_requests");
         let entries = || total(cluster, "raft_last_log_index");
@@ -45,7 +47,10 @@ impl Counted {
             let instructions = instructions();
             [messages() - before.0, entries() - before.1, instructions]
         };
-        (0..ROUNDS).map(round).reduce(|a, b| [0, 1, 2].map(|kind| a[kind].min(b[kind]))).unwrap()
+        (0..ROUNDS)
+            .map(round)
+            .reduce(|a, b| [0, 1, 2].map(|kind| a[kind].min(b[kind])))
+            .expect("a round")
     }
 }
 

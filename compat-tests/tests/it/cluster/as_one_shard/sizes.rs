@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use compat_tests::cluster::{Cluster, Site};
 use compat_tests::network::Network;
 use compat_tests::resp::Value;
+use compat_tests::standalone::Standalone;
 use compat_tests::timing;
 
 use super::{SINGLE_REDIS, ask, encode, meanwhile, patient, pipeline, scale, tags, total};
@@ -76,6 +77,38 @@ fn a_large_value_crosses_a_slow_link() {
         .unwrap();
     assert_eq!([(); 2].map(|()| client.reply().unwrap().to_string()), ["+OK", "+OK"]);
     assert_eq!(ask(&mut client, &format!("STRLEN {far}")).integer(), 4_000_000);
+}
+
+/// As pottery asks a HyperLogLog for many elements.
+#[test]
+fn a_multi_that_copies_a_key_many_times_sends_it_a_few_times() {
+    let (cluster, alone) = (Cluster::start(2, 1, SINGLE_REDIS), Standalone::start(&[]));
+    let [a, b] = &tags(&cluster)[..] else { panic!("two shards") };
+    let mut lines = vec![format!("PFADD {a} 1 2 3"), format!("SET {a}s 0"), "MULTI".into()];
+    for round in 0..1_500 {
+        lines.extend([
+            format!("COPY {a} {b}"),
+            format!("PFADD {b} {round}"),
+            format!("UNLINK {b}"),
+        ]);
+        if round % 300 == 299 {
+            lines.extend([
+                format!("RENAME {a}s {b}s"),
+                format!("INCR {b}s"),
+                format!("PEXPIREAT {b}s 9999999999999"),
+            ]);
+            lines.extend([
+                format!("COPY {b}s {a}s"),
+                format!("MGET {a}s {b}s other"),
+                "DBSIZE".into(),
+            ]);
+        }
+    }
+    lines.extend([format!("COPY {a} {b}"), format!("PFADD {b} last"), "EXEC".into()]);
+    lines.extend([format!("PFCOUNT {b}"), format!("PEXPIRETIME {a}s"), format!("GET {b}s")]);
+    assert!(pipeline(&mut patient(&cluster, 0), &lines) == pipeline(&mut alone.client(), &lines));
+    let steps = total(&cluster, "cross_shard_steps");
+    assert!(steps < 400, "{steps} steps");
 }
 
 #[test]

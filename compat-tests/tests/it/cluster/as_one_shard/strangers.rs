@@ -1,5 +1,6 @@
 //! What is slow or dead holds up only the commands on its keys.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use compat_tests::cluster::Cluster;
@@ -22,6 +23,24 @@ fn a_pipeline_of_short_scripts_gives_nobody_busy() {
     let replies = meanwhile(read, || pipeline(&mut runner, &vec![script; 400]));
     assert!(replies.iter().map(Value::integer).eq(1..=400));
     timing::expect(refusals.is_empty(), &format!("{refusals:?}"));
+}
+
+/// Each script begins at the shard of its declared key, and half of them turn out to need another one.
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_burst_of_scripts_with_undeclared_keys_runs_each_a_few_times() {
+    const SCRIPTS: usize = 600;
+    let cluster = Cluster::start(2, 1, SINGLE_REDIS);
+    let [a, b] = &tags(&cluster)[..] else { panic!("two shards") };
+    let mut clients: Vec<_> = (0..SCRIPTS).map(|_| patient(&cluster, 0)).collect();
+    let script = "redis.log(redis.LOG_WARNING,'a~run')redis.call('incr',ARGV[1])return~redis.call('incr',KEYS[1])";
+    for (number, client) in clients.iter_mut().enumerate() {
+        send(client, &format!("EVAL {script} 1 {a} {}{number}", [a, b][number % 2]));
+    }
+    let counts = clients.iter_mut().map(|client| client.reply().unwrap().integer());
+    assert!(counts.collect::<BTreeSet<_>>().into_iter().eq(1..=SCRIPTS as i64));
+    let runs = cluster.log(0).matches("a run").count();
+    assert!((SCRIPTS..5 * SCRIPTS).contains(&runs), "{runs} runs");
 }
 
 /// The scripts end only when the test lets them, so nothing that it asks meanwhile has waited for them.
@@ -81,11 +100,15 @@ fn the_prefixes_that_cause_transactions_are_named() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let [a, b, _] = &tags(&cluster)[..] else { panic!("three shards") };
     let mut client = cluster.client(1);
-    let lines = [format!("MSET jobs:{a} 1 jobs:{b} 1"), format!("MSET local:{a}1 1 local:{a}2 1")];
+    let script =
+        format!("EVAL redis.call('set','undeclared:{b}',1)redis.call('set','undeclared:{a}',1) 0");
+    let lines =
+        [script, format!("MSET jobs:{a} 1 jobs:{b} 1"), format!("MSET local:{a}1 1 local:{a}2 1")];
     let write = || lines.iter().for_each(|line| drop(ask(&mut client, line)));
     meanwhile(write, || {
         wait::until_true("the prefix in admin top", PATIENCE, || {
-            cluster.admin(&["top"]).1.contains("jobs:*")
+            let (_, top) = cluster.admin(&["top"]);
+            top.contains("jobs:*") && top.contains("undeclared:*")
         });
         let page = wait::until("the prefix on the dashboard", PATIENCE, || {
             http::get(cluster.ports()[0], "/keys.json")

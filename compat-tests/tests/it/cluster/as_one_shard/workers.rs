@@ -1,12 +1,10 @@
 //! Clients that block on keys of several shards.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
-use compat_tests::resp::Value;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 
 use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, send, tags, total};
 
@@ -41,29 +39,52 @@ fn the_workers_of_a_node_get_elements_in_the_order_in_which_they_came() {
 }
 
 #[test]
-fn a_worker_far_from_the_queue_does_not_starve_beside_eager_ones_at_its_leader() {
+fn a_worker_far_from_the_queue_does_not_starve_beside_an_eager_one_at_its_leader() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
-    let tags = tags(&cluster);
+    let [queue, other, _] = &tags(&cluster)[..] else { panic!("three shards") };
     let (mut eager, mut producer) = (cluster.client(0), cluster.client(0));
-    let pop = format!("BRPOP {} {} 0.2", tags[0], tags[1]);
-    let taken = AtomicU64::new(0);
-    let work = || {
-        let has_job = matches!(ask(&mut eager, &pop), Value::Array(_));
-        taken.fetch_add(u64::from(has_job), Ordering::Relaxed);
-    };
-    let mut far = patient(&cluster, 2);
-    send(&mut far, &format!("BRPOP {} {} 0", tags[0], tags[1]));
-    wait::until_true("it to block", PATIENCE, || total(&cluster, "blocked_clients") == 1);
-    meanwhile(work, || {
-        for job in 0..10 {
-            ask(&mut producer, &format!("LPUSH {} {job}", tags[0]));
-            wait::until_true("a worker to take it", PATIENCE, || {
-                ask(&mut producer, &format!("LLEN {}", tags[0])).integer() == 0
-            });
-        }
+    for pop in [
+        format!("BRPOP {queue} {other}"),
+        format!("BRPOP {queue}"),
+        format!("BRPOPLPUSH {queue} {queue}own"),
+    ] {
+        let mut far = patient(&cluster, 2);
+        send(&mut far, &format!("BRPOPLPUSH {queue} {other}own 0"));
+        wait::until_true("it to block", PATIENCE, || total(&cluster, "blocked_clients") == 1);
+        let work = || drop(ask(&mut eager, &format!("{pop} 0.5")));
+        let jobs = meanwhile(work, || {
+            (1..=10).find(|job| {
+                wait::until_true("both to block", PATIENCE, || {
+                    total(&cluster, "blocked_clients") == 2
+                });
+                ask(&mut producer, &format!("LPUSH {queue} {job}"));
+                wait::until_true("a worker to take it", PATIENCE, || {
+                    ask(&mut producer, &format!("LLEN {queue}")).integer() == 0
+                });
+                ask(&mut producer, &format!("DEL {other}own")).integer() == 1
+            })
+        });
+        assert_eq!(jobs.map(|job| job.to_string()).expect(&pop), far.reply().unwrap().text());
+    }
+}
+
+#[test]
+fn workers_that_move_elements_to_lists_of_their_own_are_woken_together() {
+    const WORKERS: usize = 100;
+    let cluster = Cluster::start(2, 1, SINGLE_REDIS);
+    let [queue, own] = &tags(&cluster)[..] else { panic!("two shards") };
+    let mut workers: Vec<Client> = (0..WORKERS).map(|_| patient(&cluster, 0)).collect();
+    for (number, worker) in workers.iter_mut().enumerate() {
+        send(worker, &format!("BRPOPLPUSH {queue} {own}{number} 0"));
+    }
+    wait::until_true("all to block", PATIENCE, || {
+        total(&cluster, "blocked_clients") == WORKERS as u64
     });
-    assert_eq!(taken.into_inner(), 9);
-    assert!(matches!(far.reply().unwrap(), Value::Array(_)));
+    let before = total(&cluster, "cross_shard_batches");
+    ask(&mut cluster.client(0), &format!("LPUSH {queue}{}", " job".repeat(WORKERS)));
+    workers.iter_mut().for_each(|worker| assert_eq!(worker.reply().unwrap().text(), "job"));
+    let batches = total(&cluster, "cross_shard_batches") - before;
+    timing::expect(batches < WORKERS as u64 / 2, &format!("{batches} batches"));
 }
 
 #[test]

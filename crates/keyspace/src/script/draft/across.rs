@@ -33,6 +33,7 @@ impl Draft {
             bytes_left: None,
             lacks_memory: false,
             random: 0,
+            copies: Default::default(),
             has_libraries: false,
             earlier_ms: None,
         });
@@ -48,6 +49,14 @@ impl Draft {
         if let Some(remote) = &mut self.remote {
             (remote.bytes_left, remote.lacks_memory) = (Some(bytes_max), false);
         }
+    }
+
+    /// Ends those commands, whose last changes may not be at the shards yet. Returns whether all their changes are.
+    pub(crate) fn end_request(&mut self, is_whole: bool) -> bool {
+        let remote = self.remote.as_mut().expect("it runs on shards");
+        let is_sent = is_whole && remote.write_back(&self.overlay).is_ok();
+        remote.copies.reset(&self.overlay);
+        is_sent
     }
 
     /// Whether they have tried to exceed that.
