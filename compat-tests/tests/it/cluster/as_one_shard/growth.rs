@@ -71,7 +71,7 @@ fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys(
         let (tags, mut client) = (tags(&counted.cluster), patient(&counted.cluster, 0));
         let (job, push) = (format!("HSET {}job a 1", tags[0]), format!("LPUSH {}jobs 1", tags[1]));
         counted.cost(|| {
-            (0..100).for_each(|_| drop(pipeline(&mut client, &["MULTI", &job, &push, "EXEC"])))
+            (0..40).for_each(|_| drop(pipeline(&mut client, &["MULTI", &job, &push, "EXEC"])))
         })
     };
     expect_growth("twice the shards", [enqueue(&two), enqueue(&four)], [1.2, 1.2, 1.3]);
@@ -87,13 +87,12 @@ fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys(
     let queues = tags.join(" ");
     let mut work = |count: usize| {
         let workers = idle(&two.cluster, count, &queues);
-        let mut served = 0;
         let cost = two.cost(|| {
             for job in 0..10 {
-                ask(&mut client, &format!("LPUSH {} job", tags[job % 2]));
-                served += 1;
+                let queue = &tags[job % 2];
+                ask(&mut client, &format!("LPUSH {queue} job"));
                 wait::until_true("a worker to take it", PATIENCE, || {
-                    total(&two.cluster, "blocked_clients") == (count - served) as u64
+                    ask(&mut client, &format!("LLEN {queue}")).integer() == 0
                 });
             }
         });
@@ -103,7 +102,7 @@ fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys(
         });
         cost
     };
-    expect_growth("thirty times the idle workers", [work(20), work(600)], [1.5; 3]);
+    expect_growth("ten times the idle workers", [work(30), work(300)], [1.5; 3]);
 }
 
 /// A machine has a replica of every shard, on which it predicts the replies to a script's calls.

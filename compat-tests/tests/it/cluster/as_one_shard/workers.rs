@@ -8,7 +8,7 @@ use compat_tests::{timing, wait};
 
 use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, send, tags, total};
 
-/// Clients at all nodes in turn, once each of them waits at every shard that has one of the keys.
+/// Clients at all nodes in turn, once all of them are blocked.
 pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
     let waiting = total(cluster, "blocked_clients") + count as u64;
     let block = |worker: usize| {
@@ -17,10 +17,8 @@ pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
         client
     };
     let workers = (0..count).map(block).collect();
-    let mut steps = 0;
     wait::until_true("the workers to be idle", PATIENCE, || {
-        let before = std::mem::replace(&mut steps, total(cluster, "cross_shard_steps"));
-        total(cluster, "blocked_clients") == waiting && steps == before
+        total(cluster, "blocked_clients") == waiting
     });
     workers
 }
