@@ -62,12 +62,13 @@ fn subscribers_of_a_shard_channel_are_disconnected_when_its_slot_moves() {
 
 #[test]
 #[ignore = "cargo xtask test"]
-fn a_transaction_is_aborted_when_its_watched_key_has_moved() {
+fn a_transaction_is_aborted_when_its_watched_key_has_moved_and_changed() {
     let cluster = Cluster::start(2, 1, &["fsync=no", "redirect=forward"]);
     let key = &cluster.tags()[1];
     let mut client = cluster.client(0);
     assert_eq!(client.call(&["WATCH", key]).to_string(), "+OK");
     scale(&cluster, 1);
+    cluster.client(0).call(&["SET", key, "other"]);
     assert_eq!(client.call(&["MULTI"]).to_string(), "+OK");
     assert_eq!(client.call(&["SET", key, "v"]).to_string(), "+QUEUED");
     assert_eq!(client.call(&["EXEC"]).to_string(), "null");

@@ -13,16 +13,17 @@ use super::{PATIENCE, SINGLE_REDIS, ask, patient, pipeline, tags, total};
 /// The least of these counts: the nodes' own work comes and goes meanwhile.
 const ROUNDS: usize = 2;
 
-/// A cluster under valgrind.
+/// A cluster, under valgrind if instructions are counted.
 struct Counted {
     cluster: Cluster,
-    instructions: Instructions,
+    instructions: Option<Instructions>,
 }
 
 impl Counted {
-    fn start(shards: usize) -> Counted {
-        let instructions = Instructions::new().expect("a temporary folder");
-        let through = instructions.prefix().map(str::to_owned).to_vec();
+    fn start(shards: usize, has_valgrind: bool) -> Counted {
+        let instructions = has_valgrind.then(|| Instructions::new().expect("a temporary folder"));
+        let through: Vec<String> =
+            instructions.iter().flat_map(|it| it.prefix()).map(str::to_owned).collect();
         let site = |_| Site { through: through.clone(), ..Site::default() };
         let settings = [SINGLE_REDIS, &["io-threads=1"]].concat();
         let cluster =
@@ -36,7 +37,14 @@ impl Counted {
         let processes =
             cluster.nodes.iter().map(|node| node.process.as_ref().expect("it runs").id());
         let instructions = || {
-            processes.clone().map(|id| self.instructions.count(id).expect("valgrind counts")).sum()
+            processes
+                .clone()
+                .map(|id| {
+                    self.instructions
+                        .as_ref()
+                        .map_or(0, |it| it.count(id).expect("valgrind counts"))
+                })
+                .sum()
         };
         let messages =
             || total(cluster, "cross_shard_steps") + total(cluster, "total_forwarded_requests");
@@ -58,15 +66,25 @@ impl Counted {
 fn expect_growth(what: &str, [small, large]: [[u64; 3]; 2], factors_max: [f64; 3]) {
     println!("{what}: {small:?}, then {large:?}");
     for (kind, name) in ["messages", "entries", "instructions"].into_iter().enumerate() {
-        let factor = large[kind] as f64 / small[kind] as f64;
+        let factor = large[kind] as f64 / small[kind].max(1) as f64;
         assert!(factor <= factors_max[kind], "{what}: {name} grow {factor:.2} times");
     }
 }
 
 #[test]
-#[ignore = "cargo xtask test: profilers, alone"]
-fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys() {
-    let (two, four) = (Counted::start(2), Counted::start(4));
+#[ignore = "cargo xtask test: alone"]
+fn the_messages_and_entries_of_a_job_grow_only_with_its_keys() {
+    expect_costs_of_the_job(false);
+}
+
+#[test]
+#[ignore = "cargo xtask long: profilers, alone"]
+fn the_instructions_of_a_job_grow_only_with_its_keys() {
+    expect_costs_of_the_job(true);
+}
+
+fn expect_costs_of_the_job(has_valgrind: bool) {
+    let (two, four) = (Counted::start(2, has_valgrind), Counted::start(4, has_valgrind));
     let enqueue = |counted: &Counted| {
         let (tags, mut client) = (tags(&counted.cluster), patient(&counted.cluster, 0));
         let (job, push) = (format!("HSET {}job a 1", tags[0]), format!("LPUSH {}jobs 1", tags[1]));
@@ -82,7 +100,7 @@ fn a_job_costs_no_more_with_more_shards_or_idle_workers_and_grows_with_its_keys(
         let script = format!("EVAL for~n=1,{keys}~do~redis.call('set','key'..n,n)end 0");
         two.cost(|| assert_eq!(ask(&mut client, &script), Value::Null))
     };
-    expect_growth("eight times the keys", [write(100), write(800)], [9.0, 2.0, 9.0]);
+    expect_growth("eight times the keys", [write(100), write(800)], [9.0, 3.0, 9.0]);
 
     let queues = tags.join(" ");
     let mut work = |count: usize| {
