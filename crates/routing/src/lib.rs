@@ -16,8 +16,8 @@
 //!
 //! # A transaction across shards
 //!
-//! 1. `execute::spread` finds keys of several shards, in one command or in a pipeline. `batches` puts the request into a
-//!    batch with others that wait.
+//! 1. `execute::spread` finds keys of several shards, in one command or in a pipeline. `batches` puts the request into
+//!    a batch with others that wait.
 //! 2. `across` opens a session at each leader, which locks the keys and runs its parts on a draft. A script's calls are
 //!    predicted from the replicas in this process, and verified there at once.
 //! 3. The batch is committed as the crate `transaction` says, and the client gets its reply.

@@ -9,8 +9,8 @@
 //! answer, since it may be stalled or cut off. The router may still find their outcomes in the log (`in_doubt`).
 //!
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
-//! sent to it. They queue behind a large message, so a second, urgent link carries the keepalives of transactions across
-//! shards, and an answer there counts too.
+//! sent to it. They queue behind a large message, so a second, urgent link carries the keepalives of transactions
+//! across shards, and an answer there counts too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

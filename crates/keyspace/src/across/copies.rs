@@ -1,7 +1,7 @@
 //! Runs a command on copies of its keys, and writes back those that it has changed.
 //!
-//! A request with many such commands keeps its copies from one to the next, and runs other commands on them too, so that
-//! a value does not travel a thousand times. They are written back before any other command goes to the shards.
+//! A request with many such commands keeps its copies from one to the next, and runs other commands on them too, so
+//! that a value does not travel a thousand times. They are written back before any other command goes to the shards.
 
 use std::collections::{BTreeMap, BTreeSet};
 

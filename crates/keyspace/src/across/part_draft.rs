@@ -152,8 +152,10 @@ impl PartDraft {
         // Workers poll empty queues all day, and producers add their queue's name to a set that has it. That should
         // cost no entries, and keep no key locked.
         let has_polled = is_null && matches!(command.spec.group, Group::List | Group::SortedSet);
-        if has_polled || command.spec.name == "sadd" || command.spec.spread == Spread::AtEarlierTime
-        {
+        let flags = command.spec.flags;
+        let adds_members =
+            command.spec.group == Group::Set && flags.has(Flags::DENYOOM) && flags.has(Flags::FAST);
+        if has_polled || adds_members || command.spec.spread == Spread::AtEarlierTime {
             self.draft.forget_if_unchanged(&call, before);
         }
         Ok(())

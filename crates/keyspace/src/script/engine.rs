@@ -103,7 +103,8 @@ impl Engine {
         self.context.borrow_mut().draft.limit_bytes(bytes_max);
     }
 
-    /// Ends those commands, which were interrupted unless `is_whole`. Returns whether the shards have all their changes.
+    /// Ends those commands, which were interrupted unless `is_whole`. Returns whether the shards have all their
+    /// changes.
     pub fn end_request(&self, is_whole: bool) -> bool {
         self.context.borrow_mut().draft.end_request(is_whole)
     }

@@ -1,5 +1,5 @@
-//! Runs transactions across shards (decision 0040). A *transaction* here is a whole request. The crate `transaction` has
-//! the protocol, and `batches` the node's state.
+//! Runs transactions across shards (decision 0040). A *transaction* here is a whole request. The crate `transaction`
+//! has the protocol, and `batches` the node's state.
 //!
 //! | what | where |
 //! |---|---|

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use super::attempt::{Attempt, Order, replies};
 use super::trouble::Trouble;
 
-/// How long a batch waits for a replica to apply what its leader has, and for how many entries. The news of their commit
-/// travels beside the leader's answer.
+/// How long a batch waits for a replica to apply what its leader has, and for how many entries. The news of their
+/// commit travels beside the leader's answer.
 const CATCH_UP_MAX: Duration = Duration::from_millis(25);
 const LAG_MAX: u64 = 32;
 

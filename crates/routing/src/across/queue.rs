@@ -10,7 +10,8 @@ use super::batch;
 use crate::batches::{Member, SLOW_AFTER, State, Verdict};
 use crate::router::Router;
 
-/// Batches that run at once. Each may have a thread. Only slow ones add up to so many, since the others need a home each.
+/// Batches that run at once. Each may have a thread. Only slow ones add up to so many, since the others need a home
+/// each.
 const RUNNING_MAX: usize = 128;
 
 /// A batch's place among those that run, until this is dropped.

@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::SLOW_AFTER;
 
-/// After so many batches in a row have met another one, batches lock in order at once, for that long. That takes a round
-/// trip for each shard, but no work is thrown away.
+/// After so many batches in a row have met another one, batches lock in order at once, for that long. That takes a
+/// round trip for each shard, but no work is thrown away.
 const CONFLICTS_MAX: u32 = 2;
 const IN_ORDER_FOR: Duration = Duration::from_millis(500);
 

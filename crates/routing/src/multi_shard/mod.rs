@@ -1,7 +1,8 @@
 //! Commands about several shards that need no transaction, for clients that are served by forwarding (`redirect =
 //! forward`).
 //!
-//! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD, EXISTS and KILL (`scripts`).
+//! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD,
+//! EXISTS and KILL (`scripts`).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
@@ -141,7 +142,8 @@ impl ShardClient {
         let (mut answers, mut is_first) = (Vec::new(), true);
         while !left.is_empty() {
             let topology = self.router.topology();
-            // One move follows the other, so a shard may never serve all its slots at once. Each move is asked for alone.
+            // One move follows the other, so a shard may never serve all its slots at once. Each move is asked for
+            // alone.
             let migration = topology.migration().filter(|_| !std::mem::take(&mut is_first));
             let mut move_of = vec![None; if migration.is_some() { SLOTS.into() } else { 0 }];
             for planned in migration.iter().flat_map(|migration| migration.pending()) {

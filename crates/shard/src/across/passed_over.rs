@@ -1,7 +1,7 @@
 //! The keys whose elements have gone to others while clients that block across shards waited for them.
 //!
-//! A client that blocks within the shard gets an element in the entry that adds it, and so would always be first. It has
-//! to stand in line with the others until one of those has had a turn.
+//! A client that blocks within the shard gets an element in the entry that adds it, and so would always be first. It
+//! has to stand in line with the others until one of those has had a turn.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

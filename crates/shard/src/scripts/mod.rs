@@ -31,7 +31,8 @@ pub use self::runner::{Predict, Ran, Runner, RunnerEvent};
 use self::threads::Tenant;
 use crate::request::Segment;
 
-/// Transactions across shards do not wait for a script that has run for this long: they keep keys of other shards locked.
+/// Transactions across shards do not wait for a script that has run for this long: they keep keys of other shards
+/// locked.
 const LONG: Duration = Duration::from_millis(100);
 
 /// Segments to run, with their context.

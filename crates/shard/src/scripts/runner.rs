@@ -1,7 +1,7 @@
 //! A thread that runs requests across shards whose commands depend on each other's replies: scripts, ONCE, LMOVE.
 //!
-//! It blocks while the coordinator carries its parts to the shards, unless their replies can be predicted. So each batch
-//! in flight has a runner of its own.
+//! It blocks while the coordinator carries its parts to the shards, unless their replies can be predicted. So each
+//! batch in flight has a runner of its own.
 
 use std::sync::{Arc, mpsc};
 
