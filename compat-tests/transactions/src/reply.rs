@@ -3,8 +3,7 @@
 use crate::{Element, Outcome};
 
 /// How the errors begin after which a command was certainly not executed.
-/// `BUSY` comes when a script has waited for seconds for a shard that does not commit.
-const NOT_EXECUTED: [&str; 3] = ["BUSY", "CLUSTERDOWN ", "TRYAGAIN "];
+const NOT_EXECUTED: [&str; 2] = ["CLUSTERDOWN ", "TRYAGAIN "];
 /// The same for an unknown outcome. A blocked client may have been served when its leader was lost.
 const UNKNOWN: [&str; 2] = ["UNKNOWN ", "UNBLOCKED "];
 
@@ -38,10 +37,10 @@ pub(crate) fn outcome(replies: &[Reply]) -> Option<Outcome> {
         _ => None,
     });
     let Some(first) = errors.next() else { return Some(Outcome::Done) };
-    let is_one_of = |codes: &[&str]| codes.iter().any(|code| first.starts_with(code));
+    let is_one_of = |codes: [&str; 2]| codes.iter().any(|code| first.starts_with(code));
     match replies.last()? {
-        Reply::Error(_) if is_one_of(&NOT_EXECUTED) => Some(Outcome::Failed),
-        Reply::Error(_) if is_one_of(&UNKNOWN) => Some(Outcome::Unknown),
+        Reply::Error(_) if is_one_of(NOT_EXECUTED) => Some(Outcome::Failed),
+        Reply::Error(_) if is_one_of(UNKNOWN) => Some(Outcome::Unknown),
         _ => None,
     }
 }

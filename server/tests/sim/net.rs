@@ -605,6 +605,8 @@ impl Net {
             data.extend_from_slice(&part[..part.len().min(room - data.len())]);
         }
         let bytes = data.len();
+        // tokio takes a short write for a full socket, and waits for the event as after EAGAIN.
+        end.wants_room |= bytes < parts.iter().map(|part| part.len()).sum();
         direction.unread += bytes;
         for end in &connection.ends {
             let traffic = self.traffic.entry(end.host).or_default();
