@@ -20,7 +20,7 @@ pub struct NodeNotifier {
 impl ClientNotifier for NodeNotifier {
     fn notify(&self, events: &ClientEvents, is_ours: bool) {
         if events.emptied {
-            self.tracking.flush();
+            self.tracking.flush_for_shard();
         }
         self.tracking.invalidate(&events.changed);
         self.tracking.subscribers.report(events, is_ours);

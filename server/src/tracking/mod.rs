@@ -138,7 +138,12 @@ impl Tracking {
     /// Invalidates all keys for all clients. Also clears the records of clients that stopped
     /// tracking, since they may start again.
     pub fn flush(&self) {
-        self.table.lock().flush();
+        self.table.lock().flush(false);
+    }
+
+    /// The same when a shard was emptied. All shards of a single Redis are at once, which is one message.
+    pub fn flush_for_shard(&self) {
+        self.table.lock().flush(self.other_shards.follows_any());
     }
 
     /// Invalidates the matching keys, whose changes this node will no longer receive.

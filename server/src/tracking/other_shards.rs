@@ -28,6 +28,12 @@ pub(super) struct OtherShards {
     has_client: Notify,
 }
 
+impl OtherShards {
+    pub(super) fn follows_any(&self) -> bool {
+        !self.followed.borrow().is_empty()
+    }
+}
+
 /// A client's part of [`OtherShards::starting`].
 struct Starting(Arc<Tracking>);
 
@@ -136,7 +142,7 @@ async fn listen(tracking: &Tracking, router: &Router, shard: u32) -> Result<(), 
         timeout(LAG_MAX, messages.message()).await.map_err(|_| PeerError::NoAnswer)??
     {
         if changes.all {
-            tracking.flush();
+            tracking.flush_for_shard();
         }
         let writers = changes
             .writers

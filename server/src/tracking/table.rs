@@ -36,6 +36,8 @@ pub struct Counts {
 struct Tracker {
     client: Arc<Client>,
     mode: Mode,
+    /// It has read nothing since all its keys were invalidated.
+    is_emptied: bool,
 }
 
 /// The clients that may cache a key.
@@ -77,7 +79,8 @@ impl Table {
         for prefix in prefixes {
             self.by_prefix.entry(prefix.to_vec()).or_default().insert(client.id);
         }
-        self.trackers.insert(client.id, Tracker { client: client.clone(), mode });
+        self.trackers
+            .insert(client.id, Tracker { client: client.clone(), mode, is_emptied: false });
     }
 
     pub(super) fn stop(&mut self, client: &Client) {
@@ -104,6 +107,7 @@ impl Table {
     }
 
     pub(super) fn remember(&mut self, client: u64, key: &[u8]) {
+        self.trackers.entry(client).and_modify(|tracker| tracker.is_emptied = false);
         let holders = match self.keys.get_mut(key) {
             Some(holders) => holders,
             None => {
@@ -172,10 +176,16 @@ impl Table {
         }
     }
 
-    pub(super) fn flush(&mut self) {
+    /// With `is_once`, it spares the clients that cannot cache anything since the last time.
+    pub(super) fn flush(&mut self, is_once: bool) {
         (self.keys, self.order, self.items) = Default::default();
         let everything = Message::all_invalid();
-        self.trackers.values().for_each(|tracker| tracker.send(&everything));
+        for tracker in self.trackers.values_mut() {
+            let was_emptied = std::mem::replace(&mut tracker.is_emptied, true);
+            if !(is_once && was_emptied) || tracker.mode.bcast {
+                tracker.send(&everything);
+            }
+        }
     }
 
     pub(super) fn flush_matching(&mut self, is_affected: impl Fn(&[u8]) -> bool) {

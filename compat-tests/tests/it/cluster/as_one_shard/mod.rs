@@ -1,5 +1,6 @@
 //! What works on one shard works on many.
 
+mod caches;
 mod growth;
 mod sizes;
 mod strangers;
