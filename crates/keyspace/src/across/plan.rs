@@ -121,7 +121,8 @@ fn join_scans(steps: Vec<Reply<'static>>) -> Reply<'static> {
 }
 
 /// For each key that a blocking command waits for, a command on that key alone which finds something when the whole
-/// command may. Workers that differ only in their timeouts or names get the same ones.
+/// command may. Workers that differ only in their timeouts or names get the same ones. So do all who pop
+/// from a key: they stand in one line for each probe, and of two lines the faster would always win.
 pub fn probes<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<ArgVec<'a>> {
     let Run::Block(block) = command.run else { unreachable!("only a blocking command waits") };
     let mut args = ArgVec::from_slice(args);
@@ -138,9 +139,20 @@ pub fn probes<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<ArgVec<'a>> {
         let group = args.iter().position(|word| is(word, "GROUP"));
         group.and_then(|at| args.get_mut(at + 2)).into_iter().for_each(|consumer| *consumer = b"");
     }
-    if command.spec.spread == Spread::ListMove {
+    let is_move = command.spec.spread == Spread::ListMove;
+    // BLMOVEM then waits for more than one element.
+    if is_move && args.iter().skip(3).any(|word| is(word, "EXACTLY")) {
         args[2] = args[1];
         return vec![args];
+    }
+    let pop: Option<&[u8]> = match command.spec.group {
+        Group::List => Some(b"blpop"),
+        Group::SortedSet => Some(b"bzpopmin"),
+        _ => None,
+    };
+    if let Some(pop) = pop {
+        let sources = keys.iter().take(if is_move { 1 } else { keys.len() });
+        return sources.map(|key| ArgVec::from_slice(&[pop, args[*key], b"0"])).collect();
     }
     (0..keys.len()).map(|ordinal| with_one_key(command, &args, &keys, ordinal)).collect()
 }
@@ -231,9 +243,10 @@ mod tests {
     #[test]
     fn workers_with_other_timeouts_and_names_have_the_same_probes() {
         for (line, last) in [
-            ("brpop a b 2.5", "brpop b 0"),
-            ("blmpop 7 2 a b left count 3", "blmpop 0 1 b left count 3"),
-            ("blmove a b left right 0", "blmove a a left right 0"),
+            ("brpop a b 2.5", "blpop b 0"),
+            ("blmpop 7 2 a b left count 3", "blpop b 0"),
+            ("blmove a b left right 0", "blpop a 0"),
+            ("bzmpop 1 2 a b max", "bzpopmin b 0"),
             ("xread count 5 block 20 streams a b 4 7", "xread count 5 block 0 streams b 7"),
             (
                 "xreadgroup group g me block 9 streams a >",

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use keyspace::across::{probes, with_first_keys, with_later_ids};
-use keyspace::command::Group;
 use keyspace::entry::{EntryWriter, Record, RecordReader};
 use keyspace::slot::slot_of;
 use resp::Value;
@@ -217,26 +216,8 @@ fn encoded_probes(db: u8, args: &[Vec<u8>]) -> Vec<Bytes> {
     };
     let encode = |probe: resp::ArgVec<'_>| {
         let mut record = EntryWriter::default();
-        record.command(db, &common_probe(probe));
+        record.command(db, &probe);
         Bytes::copy_from_slice(record.raw())
     };
     probes(command, &words).into_iter().map(encode).collect()
-}
-
-/// All who pop from a key stand in one line, whatever their commands. Of two lines, the faster would always win.
-fn common_probe(probe: resp::ArgVec<'_>) -> resp::ArgVec<'_> {
-    let Some(command) = keyspace::lookup(&probe) else { return probe };
-    let name: &[u8] = match command.spec.group {
-        // BLMOVEM then waits for more than one element.
-        Group::List if probe.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"exactly")) => {
-            return probe;
-        }
-        Group::List => b"blpop",
-        Group::SortedSet => b"bzpopmin",
-        _ => return probe,
-    };
-    let mut key = None;
-    // Malformed key arguments name no key.
-    let _ = command.spec.key_indexes(&probe, &mut |index| key = key.or(Some(probe[index])));
-    key.map_or(probe, |key| resp::ArgVec::from_slice(&[name, key, b"0"]))
 }
