@@ -11,6 +11,7 @@ mod damage;
 mod moves;
 mod partition;
 mod power;
+mod steps;
 
 pub use clocks::{own_clock, set_clock, shifted_clock};
 
@@ -20,6 +21,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 use self::moves::Moves;
+use self::steps::FAULTS_AT_STEPS;
 use crate::cluster::{Cluster, Site};
 use crate::cluster_client::slot;
 use crate::disk::Disk;
@@ -56,7 +58,7 @@ pub struct Fault {
     inject: fn(&mut FaultTest, &Load),
 }
 
-/// All faults.
+/// The faults that any cluster can have.
 pub const FAULTS: [Fault; 16] = [
     Fault { name: "kill-leader", about: "kill -9 of a leader", inject: crash::kill_leader },
     Fault { name: "kill-follower", about: "kill -9 of a follower", inject: crash::kill_follower },
@@ -131,7 +133,17 @@ pub const FAULTS: [Fault; 16] = [
 impl Fault {
     /// The fault of that name.
     pub fn named(name: &str) -> Option<&'static Fault> {
-        FAULTS.iter().find(|fault| fault.name == name)
+        Fault::all().find(|fault| fault.name == name)
+    }
+
+    /// All faults.
+    pub fn all() -> impl Iterator<Item = &'static Fault> {
+        FAULTS.iter().chain(&FAULTS_AT_STEPS)
+    }
+
+    /// Whether it is aimed at a step of a transaction across shards.
+    pub fn needs_transactions(&self) -> bool {
+        FAULTS_AT_STEPS.iter().any(|fault| fault.name == self.name)
     }
 
     /// Whether `gap` is so long that clients must have waited for a silent leader.
@@ -168,7 +180,8 @@ impl FaultTest {
 
     /// The same for rounds with transactions across shards, in which slots move.
     pub fn start_with_transactions(shards: usize, seed: u64) -> FaultTest {
-        let test = FaultTest::start_with(shards, seed, &[CHECKPOINTS, "redirect=forward"]);
+        let settings = [CHECKPOINTS, "redirect=forward", "enable-debug-command=yes"];
+        let test = FaultTest::start_with(shards, seed, &settings);
         FaultTest { has_transactions: true, ..test }
     }
 

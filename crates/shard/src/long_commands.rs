@@ -10,7 +10,13 @@ use resp::{Protocol, Reply};
 const READS_MAX: usize = 4;
 
 /// To copy a longer value takes up to a quarter of a second.
-pub(crate) const LARGE_BYTES: usize = 1 << 20;
+const LARGE_BYTES: usize = 1 << 20;
+
+/// Runs work that copies so many bytes.
+#[inline]
+pub fn copying<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    if bytes >= LARGE_BYTES { run(work) } else { work() }
+}
 
 /// Encodes a reply, which may be as long as a value can be.
 #[inline]

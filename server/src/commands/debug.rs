@@ -42,6 +42,9 @@ const HELP: &[&str] = &[
     "    Return a digest of all keys and values of this node.",
     "ERROR <text>",
     "    Reply with this error.",
+    "FREEZE-AT <run|release|prepare|commit|finish|forget>",
+    "    Stop the process until SIGCONT, if this leader takes that step of a transaction across",
+    "    shards within a second.",
     "LOG <text>",
     "    Write a line into the log.",
     "OBJECT <key>",
@@ -81,6 +84,14 @@ fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {
         (b"digest", []) => digest(scope),
         (b"error", [error]) => Reply::Error(text(error).into()),
+        #[cfg(unix)]
+        (b"freeze-at", [step]) => {
+            let Some(kind) = shard::StepKind::named(&step.to_ascii_lowercase()) else {
+                return errors::wrong_form("DEBUG", args);
+            };
+            scope.node.shard.set_trap(kind, freeze);
+            Reply::OK
+        }
         (b"help", []) => errors::help("DEBUG", HELP),
         (b"log", [line]) => {
             tracing::warn!("DEBUG LOG: {}", text(line));
@@ -100,6 +111,12 @@ fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         }
         _ => errors::wrong_form("DEBUG", args),
     }
+}
+
+#[cfg(unix)]
+fn freeze() {
+    use rustix::process::{Signal, getpid, kill_process};
+    kill_process(getpid(), Signal::STOP).expect("a process may signal itself");
 }
 
 fn digest(scope: &Scope<'_>) -> Reply<'static> {

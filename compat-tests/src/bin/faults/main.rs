@@ -9,7 +9,7 @@ mod outage;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use compat_tests::faults::{FAULTS, Fault, FaultTest};
+use compat_tests::faults::{Fault, FaultTest};
 use compat_tests::random;
 use compat_tests::trials::{TRIALS, Trial, TrialOptions};
 
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     let is_wanted =
         |name: &str| arguments.names.is_empty() || arguments.names.iter().any(|n| n == name);
     let mut failed = Vec::new();
-    for fault in FAULTS.iter().filter(|fault| is_wanted(fault.name)) {
+    for fault in Fault::all().filter(|fault| is_wanted(fault.name)) {
         println!("\n{}: {}", fault.name, fault.about);
         let arguments = arguments.clone();
         // A failure panics in that thread, which prints the reason.
@@ -88,7 +88,7 @@ fn run_fault(fault: &Fault, seed: u64, arguments: &Arguments) -> String {
     let (mut gaps, mut summaries) = (Vec::new(), Vec::new());
     while (gaps.len() as u64) < rounds && started.elapsed() < time {
         let seed = seed + summaries.len() as u64;
-        let mut test = match has_transactions {
+        let mut test = match has_transactions || fault.needs_transactions() {
             true => FaultTest::start_with_transactions(shards.unwrap_or(SHARDS_ACROSS), seed),
             false => FaultTest::start(shards.unwrap_or(1), seed),
         };
@@ -134,7 +134,7 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
     }
     if arguments.has_transactions && arguments.names.is_empty() {
         // The trials and the outage have clusters and clients of their own.
-        arguments.names = FAULTS.iter().map(|fault| fault.name.to_owned()).collect();
+        arguments.names = Fault::all().map(|fault| fault.name.to_owned()).collect();
     }
     Ok(arguments)
 }
@@ -148,9 +148,9 @@ fn usage(unknown: &str) -> String {
         "no fault `{unknown}`; \
          faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--transactions] [--megabytes N]"
     );
-    let faults = FAULTS.iter().map(|fault| (fault.name, fault.about));
+    let faults = Fault::all().map(|fault| (fault.name, fault.about));
     for (name, about) in faults.chain(TRIALS.iter().map(|trial| (trial.name, trial.about))) {
-        text.push_str(&format!("\n  {name:<15}{about}"));
+        text.push_str(&format!("\n  {name:<17}{about}"));
     }
-    text + &format!("\n  {OUTAGE:<15}how long clients wait for a new leader, compared with etcd")
+    text + &format!("\n  {OUTAGE:<17}how long clients wait for a new leader, compared with etcd")
 }

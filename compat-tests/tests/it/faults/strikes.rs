@@ -37,7 +37,7 @@ fn transactions_across_shards_survive_the_loss_of_a_leader_while_slots_move() {
     let seed = seed();
     println!("COMPAT_SEED={seed}");
     let mut test = FaultTest::start_with_transactions(2, seed);
-    for name in ["kill-leader", "isolate-leader"] {
+    for name in ["cut-at-step", "kill-beside-step", "pause-at-step", "isolate-leader"] {
         test.run_round(Fault::named(name).expect("it is in the list"));
     }
     println!("{}", test.finish());

@@ -11,7 +11,7 @@ use proto::transaction::step::Action;
 use proto::transaction::{Answer, Mode, Run, Status, Step};
 use raft::Level;
 use resp::Reply;
-use shard::{Flaw, WatchFlag};
+use shard::{Flaw, WatchFlag, copying};
 use transaction::{BatchId, Coordinator, SessionId};
 
 use super::predictor::{Predicted, Predictor};
@@ -122,6 +122,15 @@ impl<'r> Attempt<'r> {
         are_declared: bool,
         orders: &mut BTreeMap<u32, Order>,
     ) -> Routes {
+        copying(parts.bytes(), || self.route_parts(parts, are_declared, orders))
+    }
+
+    fn route_parts(
+        &self,
+        parts: &EntryWriter,
+        are_declared: bool,
+        orders: &mut BTreeMap<u32, Order>,
+    ) -> Routes {
         let (mut records, mut args) = (parts.reader(), resp::ArgVec::new());
         let (mut routes, mut reach) = (Vec::with_capacity(parts.records()), Reach::default());
         while let Some(db) = records.next_command(&mut args) {
@@ -205,7 +214,8 @@ impl<'r> Attempt<'r> {
         run.keys.extend(used.filter(|key| !self.has_locked(shard, **key)).map(|key| key.0));
         run.keys.sort_unstable();
         run.keys.dedup();
-        run.commands = [earlier, commands.raw()].concat().into();
+        run.commands =
+            copying(earlier.len() + commands.bytes(), || [earlier, commands.raw()].concat()).into();
         (run.mode, run.waits, run.replies_bytes_max) =
             (self.mode.into(), waits, self.replies_bytes_max);
         run.is_predicted &= !has_parts;
@@ -304,7 +314,8 @@ pub(super) fn replies(
     let malformed = |shard| Trouble { shard, status: Status::Unavailable };
     let mut by_shard = BTreeMap::new();
     for (shard, answer) in answers.iter().filter(|(_, answer)| answer.session > 0) {
-        let replies = decode_replies(&answer.replies).ok_or(malformed(*shard))?;
+        let replies = copying(answer.replies.len(), || decode_replies(&answer.replies));
+        let replies = replies.ok_or(malformed(*shard))?;
         by_shard.insert(*shard, replies.into_iter());
     }
     let reply = |route: &Option<u32>| match route {

@@ -11,7 +11,7 @@ use keyspace::script::Published;
 use keyspace::slot::slot_of;
 use proto::transaction::Status;
 use resp::Reply;
-use shard::{Home, Runner, WatchFlag};
+use shard::{Home, Runner, WatchFlag, copying};
 use tokio::time::Instant;
 
 use super::attempt::{Attempt, Order, replies};
@@ -226,7 +226,9 @@ impl<'r> Members<'r> {
         for Place { seat, progress, .. } in &self.places[first..] {
             match (&seat.member.planned, progress) {
                 (_, Progress::Aborted | Progress::Deferred) => {}
-                (Some(planned), _) => parts.append(&planned.parts),
+                (Some(planned), _) => {
+                    copying(parts.bytes() + planned.parts.bytes(), || parts.append(&planned.parts))
+                }
                 (None, _) => break,
             }
             end += 1;

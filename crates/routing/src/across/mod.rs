@@ -46,6 +46,7 @@ use shard::{
 use tokio::time::Instant;
 
 pub use self::hold::HoldError;
+pub(crate) use self::steps::encoded;
 use self::trouble::Trouble;
 use crate::batches::{Member, Verdict};
 use crate::execute::{HUNG_UP, LOCKED, Refused};

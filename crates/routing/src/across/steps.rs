@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use metrics::stats::count;
 use prost::Message;
 use proto::transaction::step::Action;
 use proto::transaction::{Answer, Status, Step};
 use raft::NodeId;
-use shard::WatchFlag;
+use shard::{WatchFlag, copying};
 use tokio::time::Instant;
 use transaction::BatchId;
 
@@ -26,6 +27,11 @@ pub(super) fn step(batch: BatchId, action: Action) -> Step {
 
 pub(super) fn answer_with(status: Status) -> Answer {
     Answer { status: status.into(), ..Answer::default() }
+}
+
+/// A step or its answer, as it travels.
+pub(crate) fn encoded(message: &impl Message) -> Bytes {
+    copying(message.encoded_len(), || message.encode_to_vec()).into()
 }
 
 impl Router {
@@ -63,7 +69,7 @@ impl Router {
     pub(crate) async fn send_step_to(&self, (leader, shard): (NodeId, u32), step: Step) -> Answer {
         let way =
             if matches!(step.action, Some(Action::KeepAlive(_))) { Way::Urgent } else { Way::Main };
-        let (encoded, deadline) = (step.encode_to_vec().into(), Instant::now() + STEP_TIMEOUT);
+        let (encoded, deadline) = (encoded(&step), Instant::now() + STEP_TIMEOUT);
         let answer = self.links.step((leader, way), shard, encoded, deadline).await;
         answer
             .and_then(|it| Answer::decode(it).ok())

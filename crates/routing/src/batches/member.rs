@@ -8,7 +8,7 @@ use keyspace::command::Flags;
 use keyspace::{Run, inner_command};
 use proto::transaction::{Key, Status, Watched};
 use resp::Reply;
-use shard::{Home, Outcome, Planned, Seen, Segment, Watch, WatchFlag};
+use shard::{Home, Outcome, Planned, Seen, Segment, Watch, WatchFlag, copying};
 
 /// After so many conflicts over keys that it had not declared, a script locks whole shards.
 const CONFLICTS_MAX: u32 = 5;
@@ -87,7 +87,7 @@ impl Member {
             MemberWatch { shard: watch.shard, home: watch.home, flag: watch.flag.clone(), message }
         };
         Member {
-            planned: Planned::of(&segment.request),
+            planned: copying(segment.request.bytes(), || Planned::of(&segment.request)),
             segment: Some(segment),
             reach: reach.sorted(),
             watches: watches.iter().map(watch).collect(),

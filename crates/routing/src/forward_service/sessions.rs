@@ -9,6 +9,7 @@ use ::proto::transaction::step::Action;
 use prost::Message;
 use shard::{Ending, Hangups, Segment, Ticket, Watch, WatchFlag, WatchedKey};
 
+use crate::across::encoded;
 use crate::links::REQUESTS_MAX;
 use crate::router::Router;
 
@@ -77,7 +78,7 @@ impl Sessions {
             _ => Vec::new(),
         };
         async move {
-            let answer = router.answer_step(step, flags).await.encode_to_vec().into();
+            let answer = encoded(&router.answer_step(step, flags).await);
             ExecuteResponse {
                 id,
                 outcome: proto::Outcome::Done.into(),

@@ -28,6 +28,7 @@ pub use self::flaws::Flaw;
 use self::passed_over::PassedOver;
 pub use self::records::each_key;
 pub(crate) use self::records::{Queued, Records, Stored};
+use crate::participant::Trap;
 
 /// The ledger's unit in checkpoints, after that of the slots.
 pub(crate) const LEDGER_UNIT: UnitId = (1 << 24) + 1;
@@ -45,6 +46,7 @@ pub(crate) struct Across {
     pub(crate) drafts: Drafts,
     pub(crate) records: Records,
     pub(crate) passed_over: PassedOver,
+    pub(crate) trap: Trap,
 }
 
 /// What is behind its lock.
@@ -58,7 +60,8 @@ pub(crate) struct State {
 
 impl Default for Across {
     fn default() -> Across {
-        let (state, glance, waiter_arrived, drafts, records, passed_over) = Default::default();
+        let (state, glance, waiter_arrived, drafts, records, passed_over, trap) =
+            Default::default();
         Across {
             state,
             glance,
@@ -67,6 +70,7 @@ impl Default for Across {
             drafts,
             records,
             passed_over,
+            trap,
         }
     }
 }

@@ -10,6 +10,7 @@ use raft::Unreadable;
 use resp::Reply;
 
 use super::{OnReply, ReadStore, Store};
+use crate::long_commands::copying;
 use crate::request::{Part, Request, Segment};
 
 /// See the module's documentation.
@@ -46,6 +47,7 @@ impl Planned {
         metrics: &Arc<Metrics>,
     ) {
         let Segment { request, response, .. } = segment;
+        let bytes = replies.iter().map(bulk_bytes).sum();
         let (plans, replies) = (self.plans.iter(), replies.into_iter());
         let mut store = Replies {
             writes: request.writes.reader(),
@@ -55,9 +57,18 @@ impl Planned {
             random,
         };
         let mut meter = Meter::new(metrics.clone());
-        super::run(&mut store, None, (request, response), &mut meter)
+        copying(bytes, || super::run(&mut store, None, (request, response), &mut meter))
             .expect("it was planned from the same records");
         meter.pause();
+    }
+}
+
+fn bulk_bytes(reply: &Reply<'_>) -> usize {
+    match reply {
+        Reply::Bulk(bytes) => bytes.len(),
+        Reply::Array(replies) | Reply::Set(replies) => replies.iter().map(bulk_bytes).sum(),
+        Reply::Map(pairs) => pairs.iter().map(|(a, b)| bulk_bytes(a) + bulk_bytes(b)).sum(),
+        _ => 0,
     }
 }
 

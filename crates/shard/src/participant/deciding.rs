@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use transaction::{Envelope, Proof, Reaction, Request};
 
 use crate::across::{Queued, Stored};
+use crate::long_commands::copying;
 use crate::shard::Shard;
 
 /// Interval of the check whether a record can still be committed.
@@ -47,9 +48,11 @@ impl Shard {
             }
         };
         let effects = draft.map(|mut draft| {
-            let (now_ms, commands) = (draft.now_ms(), draft.finish().raw().to_vec().into());
-            self.across.drafts.recycle(draft);
-            Effects { now_ms, commands }
+            copying(draft.effects_bytes(), || {
+                let (now_ms, commands) = (draft.now_ms(), draft.finish().raw().to_vec().into());
+                self.across.drafts.recycle(draft);
+                Effects { now_ms, commands }
+            })
         });
         let has_effects = effects.is_some();
         let record = match request {

@@ -2,12 +2,13 @@
 //! crate `transaction` decides.
 //!
 //! `running` locks keys and runs commands, `deciding` proves leadership and logs records, `awaiting` finds work for
-//! blocked clients, and `recalling` vouches for watches that were lost.
+//! blocked clients, and `recalling` vouches for watches that were lost. `trap` is for tests.
 
 mod awaiting;
 mod deciding;
 mod recalling;
 mod running;
+mod trap;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,8 @@ use tokio::time::Instant;
 use transaction::{Envelope, Heard, IN_DOUBT_AFTER, PreparedBatch, Query, Request, SessionId};
 
 pub use self::awaiting::Awaited;
+pub use self::trap::StepKind;
+pub(crate) use self::trap::Trap;
 use crate::across::{RunningScript, State, each_key};
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
@@ -55,6 +58,7 @@ impl Shard {
 
     /// Carries a step out, except Await. `watches` are this node's flags for those that a Run names.
     pub async fn step(&self, step: Step, watches: Vec<Arc<WatchFlag>>) -> Answer {
+        let is_trapped = self.across.trap.waits_for(&step);
         let Step { id, session, not_before_ms, forget, action } = step;
         let (batch, session) = (id.unwrap_or_default().into(), SessionId::decode(session));
         let step = Envelope { batch, session, term: self.group.term(), now: self.across.now() };
@@ -82,6 +86,9 @@ impl Shard {
             (result, result.err().and_then(|_| self.busy_error()))
         {
             answer.replies = text.into_owned().into();
+        }
+        if is_trapped && result.is_ok() {
+            self.across.trap.spring();
         }
         answer.set_status(result.err().unwrap_or(Status::Done));
         answer.now_ms = self.now_ms().max(self.keyspace.last_now_ms());

@@ -10,6 +10,7 @@ use transaction::{BatchId, Mode};
 
 use super::Parts;
 use crate::across::{Queued, each_key};
+use crate::long_commands::copying;
 use crate::request::{Outcome, Request};
 
 /// How far another shard's time may take an entry ahead of this leader's clock. The next entries must not set it back.
@@ -55,7 +56,8 @@ pub(super) fn take_records(parts: &Parts, term: u64, other_bytes: usize) -> Take
     }
     if !taken.queued.is_empty() {
         let records = taken.queued.iter().map(Queued::for_entry).collect();
-        taken.encoded = Records { records }.encode_to_vec();
+        let records = Records { records };
+        taken.encoded = copying(records.encoded_len(), || records.encode_to_vec());
     }
     taken
 }

@@ -17,6 +17,7 @@ use super::pipeline::Pipeline;
 use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
 use crate::blocked::Listed;
 use crate::eviction::{Evictor, growth_max};
+use crate::long_commands::copying;
 use crate::request::{Receipt, Segment};
 use crate::witness;
 
@@ -244,7 +245,7 @@ impl Table {
             writer.fence(term, &self.receipts);
         }
         if !records.encoded.is_empty() {
-            writer.across(&records.encoded);
+            copying(records.encoded.len(), || writer.across(&records.encoded));
         }
         writer
     }

@@ -17,7 +17,6 @@ mod user;
 
 use std::sync::Arc;
 
-use base::long_work;
 use bytes::BytesMut;
 use keyspace::Args;
 use keyspace::across::Reach;
@@ -34,7 +33,7 @@ pub use self::response::{Outcome, Response, Seen, UnknownCause};
 pub use self::segment::Segment;
 pub use self::ticket::{BlockedNote, Blocking, Ending, Ticket};
 pub use self::user::{DEFAULT_USER, ScriptUser, UserName};
-use crate::long_commands::LARGE_BYTES;
+use crate::long_commands::copying;
 use crate::watch::{ExecWatch, Watch};
 
 /// Capacity that each buffer keeps for its next use: enough for a usual pipeline. Every connection
@@ -174,12 +173,7 @@ impl Request {
 
     /// Adds a write.
     pub fn write(&mut self, db: u8, args: Args<'_>, silent: bool) {
-        match args.last() {
-            Some(last) if last.len() >= LARGE_BYTES => {
-                long_work::run(|| self.writes.command(db, args));
-            }
-            _ => self.writes.command(db, args),
-        }
+        copying(args.iter().map(|arg| arg.len()).sum(), || self.writes.command(db, args));
         self.push(OpKind::Write, 1, silent);
     }
 

@@ -42,6 +42,20 @@ fn a_long_script_and_a_long_multi_end_and_cause_no_election() {
 }
 
 #[test]
+#[ignore = "cargo xtask long: alone"]
+fn large_values_in_several_shards_cause_no_election() {
+    let cluster = Cluster::start(2, 3, SINGLE_REDIS);
+    let [a, b] = &tags(&cluster)[..] else { panic!("two shards") };
+    let (terms, value) = (total(&cluster, "raft_term"), "v".repeat(30 << 20));
+    for node in 0..cluster.nodes.len() {
+        let mut client = patient(&cluster, node);
+        assert_eq!(client.call(&["MSET", a, &value, b, &value]).text(), "OK");
+        assert!(client.call(&["MGET", a, b]).items().iter().all(|read| read.text() == value));
+    }
+    timing::expect(total(&cluster, "raft_term") == terms, "a shard has held an election");
+}
+
+#[test]
 #[ignore = "cargo xtask test: alone"]
 fn a_wide_read_is_whole_and_soon_answered_while_slots_move() {
     let mut cluster = Cluster::start(2, 1, SINGLE_REDIS);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
 use compat_tests::{timing, wait};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, send, tags, total};
 
@@ -88,14 +89,28 @@ fn workers_that_move_elements_to_lists_of_their_own_are_woken_together() {
 #[test]
 #[ignore = "cargo xtask test"]
 fn a_crowd_on_the_same_keys_gets_every_element_once() {
+    expect_every_element_once(200);
+}
+
+#[test]
+#[ignore = "cargo xtask long: root, alone"]
+fn ten_thousand_clients_on_the_same_keys_get_every_element_once() {
+    let files = Some(u64::from(u16::MAX) / 4);
+    let limit = Rlimit { current: files, maximum: getrlimit(Resource::Nofile).maximum.max(files) };
+    setrlimit(Resource::Nofile, limit).expect("root may open so many files");
+    expect_every_element_once(3_334);
+}
+
+/// With so many jobs in each of three queues, and a worker for each job.
+fn expect_every_element_once(each: usize) {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let tags = tags(&cluster);
-    let mut workers = idle(&cluster, 600, &tags.join(" "));
+    let mut workers = idle(&cluster, 3 * each, &tags.join(" "));
     let mut producer = patient(&cluster, 0);
     for (queue, tag) in tags.iter().enumerate() {
-        let jobs: Vec<String> = (0..200).map(|job| (queue * 200 + job).to_string()).collect();
+        let jobs: Vec<String> = (0..each).map(|job| (queue * each + job).to_string()).collect();
         ask(&mut producer, &format!("LPUSH {tag} {}", jobs.join(" ")));
     }
     let jobs = workers.iter_mut().map(|worker| worker.reply().unwrap().items()[1].text());
-    assert_eq!(jobs.collect::<BTreeSet<_>>().len(), 600);
+    assert_eq!(jobs.collect::<BTreeSet<_>>().len(), 3 * each);
 }
