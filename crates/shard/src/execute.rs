@@ -99,7 +99,9 @@ impl Shard {
         let may_read = if segment.request.is_survey() {
             matches!(timeout(IN_DOUBT_AFTER, self.until_prepared_finish()).await, Ok(Ok(())))
         } else {
-            claim = self.wait_for_locks(Mode::Read, segment.request.reach().into()).await;
+            claim = self
+                .wait_for_keys(&segment.request, Mode::Read, segment.request.reach().into())
+                .await;
             claim.is_some()
         };
         if !may_read {
@@ -127,7 +129,7 @@ impl Shard {
         for attempt in 0..=KEY_CLAIMS_MAX {
             reach.add(&segment.met.take().unwrap_or_default());
             let scope = if attempt < KEY_CLAIMS_MAX { reach.clone().into() } else { Scope::All };
-            let Some(claim) = self.wait_for_locks(Mode::Write, scope).await else {
+            let Some(claim) = self.wait_for_keys(&segment.request, Mode::Write, scope).await else {
                 self.give_up_waiting(&mut segment);
                 break;
             };

@@ -2,12 +2,12 @@
 
 use cluster::migration::SlotSet;
 use resp::Reply;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 use transaction::{Mode, Patience, Refusal, Scope};
 
 use crate::across::Claim;
 use crate::moving::WriteHold;
-use crate::request::{Outcome, Segment};
+use crate::request::{Ending, Outcome, Request, Segment};
 use crate::shard::Shard;
 use crate::watch::WatchedKey;
 
@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Shard {
     /// Waits until no batch holds what a command needs, and keeps them out; `None`: that takes too long.
-    pub(crate) async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
+    async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
         let since = Instant::now();
         for _ in 0..CLAIMS_MAX {
             match self.across.claim((mode, scope.clone()), None, Patience::Waits).await {
@@ -35,8 +35,30 @@ impl Shard {
         None
     }
 
+    /// The same for a client's request, but only until it times out.
+    pub(crate) async fn wait_for_keys(
+        &self,
+        request: &Request,
+        mode: Mode,
+        scope: Scope,
+    ) -> Option<Claim> {
+        let wait = self.wait_for_locks(mode, scope);
+        match self.times_out_at(request) {
+            Some(at) => timeout_at(at, wait).await.ok().flatten(),
+            None => wait.await,
+        }
+    }
+
+    /// When a single Redis ends a blocking command whose keys it cannot look at.
+    fn times_out_at(&self, request: &Request) -> Option<Instant> {
+        request.blocking()?.overdue_at().filter(|_| self.settings.mode().is_single_redis())
+    }
+
     /// Ends a request whose keys stay locked. Behind a long script it gets `BUSY`, as within a shard.
     pub(crate) fn give_up_waiting(&self, segment: &mut Segment) {
+        if self.times_out_at(&segment.request).is_some_and(|at| Instant::now() >= at) {
+            return segment.end_wait(Ending::TimedOut, &self.metrics.errors);
+        }
         match self.busy_error() {
             Some(busy) => segment.refuse(Outcome::Done, &busy, &self.metrics.errors),
             None => segment.response.outcome = Outcome::Locked,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use keyspace::across::{KeyId, Reach, ShardsState, decode_replies};
+use keyspace::command::Flags;
 use keyspace::entry::EntryWriter;
 use keyspace::slot::SLOTS;
 use proto::transaction::step::Action;
@@ -42,8 +43,10 @@ pub(super) struct Order {
     pub(super) run: Run,
     pub(super) flags: Vec<Arc<WatchFlag>>,
     pub(super) commands: EntryWriter,
-    /// They may change the session's draft.
+    /// Their replies are used.
     has_parts: bool,
+    /// They may change the session's draft, which its mirror would miss.
+    may_write: bool,
 }
 
 /// Where the replies to some parts come from; `None`: from every shard.
@@ -55,6 +58,7 @@ struct Asked {
     keys: Vec<u64>,
     locks_all: bool,
     has_parts: bool,
+    may_write: bool,
     predicted: Option<Predicted>,
 }
 
@@ -74,6 +78,8 @@ pub(super) struct Attempt<'r> {
     pub(super) predictor: Option<Arc<Predictor>>,
     /// The member whose prediction was wrong.
     pub(super) mispredicted: Option<usize>,
+    /// Keys that others held when it asked for them.
+    pub(super) refused: Vec<KeyId>,
 }
 
 /// Orders.
@@ -91,6 +97,7 @@ impl<'r> Attempt<'r> {
             replies_bytes_max: 0,
             predictor: None,
             mispredicted: None,
+            refused: Vec::new(),
         }
     }
 
@@ -142,10 +149,12 @@ impl<'r> Attempt<'r> {
             }
             let route = (!reach.is_all)
                 .then(|| reach.keys.first().map_or(self.home, |key| self.router.owner(key.slot())));
+            let only_reads =
+                keyspace::lookup(&args).is_some_and(|it| it.spec.flags.has(Flags::READONLY));
             let mut order = |shard| {
                 let order = orders.entry(shard).or_default();
                 order.commands.command(db, &args);
-                order.has_parts = true;
+                (order.has_parts, order.may_write) = (true, order.may_write || !only_reads);
             };
             match route {
                 Some(shard) => order(shard),
@@ -205,7 +214,7 @@ impl<'r> Attempt<'r> {
     fn ask(
         &mut self,
         shard: u32,
-        Order { mut run, flags, commands, has_parts }: Order,
+        Order { mut run, flags, commands, has_parts, may_write }: Order,
         waits: bool,
     ) -> impl Future<Output = (Asked, Answer)> + use<'r> {
         let predicted = self.predictor.as_ref().and_then(|predictor| predictor.take(shard));
@@ -218,9 +227,15 @@ impl<'r> Attempt<'r> {
             copying(earlier.len() + commands.bytes(), || [earlier, commands.raw()].concat()).into();
         (run.mode, run.waits, run.replies_bytes_max) =
             (self.mode.into(), waits, self.replies_bytes_max);
-        run.is_predicted &= !has_parts;
-        let asked =
-            Asked { shard, keys: run.keys.clone(), locks_all: run.locks_all, has_parts, predicted };
+        run.is_predicted &= !may_write;
+        let asked = Asked {
+            shard,
+            keys: run.keys.clone(),
+            locks_all: run.locks_all,
+            has_parts,
+            may_write,
+            predicted,
+        };
         let (router, pulse, session) =
             (self.router, self.pulse.clone(), self.coordinator.ask(shard));
         // A shard without slots has no session, and nothing to do.
@@ -242,8 +257,11 @@ impl<'r> Attempt<'r> {
 
     /// Takes the predicted replies out of an answer, and returns its status: `CONFLICT` if they differ.
     fn note(&mut self, asked: Asked, answer: &mut Answer) -> Status {
-        let Asked { shard, keys, locks_all, has_parts, predicted } = asked;
+        let Asked { shard, keys, locks_all, has_parts, may_write, predicted } = asked;
         if answer.status() != Status::Done {
+            if answer.status() != Status::Moved {
+                self.refused.extend(answer.unserved.iter().copied().map(KeyId));
+            }
             return answer.status();
         }
         match predicted.map_or(Ok(0), |predicted| predicted.verify(&answer.replies)) {
@@ -269,7 +287,7 @@ impl<'r> Attempt<'r> {
         (session.keeps_no_replies, session.tokens_lost_ms) =
             (answer.keeps_no_replies, answer.tokens_lost_ms);
         self.now_ms = self.now_ms.max(answer.now_ms);
-        if has_parts {
+        if may_write {
             self.stop_mirroring(shard);
         }
         Status::Done

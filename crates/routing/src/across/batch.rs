@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use keyspace::OUT_OF_MEMORY;
+use keyspace::across::Reach;
 use metrics::stats::count;
 use proto::transaction::Status;
 use resp::Reply;
@@ -11,12 +12,13 @@ use shard::Outcome;
 use tokio::time::timeout;
 
 use super::TOO_MANY_BYTES;
+use super::attempt::Attempt;
 use super::ending::Ending;
 use super::members::{Members, Place, Progress};
 use super::queue::Running;
 use super::scripts::Stop;
 use super::trouble::Trouble;
-use crate::batches::{Member, Seat, Verdict};
+use crate::batches::{Member, Seat, Verdict, shares_key};
 use crate::router::Router;
 
 /// How long the reply to a command on whole shards waits for their Finish.
@@ -28,16 +30,7 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
     let ran = pulse.during(batch, members.run()).await;
     let (home, Members { attempt, mut places }) = (members.home(), members);
     if let Err(stop) = ran {
-        attempt
-            .mispredicted
-            .into_iter()
-            .for_each(|at| places[at].seat.member.is_unpredictable = true);
-        count(
-            &router.metrics.transactions.mispredicted_batches,
-            attempt.mispredicted.iter().len() as u64,
-        );
-        let is_mispredicted = attempt.mispredicted.is_some();
-        let stop = if is_mispredicted { Stop::Member(usize::MAX, Verdict::Again) } else { stop };
+        let stop = learn_from(&attempt, &mut places).unwrap_or(stop);
         return abort(Ending::abort(attempt), (router, places, stop), Some(running)).await;
     }
     let is_awaited = places.iter().any(|place| place.seat.member.awaits_outcome);
@@ -72,6 +65,39 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
             places.into_iter().for_each(|place| place.seat.answer(Verdict::Unknown));
         }
     }
+}
+
+/// Lets the next batches avoid what has stopped this one. Returns the true cause, if that is a wrong prediction.
+fn learn_from(attempt: &Attempt<'_>, places: &mut [Place]) -> Option<Stop> {
+    let Attempt { router, refused, mispredicted, .. } = attempt;
+    if !refused.is_empty() {
+        router.batches.queue.note_refused(refused);
+    }
+    let mut blamed = Reach::default();
+    for (index, Place { seat: Seat { member, .. }, met, .. }) in places.iter_mut().enumerate() {
+        if mispredicted.is_some() {
+            member.learn(&met.keys, met.is_all, false);
+        }
+        if *mispredicted == Some(index) {
+            count(&router.metrics.transactions.mispredicted_batches, 1);
+            member.mispredicted(!met.keys.is_empty());
+        }
+        if *mispredicted == Some(index)
+            || shares_key(refused, &member.reach.keys)
+            || refused.iter().any(|key| met.keys.contains(key))
+        {
+            blamed.add(&member.reach);
+            blamed.keys.extend(&met.keys);
+        }
+    }
+    let blamed = blamed.sorted().keys;
+    for Place { seat: Seat { member, .. }, .. } in places.iter_mut().filter(|_| !blamed.is_empty())
+    {
+        if !member.reach.keys.is_empty() && !shares_key(&member.reach.keys, &blamed) {
+            member.set_back();
+        }
+    }
+    mispredicted.map(|_| Stop::Member(usize::MAX, Verdict::Again))
 }
 
 fn answer(router: &Router, Place { mut seat, progress, .. }: Place) {

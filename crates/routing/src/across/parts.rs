@@ -49,7 +49,13 @@ impl Attempt<'_> {
         }
         let mut orders = BTreeMap::new();
         let routes = self.order_parts(parts, false, &mut orders);
-        replies(&routes, &self.send(orders, false).await?)
+        // The keys that KEYS or SCAN has found are used next, and may have been written just now.
+        for (shard, order) in orders.iter_mut().filter(|(_, order)| order.run.locks_all) {
+            order.run.is_predicted = self.replica(*shard).is_some();
+        }
+        let answers = self.send(orders, false).await?;
+        self.catch_up(&answers).await;
+        replies(&routes, &answers)
     }
 
     async fn lock_and_predict(

@@ -68,11 +68,12 @@ fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
             state.take_batch(&|shard| router.leads(shard), router.settings.batch_bytes_max(), now)
     {
         state.last_number += 1;
+        let home = lane.home;
         state.running.insert(state.last_number, lane);
         let running =
             Running { router: router.clone(), number: state.last_number, members: seats.len() };
         let router = router.clone();
-        base::spawn(async move { batch::run(&router, lane.home, seats, running).await });
+        base::spawn(async move { batch::run(&router, home, seats, running).await });
     }
     (!state.waiting.is_empty()).then_some(now + SLOW_AFTER)
 }

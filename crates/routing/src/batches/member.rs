@@ -13,6 +13,9 @@ use shard::{Home, Outcome, Planned, Seen, Segment, Watch, WatchFlag, copying};
 /// After so many conflicts over keys that it had not declared, a script locks whole shards.
 const CONFLICTS_MAX: u32 = 5;
 
+/// After so many batches that were aborted for the keys of strangers, a member runs alone.
+const SETBACKS_MAX: u32 = 2;
+
 /// See the module's documentation.
 pub(crate) struct Member {
     /// `None` while a runner has it.
@@ -31,8 +34,10 @@ pub(crate) struct Member {
     pub(crate) awaits_outcome: bool,
     /// Its batch has no other members, since they were too large or too slow together, or one of them was refused.
     pub(crate) is_alone: bool,
-    /// A replica has predicted one of its replies wrongly, so its calls go to the leaders.
+    /// A replica has predicted one of its replies wrongly, also with its keys locked, so its calls go to the leaders.
     pub(crate) is_unpredictable: bool,
+    was_mispredicted: bool,
+    setbacks: u32,
     conflicts: u32,
 }
 
@@ -97,6 +102,8 @@ impl Member {
             awaits_outcome: false,
             is_alone: false,
             is_unpredictable: false,
+            was_mispredicted: false,
+            setbacks: 0,
             conflicts: 0,
         }
     }
@@ -129,6 +136,17 @@ impl Member {
     pub(crate) fn may_divide(&self) -> bool {
         self.records() > 1
             && self.segment.as_ref().is_some_and(|segment| segment.request.may_divide)
+    }
+
+    /// Notes a wrong prediction. If it `has_met` keys without their locks, another client may have changed them.
+    pub(crate) fn mispredicted(&mut self, has_met: bool) {
+        self.is_unpredictable |= std::mem::replace(&mut self.was_mispredicted, true) || !has_met;
+    }
+
+    /// Notes that its batch was aborted because of members with which it shares no key.
+    pub(crate) fn set_back(&mut self) {
+        self.setbacks += 1;
+        self.is_alone |= self.setbacks > SETBACKS_MAX;
     }
 
     /// Declares what it has met. `is_contended`: that was taken, or on its way to another shard.

@@ -1,5 +1,6 @@
 //! What a node keeps for the transactions across shards of its clients. `across` works with it.
 
+mod contention;
 mod lines;
 mod member;
 mod pace;
@@ -12,6 +13,7 @@ use parking_lot::Mutex;
 use proto::transaction::Id;
 use shard::Runner;
 
+pub(crate) use self::contention::shares_key;
 use self::lines::Lines;
 pub(crate) use self::lines::{Demand, Turn, Woken};
 pub(crate) use self::member::{Member, Verdict};

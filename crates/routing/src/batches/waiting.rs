@@ -1,7 +1,8 @@
 //! Forms batches of the transactions that wait.
 //!
 //! All members of a batch need its home, so that a home without a quorum holds up no others. While a batch runs, the
-//! transactions that need its home gather for the next one.
+//! transactions that need its home gather for the next one. Those on contended keys and all others form batches apart,
+//! and do not wait for each other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,10 +13,15 @@ use shard::Linger;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::contention::{Contention, shares_key};
 use super::member::{Member, Verdict};
 
 /// Others do not wait for a batch that takes longer: it has a long script, or a shard that does not answer.
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(50);
+
+/// The same for those that share a contended key with it. They would only wait for its locks instead, in many small
+/// batches, each of which makes the others wait longer.
+const CONTENDED_SLOW_AFTER: Duration = Duration::from_millis(500);
 
 /// Members that need a runner in one batch. They run one after the other, while all their keys are locked.
 const UNPLANNED_MAX: usize = 64;
@@ -25,6 +31,8 @@ pub(crate) struct Seat {
     pub(crate) member: Member,
     pub(crate) shards: BTreeSet<u32>,
     pub(crate) since: Instant,
+    /// [`Contention::of`]
+    contended: Option<Vec<KeyId>>,
     client: oneshot::Sender<(Member, Verdict)>,
 }
 
@@ -54,22 +62,45 @@ pub(crate) struct State {
     pub(crate) wanted: usize,
     /// The keys that several members of the last batch wrote across shards, ascending, and when it began.
     hot: Option<(Vec<KeyId>, Instant)>,
+    contention: Contention,
 }
 
-#[derive(Clone, Copy)]
+/// A batch that runs.
 pub(crate) struct Lane {
     pub(crate) home: u32,
-    pub(crate) writes: bool,
+    writes: bool,
     pub(crate) since: Instant,
+    /// Those of all its members.
+    contended: Option<Vec<KeyId>>,
+}
+
+impl Lane {
+    /// Whether a transaction waits for the end of this batch.
+    fn holds_back(&self, seat: &Seat, now: Instant) -> bool {
+        let (age, needs_home) = (now - self.since, || seat.shards.contains(&self.home));
+        self.writes == seat.member.writes
+            && match (&self.contended, &seat.contended) {
+                (Some(ours), Some(its)) if shares_key(its, ours) => age < CONTENDED_SLOW_AFTER,
+                (Some(_), Some(_)) | (None, None) => age < SLOW_AFTER && needs_home(),
+                (Some(_), None) | (None, Some(_)) => false,
+            }
+    }
 }
 
 impl Queue {
     /// Whether one batch after the other locks one of these keys. A write within that shard is then faster as their
     /// member: otherwise they would take turns, each with entries of its own.
     pub(crate) fn is_hot(&self, keys: &[KeyId]) -> bool {
-        self.state.lock().hot.as_ref().is_some_and(|(hot, since)| {
-            keys.iter().any(|key| hot.binary_search(key).is_ok()) && since.elapsed() < SLOW_AFTER
-        })
+        let state = self.state.lock();
+        state
+            .hot
+            .as_ref()
+            .is_some_and(|(hot, since)| shares_key(keys, hot) && since.elapsed() < SLOW_AFTER)
+    }
+
+    /// Notes that a shard has refused these keys.
+    pub(crate) fn note_refused(&self, keys: &[KeyId]) {
+        self.state.lock().contention.note(keys, Instant::now());
     }
 
     /// Runs a transaction in the next batch; `None`: the node is stopping.
@@ -79,10 +110,10 @@ impl Queue {
         shards: BTreeSet<u32>,
     ) -> Option<(Member, Verdict)> {
         let (client, verdict) = oneshot::channel();
-        let seat = Seat { shards, member, since: Instant::now(), client };
         let is_enough = {
-            let mut state = self.state.lock();
-            state.waiting.push_back(seat);
+            let (mut state, since) = (self.state.lock(), Instant::now());
+            let contended = state.contention.of(&member, since);
+            state.waiting.push_back(Seat { shards, member, since, contended, client });
             state.waiting.len() >= state.wanted
         };
         if is_enough {
@@ -100,17 +131,13 @@ impl State {
         bytes_max: usize,
         now: Instant,
     ) -> Option<(Lane, Vec<Seat>)> {
-        let lanes: Vec<Lane> =
-            self.running.values().filter(|lane| now - lane.since < SLOW_AFTER).copied().collect();
-        let is_free = |seat: &Seat| {
-            !lanes
-                .iter()
-                .any(|lane| lane.writes == seat.member.writes && seat.shards.contains(&lane.home))
-        };
+        let is_free = |seat: &Seat| !self.running.values().any(|lane| lane.holds_back(seat, now));
         let first = self.waiting.iter().find(|seat| is_free(seat))?;
-        let writes = first.member.writes;
+        let (writes, is_contended) = (first.member.writes, first.contended.is_some());
         let fits = |seat: &Seat, home: u32| {
-            seat.member.writes == writes && seat.shards.contains(&home) && is_free(seat)
+            (seat.member.writes, seat.contended.is_some()) == (writes, is_contended)
+                && seat.shards.contains(&home)
+                && is_free(seat)
         };
         // Home has no lock after its Commit, so the shard of a key that all of them need is the best.
         let rank = |home: &u32| {
@@ -145,10 +172,12 @@ impl State {
                 self.waiting.push_back(seat);
             }
         }
-        if writes {
-            self.hot = Some((shared_keys(&seats), now));
+        if let Some(hot) = writes.then(|| shared_keys(&seats)).filter(|hot| !hot.is_empty()) {
+            self.hot = Some((hot, now));
         }
-        Some((Lane { home, writes, since: now }, seats))
+        let contended = seats.iter().flat_map(|seat| seat.contended.iter().flatten()).copied();
+        let contended = is_contended.then(|| BTreeSet::from_iter(contended).into_iter().collect());
+        Some((Lane { home, writes, since: now, contended }, seats))
     }
 }
 

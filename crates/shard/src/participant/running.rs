@@ -19,6 +19,9 @@ use crate::watch::WatchFlag;
 /// The replies of one step, and the effects of one session: they have to fit into a message and an entry.
 const BYTES_MAX: usize = 512 << 20;
 
+/// The keys that a refusal names.
+const HELD_KEYS_MAX: usize = 256;
+
 impl Shard {
     pub(super) async fn run_step(
         &self,
@@ -29,7 +32,7 @@ impl Shard {
     ) -> Result<(), Status> {
         let (mut claim, mut locked_ms) = (None, 0);
         if step.session.is_none() || run.locks_all || !run.keys.is_empty() {
-            let locked = self.lock(step, &run).await?;
+            let locked = self.lock(step, &run, answer).await?;
             (claim, locked_ms) = (Some(locked.0), locked.1);
             let unserved = run.keys.iter().filter(|key| !self.gate().serves(KeyId(**key).slot()));
             answer.unserved = unserved.copied().collect();
@@ -67,7 +70,12 @@ impl Shard {
 
     /// Locks a step's keys, and waits until no write to them is in flight. Also returns the latest time at
     /// which another client may have read them.
-    async fn lock(&self, step: Envelope, run: &Run) -> Result<(Claim, u64), Status> {
+    async fn lock(
+        &self,
+        step: Envelope,
+        run: &Run,
+        answer: &mut Answer,
+    ) -> Result<(Claim, u64), Status> {
         let mode = match run.mode() {
             message::Mode::Shared => Mode::Shared,
             message::Mode::Exclusive if self.batcher.turns_away() => return Err(Status::Busy),
@@ -88,6 +96,13 @@ impl Shard {
             self.across.claim((mode, scope.clone()), Some(step.batch), patience).await;
         if has_waited {
             self.metrics.transactions.lock_waits.record(since.elapsed());
+        }
+        if claim.is_err() {
+            let is_held = |key: &&u64| {
+                self.across.blocks_except(mode, &Scope::Keys(vec![KeyId(**key)]), &[step.batch])
+            };
+            answer.unserved =
+                run.keys.iter().filter(is_held).take(HELD_KEYS_MAX).copied().collect();
         }
         let claim = claim.map_err(|refusal| match refusal {
             Refusal::Conflict => Status::Conflict,

@@ -149,4 +149,16 @@ fn a_script_takes_few_messages_on_machines_and_sees_what_was_written_before() {
     });
     let least = least.min().unwrap();
     assert!(least <= 20, "{least} messages for 200 calls");
+
+    let by_pattern =
+        "EVAL for~_,key~in~ipairs(redis.call('keys','key*'))do~redis.call('del',key)end 0";
+    let least = (0..5).map(|_| {
+        ask(&mut clients[1], script);
+        let before = steps(&mut clients[0]);
+        ask(&mut clients[0], by_pattern);
+        assert_eq!(ask(&mut clients[2], "DBSIZE").integer(), 0);
+        steps(&mut clients[0]) - before
+    });
+    let least = least.min().unwrap();
+    assert!(least <= 30, "{least} messages for KEYS and 200 calls");
 }

@@ -67,6 +67,37 @@ fn a_slow_script_holds_up_only_commands_on_its_keys() {
 }
 
 #[test]
+fn those_who_wait_for_a_slow_script_take_nobody_with_them() {
+    const WRITES: u64 = 200;
+    let cluster = Cluster::start(2, 1, &[SINGLE_REDIS, &["busy-reply-threshold=300"]].concat());
+    let [a, b] = &tags(&cluster)[..] else { panic!("two shards") };
+    let (mut runner, mut stranger) = (patient(&cluster, 0), patient(&cluster, 1));
+    let wait = "while~redis.call('publish','end','')==0~do~for~n=1,1e5~do~end~end";
+    send(&mut runner, &format!("EVAL {wait} 2 {a} {b}"));
+    let locked = format!("MSET {a} 1 {b}waiter 1");
+    wait::until_true("BUSY", PATIENCE, || ask(&mut stranger, &locked).is_error());
+    for node in [0, 1] {
+        assert_eq!(ask(&mut patient(&cluster, node), &format!("BLPOP {a} 0.01")), Value::Null);
+    }
+
+    let mut waiters: Vec<_> = (0..8).map(|_| patient(&cluster, 1)).collect();
+    let insist = || {
+        waiters.iter_mut().for_each(|waiter| send(waiter, &locked));
+        waiters.iter_mut().for_each(|waiter| assert!(waiter.reply().unwrap().is_error()));
+    };
+    let script = format!("EVAL return~redis.call('incr',KEYS[2]) 2 {a}own {b}own");
+    let longest = meanwhile(insist, || {
+        let took = (1..=WRITES).map(|count| {
+            let began = Instant::now();
+            assert_eq!(ask(&mut stranger, &script).integer(), count as i64);
+            began.elapsed()
+        });
+        took.max().unwrap()
+    });
+    timing::expect(longest < Duration::from_secs(1), &format!("a stranger waited {longest:?}"));
+}
+
+#[test]
 fn a_dead_shard_holds_up_only_commands_on_its_keys() {
     let mut cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let [a, b, dead] = &tags(&cluster)[..] else { panic!("three shards") };
