@@ -113,8 +113,13 @@ impl Queue {
         let is_enough = {
             let (mut state, since) = (self.state.lock(), Instant::now());
             let contended = state.contention.of(&member, since);
-            state.waiting.push_back(Seat { shards, member, since, contended, client });
-            state.waiting.len() >= state.wanted
+            let seat = Seat { shards, member, since, contended, client };
+            // Otherwise each of a crowd would cost a look at all who wait. The first one has set a timer.
+            let is_news = state.waiting.is_empty()
+                || state.wanted > 0
+                || !state.lanes(since).any(|lane| lane.holds_back(&seat, since));
+            state.waiting.push_back(seat);
+            is_news && state.waiting.len() >= state.wanted
         };
         if is_enough {
             self.changed.notify_one();
@@ -131,8 +136,32 @@ impl State {
         bytes_max: usize,
         now: Instant,
     ) -> Option<(Lane, Vec<Seat>)> {
-        let is_free = |seat: &Seat| !self.running.values().any(|lane| lane.holds_back(seat, now));
-        let first = self.waiting.iter().find(|seat| is_free(seat))?;
+        let mut waiting = std::mem::take(&mut self.waiting);
+        let taken = self.choose(&mut waiting, leads, bytes_max, now);
+        self.waiting = waiting;
+        let (lane, seats) = taken?;
+        self.last_home = lane.home;
+        if let Some(hot) = lane.writes.then(|| shared_keys(&seats)).filter(|hot| !hot.is_empty()) {
+            self.hot = Some((hot, now));
+        }
+        Some((lane, seats))
+    }
+
+    /// The batches that may hold anybody back.
+    fn lanes(&self, now: Instant) -> impl Iterator<Item = &Lane> {
+        self.running.values().rev().take_while(move |lane| now - lane.since < CONTENDED_SLOW_AFTER)
+    }
+
+    fn choose(
+        &self,
+        waiting: &mut VecDeque<Seat>,
+        leads: &dyn Fn(u32) -> bool,
+        bytes_max: usize,
+        now: Instant,
+    ) -> Option<(Lane, Vec<Seat>)> {
+        let lanes: Vec<&Lane> = self.lanes(now).collect();
+        let is_free = |seat: &Seat| !lanes.iter().any(|lane| lane.holds_back(seat, now));
+        let first = waiting.iter().find(|seat| is_free(seat))?;
         let (writes, is_contended) = (first.member.writes, first.contended.is_some());
         let fits = |seat: &Seat, home: u32| {
             (seat.member.writes, seat.contended.is_some()) == (writes, is_contended)
@@ -142,15 +171,14 @@ impl State {
         // Home has no lock after its Commit, so the shard of a key that all of them need is the best.
         let rank = |home: &u32| {
             (
-                self.waiting.iter().filter(|seat| fits(seat, *home)).count(),
+                waiting.iter().filter(|seat| fits(seat, *home)).count(),
                 *home == self.last_home,
                 leads(*home),
             )
         };
         let home = first.shards.iter().copied().max_by_key(rank)?;
-        self.last_home = home;
         let (mut seats, mut bytes, mut unplanned) = (Vec::<Seat>::new(), 0, 0);
-        for seat in std::mem::take(&mut self.waiting) {
+        for seat in std::mem::take(waiting) {
             let member = &seat.member;
             // A member that locks whole shards needs all of them, and would make the others need them too.
             let is_apart = |other: &Member| {
@@ -169,11 +197,8 @@ impl State {
                 unplanned += usize::from(member.planned.is_none());
                 seats.push(seat);
             } else {
-                self.waiting.push_back(seat);
+                waiting.push_back(seat);
             }
-        }
-        if let Some(hot) = writes.then(|| shared_keys(&seats)).filter(|hot| !hot.is_empty()) {
-            self.hot = Some((hot, now));
         }
         let contended = seats.iter().flat_map(|seat| seat.contended.iter().flatten()).copied();
         let contended = is_contended.then(|| BTreeSet::from_iter(contended).into_iter().collect());

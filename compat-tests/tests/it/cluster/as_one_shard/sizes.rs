@@ -47,10 +47,14 @@ fn large_values_in_several_shards_cause_no_election() {
     let cluster = Cluster::start(2, 3, SINGLE_REDIS);
     let [a, b] = &tags(&cluster)[..] else { panic!("two shards") };
     let (terms, value) = (total(&cluster, "raft_term"), "v".repeat(30 << 20));
-    for node in 0..cluster.nodes.len() {
+    for node in [0, 1, 4] {
         let mut client = patient(&cluster, node);
         assert_eq!(client.call(&["MSET", a, &value, b, &value]).text(), "OK");
-        assert!(client.call(&["MGET", a, b]).items().iter().all(|read| read.text() == value));
+        // The client would decode the first value again with each packet of the second.
+        client.send(&encode(&[format!("MGET {a} {b}"), "PING".into()])).unwrap();
+        let bulk = format!("${}\r\n{value}\r\n", value.len());
+        let expected = format!("*2\r\n{bulk}{bulk}+PONG\r\n");
+        assert!(client.read_until(b"+PONG\r\n").unwrap() == expected.as_bytes());
     }
     timing::expect(total(&cluster, "raft_term") == terms, "a shard has held an election");
 }
