@@ -132,11 +132,11 @@ pub use self::watch::{
 };
 
 // Transactions across shards.
-pub use self::across::{Flaw, each_key};
+pub use self::across::{Flaw, StepKind, each_key};
 pub use self::interpreter::Planned;
 pub use self::long_commands::copying;
 pub use self::mirror::Mirror;
-pub use self::participant::{Awaited, BatchInDoubt, StepKind};
+pub use self::participant::{Awaited, BatchInDoubt};
 pub use self::propose::Linger;
 pub use self::scripts::{Predict, Ran, Runner, RunnerEvent};
 pub use transaction::BatchId;

@@ -59,8 +59,8 @@ pub(super) struct Members<'r> {
 
 impl<'r> Members<'r> {
     pub(super) fn new(router: &'r Router, home: u32, mut seats: Vec<Seat>) -> Members<'r> {
-        // Any order is right. Nothing may change a watched key before its EXEC, and a planned write ends the predictions
-        // for its shard.
+        // Any order is right. Nothing may change a watched key before its EXEC, and a planned write ends the
+        // predictions for its shard.
         seats.sort_by_key(|Seat { member, .. }| {
             (member.watches.is_empty(), member.planned.is_some())
         });

@@ -8,6 +8,7 @@ mod drafts;
 mod flaws;
 mod passed_over;
 mod records;
+mod trap;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +29,8 @@ pub use self::flaws::Flaw;
 use self::passed_over::PassedOver;
 pub use self::records::each_key;
 pub(crate) use self::records::{Queued, Records, Stored};
-use crate::participant::Trap;
+pub use self::trap::StepKind;
+use self::trap::Trap;
 
 /// The ledger's unit in checkpoints, after that of the slots.
 pub(crate) const LEDGER_UNIT: UnitId = (1 << 24) + 1;

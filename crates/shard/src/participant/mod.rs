@@ -2,13 +2,12 @@
 //! crate `transaction` decides.
 //!
 //! `running` locks keys and runs commands, `deciding` proves leadership and logs records, `awaiting` finds work for
-//! blocked clients, and `recalling` vouches for watches that were lost. `trap` is for tests.
+//! blocked clients, and `recalling` vouches for watches that were lost.
 
 mod awaiting;
 mod deciding;
 mod recalling;
 mod running;
-mod trap;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +22,7 @@ use tokio::time::Instant;
 use transaction::{Envelope, Heard, IN_DOUBT_AFTER, PreparedBatch, Query, Request, SessionId};
 
 pub use self::awaiting::Awaited;
-pub use self::trap::StepKind;
-pub(crate) use self::trap::Trap;
-use crate::across::{RunningScript, State, each_key};
+use crate::across::{RunningScript, State, StepKind, each_key};
 use crate::shard::Shard;
 use crate::watch::WatchFlag;
 
@@ -95,6 +92,11 @@ impl Shard {
         answer.index = self.reached_index();
         answer.level = self.group.level();
         answer
+    }
+
+    /// Calls `spring` before it answers the next step of this kind that succeeds, if one does within a second.
+    pub fn set_trap(&self, kind: StepKind, spring: fn()) {
+        self.across.trap.arm(kind, spring);
     }
 
     /// The same step, at the present time.

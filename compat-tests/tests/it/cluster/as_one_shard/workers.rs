@@ -111,6 +111,6 @@ fn expect_every_element_once(each: usize) {
         let jobs: Vec<String> = (0..each).map(|job| (queue * each + job).to_string()).collect();
         ask(&mut producer, &format!("LPUSH {tag} {}", jobs.join(" ")));
     }
-    let jobs = workers.iter_mut().map(|worker| worker.reply().unwrap().items()[1].text());
+    let jobs = workers.iter_mut().map(|worker| worker.reply().expect("a job").items()[1].text());
     assert_eq!(jobs.collect::<BTreeSet<_>>().len(), 3 * each);
 }

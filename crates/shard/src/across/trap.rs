@@ -7,8 +7,6 @@ use proto::transaction::Step;
 use proto::transaction::step::Action;
 use tokio::time::Instant;
 
-use crate::shard::Shard;
-
 /// A trap at a node that takes no such step must not spring in a later test.
 const ARMED_MAX: Duration = Duration::from_secs(1);
 
@@ -62,21 +60,18 @@ struct Armed {
 }
 
 impl Trap {
-    pub(super) fn waits_for(&self, step: &Step) -> bool {
+    pub(crate) fn arm(&self, kind: StepKind, spring: fn()) {
+        *self.0.lock() = Some(Armed { kind, spring, since: Instant::now() });
+    }
+
+    pub(crate) fn waits_for(&self, step: &Step) -> bool {
         self.0.lock().as_ref().is_some_and(|armed| armed.kind.is_in(step))
     }
 
-    pub(super) fn spring(&self) {
+    pub(crate) fn spring(&self) {
         let armed = self.0.lock().take();
         if let Some(armed) = armed.filter(|armed| armed.since.elapsed() < ARMED_MAX) {
             (armed.spring)();
         }
-    }
-}
-
-impl Shard {
-    /// Calls `spring` before it answers the next step of this kind that succeeds, if one does within a second.
-    pub fn set_trap(&self, kind: StepKind, spring: fn()) {
-        *self.across.trap.0.lock() = Some(Armed { kind, spring, since: Instant::now() });
     }
 }
