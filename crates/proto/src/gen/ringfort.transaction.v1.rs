@@ -241,7 +241,7 @@ pub struct Answer {
     /// The shard's feature level; 0 from version 0.3.0.
     #[prost(uint32, tag = "12")]
     pub level: u32,
-    /// See `Run.is_partial`.
+    /// See `Run.is_partial`. After a lock was refused: some of the keys that others hold.
     #[prost(fixed64, repeated, tag = "13")]
     pub unserved: ::prost::alloc::vec::Vec<u64>,
     /// With `Run.is_predicted`: the time and the random seed of the session's draft.
