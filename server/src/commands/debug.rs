@@ -1,6 +1,6 @@
 //! DEBUG: helpers for tests of servers and clients, if `enable-debug-command` allows them.
 //!
-//! Leaves out everything that changes data without the log, or ends the process.
+//! Leaves out everything that changes data without the log, or ends the process. FREEZE-AT only suspends it.
 
 use std::time::Duration;
 

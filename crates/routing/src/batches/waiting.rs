@@ -31,7 +31,7 @@ pub(crate) struct Seat {
     pub(crate) member: Member,
     pub(crate) shards: BTreeSet<u32>,
     pub(crate) since: Instant,
-    /// [`Contention::of`]
+    /// Its contended keys when it arrived, ascending; `None`: it joins the batches of those that have none.
     contended: Option<Vec<KeyId>>,
     client: oneshot::Sender<(Member, Verdict)>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct State {
     pub(crate) linger: Option<Linger>,
     /// The members that the next batch lingers for.
     pub(crate) wanted: usize,
-    /// The keys that several members of the last batch wrote across shards, ascending, and when it began.
+    /// The keys that several members of a batch wrote across shards, ascending, and when the last such batch began.
     hot: Option<(Vec<KeyId>, Instant)>,
     contention: Contention,
 }

@@ -1,5 +1,5 @@
 //! A shard's state in transactions across shards: the protocol's [`Participant`] behind a lock, the `drafts` of its
-//! sessions, the `claims` that tasks wait for, and the `records` that wait for an entry.
+//! sessions, the `claims` that tasks wait for, and the `records` that wait for an entry. Tests set a `trap`.
 //!
 //! Leaves out: the protocol (the crate `transaction`), the steps (`participant`), and applying effects (`apply`).
 
