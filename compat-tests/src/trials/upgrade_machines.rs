@@ -1,4 +1,5 @@
-//! Machines of an older release are upgraded one by one, go back, and are upgraded again, while a client writes.
+//! Machines of an older release are upgraded one by one, go back, and are upgraded again, while a client writes,
+//! also across shards.
 //!
 //! No acknowledged write may be lost, and no command may fail at a machine that is not being restarted.
 
@@ -6,6 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Instant;
 
+use crate::client::Client;
 use crate::disk::Disk;
 use crate::machines::{LIMIT, Machines};
 use crate::resp::Value;
@@ -16,6 +18,11 @@ const SHARDS: u16 = 3;
 const DISK_MIB: u64 = 2_048;
 /// Acknowledged writes before and after each step.
 const WRITES: u64 = 100;
+/// Enough keys to be in several shards.
+const SHARED: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+/// MSET of keys that it does not declare.
+const SET_ALL: &str =
+    "for n = 1, #ARGV, 2 do redis.call('set', ARGV[n], ARGV[n + 1]) end return 'OK'";
 
 pub(super) fn run(older: &Path) -> String {
     refuse_to_finish_with_an_old_spare(older);
@@ -55,7 +62,7 @@ pub(super) fn run(older: &Path) -> String {
     disks.iter().for_each(Disk::cut_power);
     restore_power(&mut machines, &disks);
     let (mut client, count) = (machines.client(2), written.load(SeqCst));
-    assert_eq!(client.call(&["DBSIZE"]).integer(), count.cast_signed());
+    assert_eq!(client.call(&["DBSIZE"]).integer(), count.cast_signed() + SHARED.len() as i64);
     machines.admin(0, "digest");
     (0..HOSTS).for_each(|host| machines.kill(host));
     format!(
@@ -133,6 +140,23 @@ fn restart(machines: &mut Machines, host: usize) {
     wait::until_true("its replicas", LIMIT, || ports.clone().all(is_ready));
 }
 
+/// Sets the key with this number: alone, or with [`SHARED`] in a transaction across shards.
+fn write(client: &mut Client, number: u64) {
+    let key = number.to_string();
+    let mut command = match number % 3 {
+        0 => vec!["SET", &key, "1"],
+        1 => vec!["MSET", &key, "1"],
+        _ => vec!["EVAL", SET_ALL, "0", &key, "1"],
+    };
+    let is_across = command[0] != "SET";
+    command.extend(SHARED.iter().filter(|_| is_across).flat_map(|shared| [*shared, &key]));
+    assert_eq!(client.call(&command).text(), "OK", "key {key}");
+    if is_across {
+        let values = client.call(&[&["MGET"], &SHARED[..]].concat());
+        assert!(values.items().iter().all(|value| value.text() == key), "{key}: {values}");
+    }
+}
+
 fn under_load(
     machines: &mut Machines,
     host: usize,
@@ -151,8 +175,7 @@ fn under_load(
         let _end = End(&is_over);
         let writer = scope.spawn(|| {
             while !is_over.load(SeqCst) {
-                let key = written.load(SeqCst).to_string();
-                assert_eq!(client.call(&["SET", &key, "1"]).text(), "OK", "key {key}");
+                write(&mut client, written.load(SeqCst));
                 written.fetch_add(1, SeqCst);
             }
         });
