@@ -13,7 +13,11 @@ use super::{PATIENCE, SINGLE_REDIS, ask, patient, pipeline, tags, total};
 /// The least of these counts: the nodes' own work comes and goes meanwhile.
 const ROUNDS: usize = 2;
 
-/// A cluster, under valgrind if instructions are counted.
+/// The nodes that have a job's keys. Any work for it on the others takes a message.
+const WORKING_NODES: usize = 2;
+
+/// A cluster whose messages and entries are counted, or else the instructions of its working nodes. Valgrind slows
+/// those down so much that keepalives would be most of the messages.
 struct Counted {
     cluster: Cluster,
     instructions: Option<Instructions>,
@@ -22,49 +26,58 @@ struct Counted {
 impl Counted {
     fn start(shards: usize, has_valgrind: bool) -> Counted {
         let instructions = has_valgrind.then(|| Instructions::new().expect("a temporary folder"));
-        let through: Vec<String> =
-            instructions.iter().flat_map(|it| it.prefix()).map(str::to_owned).collect();
-        let site = |_| Site { through: through.clone(), ..Site::default() };
+        let site = |node: usize| {
+            let prefix = instructions.iter().filter(|_| node < WORKING_NODES);
+            let through = prefix.flat_map(Instructions::prefix).map(str::to_owned).collect();
+            Site { through, ..Site::default() }
+        };
         let settings = [SINGLE_REDIS, &["io-threads=1"]].concat();
         let cluster =
             Cluster::start_at(ports::free_block(shards as u16), shards, 1, &settings, site);
         Counted { cluster, instructions }
     }
 
-    /// Messages, entries and instructions.
+    /// Messages, entries and instructions; 0 for those that are not counted.
     fn cost(&self, mut job: impl FnMut()) -> [u64; 3] {
         let cluster = &self.cluster;
-        let processes =
-            cluster.nodes.iter().map(|node| node.process.as_ref().expect("it runs").id());
-        let instructions = || {
-            processes
-                .clone()
-                .map(|id| {
-                    self.instructions
-                        .as_ref()
-                        .map_or(0, |it| it.count(id).expect("valgrind counts"))
-                })
-                .sum()
-        };
-        let messages =
-            || total(cluster, "cross_shard_steps") + total(cluster, "total_forwarded_requests");
-        let entries = || total(cluster, "raft_last_log_index");
-        let round = |_| {
-            let before = (messages(), entries(), instructions());
-            job();
-            let instructions = instructions();
-            [messages() - before.0, entries() - before.1, instructions]
+        let round = |_| match &self.instructions {
+            Some(instructions) => {
+                self.executed(instructions);
+                job();
+                [0, 0, self.executed(instructions)]
+            }
+            None => {
+                let messages = || {
+                    total(cluster, "cross_shard_steps") + total(cluster, "total_forwarded_requests")
+                };
+                let entries = || total(cluster, "raft_last_log_index");
+                let before = (messages(), entries());
+                job();
+                [messages() - before.0, entries() - before.1, 0]
+            }
         };
         (0..ROUNDS)
             .map(round)
             .reduce(|a, b| [0, 1, 2].map(|kind| a[kind].min(b[kind])))
             .expect("a round")
     }
+
+    /// The instructions since the last call. The nodes are asked at once, since each goes on working meanwhile.
+    fn executed(&self, instructions: &Instructions) -> u64 {
+        std::thread::scope(|scope| {
+            let asked: [_; WORKING_NODES] = std::array::from_fn(|node| {
+                let id = self.cluster.nodes[node].process.as_ref().expect("it runs").id();
+                scope.spawn(move || instructions.count(id).expect("valgrind counts"))
+            });
+            asked.into_iter().map(|count| count.join().expect("it has counted")).sum()
+        })
+    }
 }
 
 #[track_caller]
 fn expect_growth(what: &str, [small, large]: [[u64; 3]; 2], factors_max: [f64; 3]) {
     println!("{what}: {small:?}, then {large:?}");
+    assert_ne!(small, [0; 3], "{what}: nothing was counted");
     for (kind, name) in ["messages", "entries", "instructions"].into_iter().enumerate() {
         let factor = large[kind] as f64 / small[kind].max(1) as f64;
         assert!(factor <= factors_max[kind], "{what}: {name} grow {factor:.2} times");
@@ -84,7 +97,6 @@ fn the_instructions_of_a_job_grow_only_with_its_keys() {
 }
 
 fn expect_costs_of_the_job(has_valgrind: bool) {
-    let (two, four) = (Counted::start(2, has_valgrind), Counted::start(4, has_valgrind));
     let enqueue = |counted: &Counted| {
         let (tags, mut client) = (tags(&counted.cluster), patient(&counted.cluster, 0));
         let (job, push) = (format!("HSET {}job a 1", tags[0]), format!("LPUSH {}jobs 1", tags[1]));
@@ -92,8 +104,9 @@ fn expect_costs_of_the_job(has_valgrind: bool) {
             (0..40).for_each(|_| drop(pipeline(&mut client, &["MULTI", &job, &push, "EXEC"])))
         })
     };
-    expect_growth("twice the shards", [enqueue(&two), enqueue(&four)], [1.2, 1.2, 1.3]);
-    drop(four);
+    let on_four = enqueue(&Counted::start(4, has_valgrind));
+    let two = Counted::start(2, has_valgrind);
+    expect_growth("twice the shards", [enqueue(&two), on_four], [1.2, 1.2, 1.3]);
 
     let (tags, mut client) = (tags(&two.cluster), patient(&two.cluster, 0));
     let mut write = |keys: usize| {
