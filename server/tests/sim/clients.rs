@@ -248,6 +248,8 @@ impl Clients {
             self.history.borrow().keys().iter().map(|(key, _)| (*key).to_owned()).collect();
         for key in keys {
             while !matches!(client.operate(&key, reading_command(&key)).await, Outcome::Done(_)) {
+                // This node may have left the cluster, whose members then need not answer it.
+                client.preferred = client.random.below(self.servers as u64) as usize;
                 sleep(Duration::from_millis(50)).await;
             }
         }
