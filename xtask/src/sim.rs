@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// Plant a bug that the simulation has to find: one by name, or `all`.
     #[arg(long)]
     planted: Option<String>,
+    /// Build the simulation with optimisation, which pays from some hundred seeds on.
+    #[arg(long)]
+    optimised: bool,
 }
 
 /// What a seed runs.
@@ -61,6 +64,7 @@ pub(crate) fn run_seeds_of_today(seeds: u64, kind: Kind) -> TaskResult {
         transactions,
         machines,
         planted: None,
+        optimised: false,
     })
 }
 
@@ -76,6 +80,9 @@ pub(crate) fn run(options: &Options) -> TaskResult {
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
     let mut tests = suite::cargo_test();
+    if options.optimised {
+        tests.args(["--profile", "sim", "--package", "ringfort"]);
+    }
     tests.args(["--test", "sim", "--quiet", "--", "--exact", &format!("runs::{test}")]);
     tests.args(["--include-ignored", "--nocapture"]);
     tests.env("SIM_SEEDS", options.seeds.to_string()).env("SIM_FIRST", options.first.to_string());

@@ -73,6 +73,8 @@ fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -
     // The process creates its folder in this one, and does not delete it if it exits with a violation.
     let dir = tempfile::tempdir().expect("a temporary folder");
     run.env("TMPDIR", dir.path());
+    // The kernel would spend a tenth of the time on clearing huge pages.
+    run.env("MIMALLOC_ALLOW_THP", "0");
     let ended = run.stdin(Stdio::null()).output().expect("a program can start itself");
     let stdout = String::from_utf8_lossy(&ended.stdout).into_owned();
     // libtest prints the name of the test before it, on the same line.
