@@ -20,7 +20,7 @@ const DISK_MIB: u64 = 2_048;
 const WRITES: u64 = 100;
 /// Enough keys to be in several shards.
 const SHARED: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
-/// MSET of keys that it does not declare.
+/// A script that works like MSET, without declaring its keys.
 const SET_ALL: &str =
     "for n = 1, #ARGV, 2 do redis.call('set', ARGV[n], ARGV[n + 1]) end return 'OK'";
 
