@@ -11,7 +11,7 @@ use keyspace::slot::SLOTS;
 use keyspace::{Args, Call, Spec};
 use proto::forward::ConfigureRequest;
 use resp::Reply;
-use routing::configure_others;
+use routing::{configure_others, multi_shard};
 use settings::DebugAccess;
 
 use super::server::BASE;
@@ -58,9 +58,26 @@ const HELP: &[&str] = &[
     "    Block the thread that serves this client.",
 ];
 
-/// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis sends SET-ACTIVE-EXPIRE to all nodes.
+/// DEBUG outside MULTI. The leader deletes expired keys, so a single Redis sends SET-ACTIVE-EXPIRE to all nodes. A node
+/// that forwards asks the key's shard for OBJECT.
 fn debug_everywhere(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
-    let (reply, router) = (debug(scope, args), scope.node.router.clone());
+    let router = scope.node.router.clone();
+    if let [_, name, key] = args
+        && name.eq_ignore_ascii_case(b"object")
+        && router.mode().forwards()
+        && is_allowed(scope)
+    {
+        let (db, key) = (scope.session.db, key.to_vec());
+        return async move {
+            let mut answers = [const { Reply::Null }; 3];
+            for (answer, args) in answers.iter_mut().zip(questions(&key)) {
+                *answer = multi_shard::read_key(&router, db, &args).await;
+            }
+            description(answers)
+        }
+        .boxed();
+    }
+    let reply = debug(scope, args);
     let active_expire = args.get(2).map(|on| *on == b"1");
     let is_passed_on = reply == Reply::OK && args[1].eq_ignore_ascii_case(b"set-active-expire");
     async move {
@@ -73,12 +90,17 @@ fn debug_everywhere(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static,
     .boxed()
 }
 
-fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let is_local = scope.session.client.addr.ip().is_loopback();
+fn is_allowed(scope: &Scope<'_>) -> bool {
     match scope.node.config.settings.debug_access() {
-        DebugAccess::Yes => {}
-        DebugAccess::Local if is_local => {}
-        DebugAccess::Local | DebugAccess::No => return NOT_ALLOWED,
+        DebugAccess::Yes => true,
+        DebugAccess::Local => scope.session.client.addr.ip().is_loopback(),
+        DebugAccess::No => false,
+    }
+}
+
+fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+    if !is_allowed(scope) {
+        return NOT_ALLOWED;
     }
     let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
     match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {
@@ -132,25 +154,32 @@ fn digest(scope: &Scope<'_>) -> Reply<'static> {
 /// DUMP adds a type before the value, and a version and a checksum after it.
 const DUMP_OVERHEAD_BYTES: usize = 11;
 
+/// OBJECT, from this node's replica.
 fn object(scope: &Scope<'_>, key: &[u8]) -> Reply<'static> {
-    let about = |container: &[u8], what: &[u8]| {
-        let (whole, short) = ([container, what, key], [container, key]);
-        let args = if what.is_empty() { &short[..] } else { &whole };
-        let command = keyspace::lookup(args).expect("commands of the keyspace");
+    let shard = &scope.node.shard;
+    description(questions(key).map(|args| {
+        let command = keyspace::lookup(&args).expect("commands of the keyspace");
         let mut answer = Reply::Null;
-        let call = Call { command, args, db: scope.session.db };
-        scope
-            .node
-            .shard
-            .keyspace()
-            .read(&[call], scope.node.shard.now_ms(), &mut |reply| answer = reply.into_owned());
+        let call = Call { command, args: &args, db: scope.session.db };
+        shard.keyspace().read(&[call], shard.now_ms(), &mut |reply| answer = reply.into_owned());
         answer
+    }))
+}
+
+/// The reads behind OBJECT. DUMP is last, since it counts as a use of the key.
+fn questions(key: &[u8]) -> [Vec<&[u8]>; 3] {
+    [vec![b"object", b"idletime", key], vec![b"object", b"encoding", key], vec![b"dump", key]]
+}
+
+/// The reply of OBJECT, from the answers to its [`questions`].
+fn description([idle, encoding, dump]: [Reply<'static>; 3]) -> Reply<'static> {
+    let (encoding, dump) = match (encoding, dump) {
+        (Reply::Bulk(encoding), Reply::Bulk(dump)) => (encoding, dump),
+        (error @ Reply::Error(_), _) | (_, error @ Reply::Error(_)) => return error,
+        _ => return Reply::error("ERR no such key"),
     };
-    let Reply::Bulk(dump) = about(b"dump", b"") else { return Reply::error("ERR no such key") };
-    let Reply::Bulk(encoding) = about(b"object", b"encoding") else {
-        return Reply::error("ERR no such key");
-    };
-    let idle = if let Reply::Integer(idle) = about(b"object", b"idletime") { idle } else { 0 };
+    // With an LFU policy there is no idle time.
+    let idle = if let Reply::Integer(idle) = idle { idle } else { 0 };
     let (encoding, length) =
         (String::from_utf8_lossy(&encoding), dump.len().saturating_sub(DUMP_OVERHEAD_BYTES));
     Reply::Status(

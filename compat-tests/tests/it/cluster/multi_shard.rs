@@ -63,6 +63,19 @@ fn one_command_may_have_keys_of_several_shards() {
 }
 
 #[test]
+fn debug_object_finds_the_keys_of_every_shard() {
+    let cluster = Cluster::start(3, 1, &["redirect=forward", "enable-debug-command=yes"]);
+    let (mut client, keys) = (cluster.client(0), names("key", 20));
+    write(&mut client, &keys);
+    for key in &keys {
+        let reply = client.call(&["DEBUG", "OBJECT", key]).to_string();
+        let length = "of ".len() + key.len() + 1;
+        assert!(reply.contains(&format!("encoding:embstr serializedlength:{length} ")), "{reply}");
+    }
+    assert_eq!(client.call(&["DEBUG", "OBJECT", "missing"]).to_string(), "-ERR no such key");
+}
+
+#[test]
 fn a_pipeline_with_multi_shard_commands_is_answered_in_order() {
     let cluster = Cluster::start(3, 1, &["redirect=forward"]);
     let mut client = cluster.client(1);

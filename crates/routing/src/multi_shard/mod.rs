@@ -2,7 +2,7 @@
 //! forward`).
 //!
 //! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD,
-//! EXISTS and KILL (`scripts`).
+//! EXISTS and KILL (`scripts`). A server's command can read a key of any shard ([`read_key`]).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use keyspace::command::{Coverage, DatabaseCommand, Flags};
-use keyspace::slot::SLOTS;
+use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Args, Command, Run, encode_slots};
 use resp::{Protocol, Reply, Value};
 use tokio::time::Instant;
@@ -79,6 +79,14 @@ pub fn scan(
 ) -> BoxFuture<'static, Reply<'static>> {
     let client = ShardClient::new(router, db, None);
     async move { scan::run(&client, slots, &args).await }.boxed()
+}
+
+/// Runs a read whose last argument is its only key at that key's shard.
+pub async fn read_key(router: &Arc<Router>, db: u8, args: Args<'_>) -> Reply<'static> {
+    let (client, slot) = (ShardClient::new(router, db, None), args.last().map(|key| slot_of(key)));
+    let args_for = |_, _: &[u16]| args.iter().map(|arg| arg.to_vec()).collect();
+    let answer = client.execute_on_owners(slot, args_for).await.pop();
+    answer.map_or(Reply::Null, |(_, answer)| reply(answer))
 }
 
 /// Runs parts of one command on shards.
@@ -176,6 +184,18 @@ impl ShardClient {
             left.sort_unstable();
         }
         answers
+    }
+}
+
+fn reply(value: Value) -> Reply<'static> {
+    match value {
+        Value::Status(text) => Reply::Status(text.into()),
+        Value::Error(text) => Reply::Error(text.into()),
+        Value::Integer(number) => Reply::Integer(number),
+        Value::Bulk(bytes) => Reply::Bulk(Vec::from(bytes).into()),
+        Value::Array(values) => Reply::Array(values.into_iter().map(reply).collect()),
+        // None of these commands returns another type.
+        _ => Reply::Null,
     }
 }
 

@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use resp::{Reply, Value};
 use tokio::time::{Instant, timeout_at};
 
-use super::ShardClient;
+use super::{ShardClient, reply};
 
 /// How long the other shards may take after one has answered: many commits. They may have no quorum, or a long script.
 const OTHERS_MAX: Duration = Duration::from_millis(300);
@@ -65,15 +65,4 @@ fn merged(answers: Vec<Value>) -> Reply<'static> {
         (all, _) => all,
     });
     merged.map_or(Reply::Null, reply)
-}
-
-fn reply(value: Value) -> Reply<'static> {
-    match value {
-        Value::Status(text) => Reply::Status(text.into()),
-        Value::Integer(number) => Reply::Integer(number),
-        Value::Bulk(bytes) => Reply::Bulk(Vec::from(bytes).into()),
-        Value::Array(values) => Reply::Array(values.into_iter().map(reply).collect()),
-        // None of these commands returns another type.
-        _ => Reply::Null,
-    }
 }
