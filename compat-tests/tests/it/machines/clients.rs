@@ -6,7 +6,7 @@ use std::time::Duration;
 use compat_tests::client::Client;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::resp::Value;
-use compat_tests::wait;
+use compat_tests::{timing, wait};
 use rustix::process::Signal;
 
 use super::{counts, folders};
@@ -258,4 +258,43 @@ fn a_spare_that_was_frozen_serves_no_deleted_user_and_a_drained_one_closes_its_s
         call(&mut busy, "PING").contains("QUEUED"),
         "the subscriber has not waited for the others"
     );
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_worker_keeps_its_place_in_line_however_long_and_a_wrong_command_gets_its_error() {
+    let mut machines = Machines::create(3, 3);
+    (0..3).for_each(|host| machines.start(host));
+    machines.admin(0, "init --shards 3 --single-redis --password-file password");
+    (0..3).for_each(|host| machines.wait_until_ready(host));
+    let (mut workers, mut other) = ([0; 5].map(|host| machines.client(host)), machines.client(0));
+    let has = |client: &mut Client, field: &str| call(client, "INFO everything").contains(field);
+    let queues = (0..20).map(|number| format!("queue{number}")).collect::<Vec<_>>().join(" ");
+    let until_blocked = |other: &mut Client, count: usize| {
+        wait::until_true("the workers", LIMIT, || has(other, &format!("blocked_clients:{count}")));
+    };
+    let block = |worker: &mut Client, other: &mut Client, blocked: usize| {
+        begin(worker, &format!("BRPOP {queues} 0"));
+        until_blocked(other, blocked);
+    };
+    let serve = |worker: &mut Client, other: &mut Client, blocked: usize| {
+        other.call(&["LPUSH", "queue7", "job"]);
+        assert_eq!(worker.reply().unwrap().items()[1].text(), "job");
+        until_blocked(other, blocked);
+    };
+    let tried = |other: &mut Client| {
+        let info = call(other, "INFO everything");
+        let count = info.lines().find_map(|line| line.strip_prefix("cross_shard_transactions:"));
+        count.expect("the field").parse::<u64>().expect("a number")
+    };
+    call(&mut other, "SET text 1");
+    (0..4).for_each(|number| block(&mut workers[number], &mut other, number + 1));
+    // At the first job the queue's leader may know only of the first worker.
+    (0..2).for_each(|number| serve(&mut workers[number], &mut other, 3 - number));
+    let before = tried(&mut other);
+    block(&mut workers[4], &mut other, 3);
+    assert!(call(&mut other, &format!("BRPOP {queues} text 0")).contains("WRONGTYPE"));
+    // Meanwhile the last worker has been checked too. It has tried only if it came a second after the job.
+    timing::expect(tried(&mut other) == before + 1, "the last worker has tried");
+    (2..5).for_each(|number| serve(&mut workers[number], &mut other, 4 - number));
 }

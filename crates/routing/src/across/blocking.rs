@@ -1,15 +1,18 @@
 //! Blocking commands on keys of several shards: an ordinary transaction attempts the command, and between its attempts
-//! the client stands in a line for each key (`waking`).
+//! the client stands in a line for each key (`waking`). Behind other clients of its node, it begins in the lines.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use keyspace::across::{probes, with_first_keys, with_later_ids};
+use keyspace::Clock;
+use keyspace::across::{decode_replies, probes, with_first_keys, with_later_ids};
 use keyspace::entry::{EntryWriter, Record, RecordReader};
 use keyspace::slot::slot_of;
-use resp::Value;
+use resp::{Reply, Value};
 use shard::{Blocking, Ending, Outcome, ReplySink, Response, Segment};
 use tokio::time::{Instant, sleep_until};
 
@@ -17,6 +20,10 @@ use super::trouble::Trouble;
 use crate::batches::{Member, Turn, Woken};
 use crate::execute::Refused;
 use crate::router::Router;
+
+/// How long a client may stand in line before anything has looked at its command. The replicas here have caught up by
+/// then, and on a busy queue most clients have had their turn.
+const UNCHECKED_MAX: Duration = Duration::from_secs(1);
 
 /// A blocking command between its attempts.
 struct Pop<'a, S> {
@@ -83,6 +90,14 @@ impl Router {
 impl<S: ReplySink> Pop<'_, S> {
     async fn run(&mut self) -> Result<Response, Ending> {
         let (ticket, mut turn) = (&self.blocking.ticket, None);
+        if self.would_overtake() {
+            ticket.set_blocked(true);
+            let waited = self.wait_untried().await;
+            ticket.set_blocked(false);
+            // Also after its timeout it tries: the lines are only hints, and a nil needs a look at all keys.
+            ticket.ending().map_or(Ok(()), Err)?;
+            turn = if let Waited::Woken(woken) = waited { woken } else { None };
+        }
         loop {
             let attempted = self.attempt().await;
             drop(turn);
@@ -121,7 +136,7 @@ impl<S: ReplySink> Pop<'_, S> {
             let begun = Instant::now();
             let (member, trouble) = match router.attempt_across(self.sink, member, begun).await {
                 Ok(ended) => {
-                    let response = router.counted(ended, begun);
+                    let response = router.counted(ended, &[], begun);
                     let response =
                         response.unwrap_or_else(|refused| refused.answer(router)).response;
                     let is_null = response.out.len() <= b"*-1\r\n".len()
@@ -145,6 +160,46 @@ impl<S: ReplySink> Pop<'_, S> {
                 None => return Attempted::Troubled(first, Vec::new()),
             }
         }
+    }
+
+    /// Whether an attempt now could take the element that others wait for. It would win against one who has to be woken
+    /// first, and so a few busy workers would get most jobs.
+    fn would_overtake(&self) -> bool {
+        self.blocking.writes()
+            && self.router.batches.lines.are_short(&encoded_probes(self.db, &self.args))
+    }
+
+    /// Waits for its turn before the first attempt. No line wakes a client whose command is wrong.
+    async fn wait_untried(&self) -> Waited {
+        self.blocking.ticket.end_if_forbidden();
+        let (mut args, checked_at) = (self.args.clone(), Instant::now() + UNCHECKED_MAX);
+        let doubted = async {
+            sleep_until(checked_at).await;
+            if self.is_sound() {
+                std::future::pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            waited = self.stand_in_lines(&mut args, self.blocking.deadline) => waited,
+            () = doubted => Waited::Woken(None),
+        }
+    }
+
+    /// Whether this process has a replica of each key's shard, on which the arguments and the types are right.
+    fn is_sound(&self) -> bool {
+        let (router, keys) = (self.router, self.segment.request.reach().keys);
+        let words: Vec<&[u8]> = self.args.iter().map(Vec::as_slice).collect();
+        let shards: BTreeSet<u32> = keys.iter().map(|key| router.owner(key.slot())).collect();
+        let rehearse = |shard| {
+            let replica = router.siblings.replica(shard).filter(|replica| replica.can_mirror())?;
+            let (clock, mut reply) = (Clock { now_ms: replica.now_ms(), seed: 1 }, Vec::new());
+            replica.mirror(router.next_batch_id(), clock).run(self.db, &words, &mut reply).ok()?;
+            decode_replies(&reply)?.pop()
+        };
+        // A shard lacks the streams of the others. The line of a group that is really missing wakes its clients.
+        let is_right = |reply| !matches!(reply, Reply::Error(text) if !text.starts_with("NOGROUP"));
+        shards.into_iter().all(|shard| rehearse(shard).is_some_and(is_right))
     }
 
     async fn wait_for_data(&mut self) -> Waited {

@@ -64,7 +64,7 @@ const CONTENDED_MAX: Duration = Duration::from_secs(30);
 /// Into how many pieces a pipeline is divided whose replies are too long, or one of whose scripts is.
 const PIECES: usize = 8;
 
-/// The keys of a transaction whose prefixes are counted.
+/// The keys of a transaction whose prefixes are counted, and as many that it watches.
 const COUNTED_KEYS_MAX: usize = 4;
 
 /// A transaction's segment with its replies, or why it was not executed.
@@ -94,7 +94,7 @@ impl Router {
     ) -> Box<Segment> {
         match segment.request.blocking() {
             Some(_) => self.block_across(sink, segment).await,
-            None => match self.transact(sink, Member::new(segment, watches)).await {
+            None => match self.transact(sink, Member::new(segment, watches), watches).await {
                 Ok(segment) => segment,
                 Err(refused) => Box::pin(self.execute_apart(sink, refused)).await,
             },
@@ -105,7 +105,9 @@ impl Router {
     pub(crate) async fn execute_beyond_memory(&self, segment: Box<Segment>) -> Box<Segment> {
         let mut member = Member::new(segment, &[]);
         member.needs_memory = false;
-        self.transact(&TaskReplySink, member).await.unwrap_or_else(|refused| refused.answer(self))
+        self.transact(&TaskReplySink, member, &[])
+            .await
+            .unwrap_or_else(|refused| refused.answer(self))
     }
 
     /// Carries out another node's step. `flags` are this node's for the watches that it names.
@@ -118,7 +120,12 @@ impl Router {
         }
     }
 
-    async fn transact(&self, sink: &impl ReplySink, mut member: Member) -> Ended {
+    async fn transact(
+        &self,
+        sink: &impl ReplySink,
+        mut member: Member,
+        watches: &[Watch],
+    ) -> Ended {
         let records_max = self.batches.pace.lock().records_max(member.planned.is_some());
         if member.may_divide() && member.records() > records_max {
             return Ok(member.divided(records_max));
@@ -136,7 +143,7 @@ impl Router {
                 Err(refused) => break Err(refused),
             };
         };
-        self.counted(ended, begun)
+        self.counted(ended, watches, begun)
     }
 
     /// Puts a member into one batch after the other, until it ends or has to wait for a shard.
@@ -188,13 +195,13 @@ impl Router {
     }
 
     /// Adds a transaction to the statistics.
-    fn counted(&self, ended: Ended, begun: Instant) -> Ended {
+    fn counted(&self, ended: Ended, watches: &[Watch], begun: Instant) -> Ended {
         let stats = &self.metrics.transactions;
         match ended.as_ref().map(|segment| (segment.response.outcome, &segment.request)) {
             Ok((Outcome::TooLong(_), _)) => return ended,
             Ok((Outcome::Done, request)) => {
                 count(&stats.executed, 1);
-                self.count_prefixes(request);
+                self.count_prefixes(request, watches);
             }
             _ => count(&stats.failed, 1),
         }
@@ -202,7 +209,7 @@ impl Router {
         ended
     }
 
-    fn count_prefixes(&self, request: &Request) {
+    fn count_prefixes(&self, request: &Request, watches: &[Watch]) {
         let mut keys = smallvec::SmallVec::<[&[u8]; COUNTED_KEYS_MAX]>::new();
         let record =
             |part| if let Part::Record { record, .. } = part { Some(record) } else { None };
@@ -218,6 +225,8 @@ impl Router {
                 });
             });
         }
+        let watched = watches.iter().flat_map(|watch| &watch.keys).take(COUNTED_KEYS_MAX);
+        keys.extend(watched.map(|(_, key)| key.as_slice()));
         self.metrics.heat.count_spread(&keys);
     }
 }

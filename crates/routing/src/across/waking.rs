@@ -53,11 +53,12 @@ async fn serve(router: &Router, probe: Bytes) {
         match awaited {
             Ok(Awaited::Clients(clients)) => {
                 turn_at = (!is_here).then_some(shard);
+                let asked = if is_here { lines.clients(&probe) } else { demand.clients };
                 // It only closes.
-                let _ = timeout(TURN_MAX, lines.wake(&probe, clients).recv()).await;
+                let _ = timeout(TURN_MAX, lines.wake(&probe, clients, asked).recv()).await;
             }
             Ok(Awaited::Later(later)) => lines.replace(&probe, &later, demand.last_number),
-            Err(Status::Pending) => {}
+            Err(Status::Pending) => lines.set_idle(&probe),
             Err(_) => sleep(LEADER_POLL).await,
         }
     }

@@ -29,8 +29,20 @@ struct State {
 struct Line {
     askers: BTreeMap<Place, Asker>,
     clients: u32,
+    supply: Supply,
     /// The turns of other nodes, by their processes.
     turns: BTreeMap<u64, Turn>,
+}
+
+/// How a line's last turn went.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Supply {
+    /// It has had none lately.
+    #[default]
+    Idle,
+    Short,
+    /// Each client that it had asked for got an element, and nobody has joined since.
+    Plenty,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,12 +107,24 @@ impl Lines {
         });
         let clients = clients.min(u32::MAX - line.clients);
         line.clients += clients;
+        if line.supply == Supply::Plenty {
+            line.supply = Supply::Short;
+        }
         line.askers.insert(place, Asker { clients, woken });
         let standing = Standing(self, probe, place);
         async move {
             let _standing = standing;
             answer.await.ok()
         }
+    }
+
+    /// Whether elements come to one of these lines, but too few, so that a newcomer could take another client's. Not if
+    /// one has plenty: the workers of a full queue would keep each other in line.
+    pub(crate) fn are_short(&self, probes: &[Bytes]) -> bool {
+        let state = self.state.lock();
+        let lines = || probes.iter().filter_map(|probe| state.by_probe.get(probe));
+        lines().any(|line| line.clients > 0 && line.supply == Supply::Short)
+            && lines().all(|line| line.supply != Supply::Plenty)
     }
 
     /// Keeps another node's turn or, with `None`, ends it.
@@ -136,9 +160,18 @@ impl Lines {
         Some(Demand { since_ms: first.since_ms, clients: line.clients, last_number: *last_number })
     }
 
-    /// Wakes the first so many clients. The result closes when they have tried.
-    pub(crate) fn wake(&self, probe: &Bytes, mut clients: u32) -> mpsc::Receiver<Infallible> {
+    /// Wakes the first so many clients, of the `asked` for whom elements were counted. The result closes when they have
+    /// tried.
+    pub(crate) fn wake(
+        &self,
+        probe: &Bytes,
+        mut clients: u32,
+        asked: u32,
+    ) -> mpsc::Receiver<Infallible> {
         let ((turn, ended), mut state) = (mpsc::channel(1), self.state.lock());
+        if let Some(line) = state.by_probe.get_mut(probe) {
+            line.supply = if clients < asked { Supply::Short } else { Supply::Plenty };
+        }
         while clients > 0
             && let Some(line) = state.by_probe.get_mut(probe)
             && let Some((_, asker)) = line.askers.pop_first()
@@ -148,6 +181,13 @@ impl Lines {
             clients -= asker.woken.send(Woken::Turn(share, turn.clone())).map_or(0, |()| share);
         }
         ended
+    }
+
+    /// Notes that a line has waited in vain for a while.
+    pub(crate) fn set_idle(&self, probe: &Bytes) {
+        if let Some(line) = self.state.lock().by_probe.get_mut(probe) {
+            line.supply = Supply::Idle;
+        }
     }
 
     /// Gives another probe to the askers up to that number. For those that came later, it may be too early.
@@ -175,7 +215,7 @@ mod tests {
         let [mut late, mut node, mut first, gone] = [(30, 1), (20, 5), (10, 1), (5, 1)].map(join);
         drop(gone);
         assert_eq!(lines.demand(&probe, false).map(|it| (it.since_ms, it.clients)), Some((10, 7)));
-        let ended = lines.wake(&probe, 3);
+        let ended = lines.wake(&probe, 3, 7);
         let turns = [&mut first, &mut node].map(|asker| match asker.now_or_never() {
             Some(Some(Woken::Turn(clients, turn))) => (clients, turn),
             _ => panic!("it is woken"),
@@ -184,5 +224,22 @@ mod tests {
         assert!((&mut late).now_or_never().is_none() && !ended.is_closed());
         drop((turns, late));
         assert!(ended.is_closed() && lines.demand(&probe, false).is_none());
+    }
+
+    #[test]
+    fn a_line_holds_newcomers_back_only_while_elements_are_short() {
+        let (lines, probes) = (Lines::default(), ["full", "slow"].map(Bytes::from));
+        let join = |since_ms| probes.clone().map(|probe| lines.join(probe, since_ms, 1));
+        let _waiting = [1, 2, 3, 4].map(join);
+        assert!(!lines.are_short(&probes));
+        lines.wake(&probes[1], 1, 4);
+        assert!(lines.are_short(&probes));
+        // The others came after the question. With a backlog somebody always does.
+        lines.wake(&probes[0], 2, 2);
+        assert!(!lines.are_short(&probes) && lines.are_short(&probes[1..]));
+        let _found_nothing = join(5);
+        assert!(lines.are_short(&probes[..1]));
+        lines.set_idle(&probes[0]);
+        assert!(!lines.are_short(&probes[..1]));
     }
 }

@@ -135,11 +135,15 @@ fn the_prefixes_that_cause_transactions_are_named() {
         format!("EVAL redis.call('set','undeclared:{b}',1)redis.call('set','undeclared:{a}',1) 0");
     let lines =
         [script, format!("MSET jobs:{a} 1 jobs:{b} 1"), format!("MSET local:{a}1 1 local:{a}2 1")];
-    let write = || lines.iter().for_each(|line| drop(ask(&mut client, line)));
+    let write = || {
+        lines.iter().for_each(|line| drop(ask(&mut client, line)));
+        let (watch, set) = (format!("WATCH watched:{a}"), format!("SET jobs:{b} 1"));
+        pipeline(&mut client, &[&watch, "MULTI", &set, "EXEC"]);
+    };
     meanwhile(write, || {
         wait::until_true("the prefix in admin top", PATIENCE, || {
             let (_, top) = cluster.admin(&["top"]);
-            top.contains("jobs:*") && top.contains("undeclared:*")
+            ["jobs:*", "undeclared:*", "watched:*"].iter().all(|prefix| top.contains(prefix))
         });
         let page = wait::until("the prefix on the dashboard", PATIENCE, || {
             http::get(cluster.ports()[0], "/keys.json")

@@ -7,7 +7,7 @@ use compat_tests::cluster::Cluster;
 use compat_tests::{timing, wait};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, send, tags, total};
+use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, pipeline, send, tags, total};
 
 /// Clients at all nodes in turn, once all of them are blocked.
 pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
@@ -18,10 +18,15 @@ pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
         client
     };
     let workers = (0..count).map(block).collect();
-    wait::until_true("the workers to be idle", PATIENCE, || {
-        total(cluster, "blocked_clients") == waiting
-    });
+    until_blocked(cluster, waiting);
     workers
+}
+
+/// After a slow attempt the next worker is woken too, and is not in line until it has found nothing.
+fn until_blocked(cluster: &Cluster, count: u64) {
+    wait::until_true("the workers to be idle", PATIENCE, || {
+        total(cluster, "blocked_clients") == count
+    });
 }
 
 #[test]
@@ -34,6 +39,60 @@ fn the_workers_of_a_node_get_elements_in_the_order_in_which_they_came() {
     for (job, worker) in workers.iter_mut().enumerate() {
         ask(&mut producer, &format!("LPUSH {} {job}", tags[job % 3]));
         assert_eq!(worker.reply().unwrap().items()[1].text(), job.to_string());
+        until_blocked(&cluster, 8 - job as u64);
+    }
+}
+
+#[test]
+fn workers_take_turns_while_one_job_follows_the_other() {
+    const WORKERS: usize = 12;
+    const EACH: usize = 25;
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [queue, other, _] = &tags(&cluster)[..] else { panic!("three shards") };
+    let work = |(number, mut worker): (usize, Client)| {
+        let mut jobs = 0;
+        while worker.reply().expect("a job").items()[1].text() == "job" {
+            jobs += 1;
+            send(&mut worker, &format!("BRPOP {queue} {other}{number} 0"));
+        }
+        jobs
+    };
+    let workers = idle(&cluster, WORKERS, &format!("{queue} {other}"));
+    let jobs: Vec<usize> = std::thread::scope(|scope| {
+        let start = |worker| scope.spawn(move || work(worker));
+        let workers: Vec<_> = workers.into_iter().enumerate().map(start).collect();
+        let mut producer = patient(&cluster, 0);
+        for job in [["job"].repeat(WORKERS * EACH), ["end"].repeat(WORKERS)].concat() {
+            ask(&mut producer, &format!("LPUSH {queue} {job}"));
+        }
+        workers.into_iter().map(|worker| worker.join().expect("it ends")).collect()
+    });
+    assert_eq!(jobs.iter().sum::<usize>(), WORKERS * EACH);
+    assert!(jobs.iter().all(|jobs| *jobs >= EACH / 2), "{jobs:?}");
+}
+
+#[test]
+fn a_client_behind_busy_workers_still_gets_what_it_would_get_alone() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [queue, own, text] = &tags(&cluster)[..] else { panic!("three shards") };
+    let mut workers: Vec<Client> =
+        (0..7).flat_map(|_| idle(&cluster, 1, &format!("{queue} {own}empty"))).collect();
+    let mut client = patient(&cluster, 0);
+    pipeline(&mut client, &[format!("RPUSH {own} 2 1"), format!("SET {text} 1")]);
+    let cases = [
+        (format!("BRPOP {queue} {own} 0.001"), format!("[\"{own}\", \"1\"]")),
+        (format!("BRPOP {queue} {own} 0"), format!("[\"{own}\", \"2\"]")),
+        (format!("BRPOP {queue} {own} 0.01"), "null".into()),
+        (format!("BRPOP {queue} {text} 0"), "-WRONGTYPE".into()),
+        (format!("BLMOVE {queue} {own} LEFT UP 0"), "-ERR syntax error".into()),
+        (format!("BLMPOP 0 2 {queue} {own} LEFT COUNT 0"), "-ERR count".into()),
+    ];
+    for (served, ((line, reply), worker)) in (1..).zip(cases.iter().zip(&mut workers)) {
+        ask(&mut client, &format!("LPUSH {queue} job"));
+        assert_eq!(worker.reply().unwrap().items()[1].text(), "job");
+        until_blocked(&cluster, 7 - served);
+        let got = ask(&mut client, line).to_string();
+        assert!(got.starts_with(reply), "{line}: {got}");
     }
 }
 
