@@ -166,7 +166,7 @@ fn object(scope: &Scope<'_>, key: &[u8]) -> Reply<'static> {
     }))
 }
 
-/// The reads behind OBJECT. DUMP is last, since it counts as a use of the key.
+/// The reads behind OBJECT. The idle time comes first, before another read can reset it.
 fn questions(key: &[u8]) -> [Vec<&[u8]>; 3] {
     [vec![b"object", b"idletime", key], vec![b"object", b"encoding", key], vec![b"dump", key]]
 }

@@ -1,5 +1,5 @@
 //! Blocking commands on keys of several shards: an ordinary transaction attempts the command, and between its attempts
-//! the client stands in a line for each key (`waking`). Behind other clients of its node, it begins in the lines.
+//! the client stands in a line for each key (`waking`). If others wait for a busy key, it lines up before it tries.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -94,8 +94,8 @@ impl<S: ReplySink> Pop<'_, S> {
             ticket.set_blocked(true);
             let waited = self.wait_untried().await;
             ticket.set_blocked(false);
-            // Also after its timeout it tries: the lines are only hints, and a nil needs a look at all keys.
             ticket.ending().map_or(Ok(()), Err)?;
+            // It tries after its timeout too: the lines are only hints, and a nil needs a look at all keys.
             turn = if let Waited::Woken(woken) = waited { woken } else { None };
         }
         loop {
