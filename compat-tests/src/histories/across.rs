@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use test_transactions::{Counts, Operation, Outcome, Reply, Role, SendError, Workload};
 
@@ -99,8 +99,10 @@ impl Worker {
     fn attempt(&mut self, operation: &Operation) -> Outcome {
         let mut attempt = lock(&self.workload).begin(operation);
         let outcome = loop {
+            let sent_at = Instant::now();
             let replies = self.send(attempt.requests());
-            if let Some(outcome) = lock(&self.workload).advance(&mut attempt, replies) {
+            let waited = sent_at.elapsed();
+            if let Some(outcome) = lock(&self.workload).advance(&mut attempt, replies, waited) {
                 break outcome;
             }
         };

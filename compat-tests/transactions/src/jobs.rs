@@ -1,5 +1,5 @@
 //! Checks a ring of queues between which jobs are moved, and from which they may be popped: at every moment a job is in
-//! one queue, unless one client has popped it.
+//! one queue, unless one client has popped it, or a late pop is about to put it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,8 @@ pub(crate) struct History {
     pub(crate) pops: Vec<(Span, Element)>,
     /// Pops without a reply, each of which may have taken a job.
     pub(crate) pops_unknown: Vec<Span>,
+    /// Pops that answered nil so late that each may have held a job for a while. It is back before the reply.
+    pub(crate) pops_late: Vec<Span>,
     /// Reads of all queues in one transaction.
     pub(crate) reads: Vec<(Span, Vec<Element>)>,
 }
@@ -44,9 +46,12 @@ impl History {
             let missing: Vec<_> =
                 expected.map(|(job, _)| job).filter(|job| !found.contains(job)).collect();
             let unknown = self.pops_unknown.iter().filter(|pop| pop.started < read.ended).count();
-            if missing.len() > unknown {
+            let overlaps = |pop: &&Span| pop.started < read.ended && read.started < pop.ended;
+            let late = self.pops_late.iter().filter(overlaps).count();
+            if missing.len() > unknown + late {
                 return Err(format!(
-                    "lost job: {missing:?} are missing at {read:?}, after {unknown} pops without a reply"
+                    "lost job: {missing:?} are missing at {read:?}, after {unknown} pops without a reply, and \
+                     during {late} late ones"
                 ));
             }
         }
@@ -73,6 +78,7 @@ mod tests {
             pushes: (1..).zip([Done, Done, Unknown, Failed].map(|end| span(0, end))).collect(),
             pops: popped.iter().map(|job| (span(2, Done), *job)).collect(),
             pops_unknown: vec![span(2, Unknown); pops_unknown],
+            pops_late: Vec::new(),
             reads: vec![(span(4, Done), left.to_vec())],
         };
         history.check().is_ok()
@@ -93,5 +99,24 @@ mod tests {
         assert!(is_possible(&[1, 3], 0, &[2]));
         assert!(is_possible(&[1], 1, &[]));
         assert!(!is_possible(&[], 1, &[]));
+    }
+
+    #[test]
+    fn a_late_pop_may_hold_one_job_until_it_answers() {
+        let span = |started, ended| Span { started, ended, outcome: Done };
+        let is_possible = |read: Span, left: &[Element]| {
+            let history = History {
+                pushes: [(1, span(0, 1)), (2, span(0, 1))].into(),
+                pops_late: vec![span(4, 7)],
+                reads: vec![(read, left.to_vec())],
+                ..History::default()
+            };
+            history.check().is_ok()
+        };
+        assert!(is_possible(span(5, 6), &[2]));
+        assert!(is_possible(span(6, 8), &[1, 2]));
+        assert!(!is_possible(span(5, 6), &[]), "two jobs for one pop");
+        assert!(!is_possible(span(2, 3), &[2]), "missing before the pop");
+        assert!(!is_possible(span(8, 9), &[2]), "never put back");
     }
 }

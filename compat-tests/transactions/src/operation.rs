@@ -1,5 +1,7 @@
 //! What a client can do, and the requests for it. Keys have no hash tags, so they are spread over all shards.
 
+use std::time::Duration;
+
 use crate::Element;
 use crate::lists::Key;
 
@@ -9,6 +11,8 @@ pub(crate) const GROUP_KEYS: usize = 3;
 pub(crate) const QUEUES: usize = 4;
 /// The timeout of blocking commands: long enough that they are often woken, and short enough to keep clients busy.
 const BLOCK_SECONDS: &str = "0.1";
+/// From a second after that timeout, a single Redis puts back what BLPOP has removed, and answers nil.
+pub(crate) const POP_LATE: Duration = Duration::from_millis(1100);
 
 /// ARGV has a list and an element for each append, and a list and an empty string for each read.
 const SCRIPT: &str = "local replies = {} \

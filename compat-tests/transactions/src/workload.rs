@@ -5,11 +5,14 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::time::Duration;
 
 use fastrand::Rng;
 
 use crate::lists::{self, Key, Step, Transaction};
-use crate::operation::{Access, Form, GROUP_KEYS, Kind, Operation, QUEUES, Request, Ring};
+use crate::operation::{
+    Access, Form, GROUP_KEYS, Kind, Operation, POP_LATE, QUEUES, Request, Ring,
+};
 use crate::reply::{self, Reply, SendError};
 use crate::{Element, Outcome, Span, jobs, registers};
 
@@ -64,6 +67,8 @@ pub struct Attempt {
     rounds: VecDeque<Vec<Request>>,
     /// The reply to the read after WATCH.
     watched: Option<Reply>,
+    /// How long the client has waited for replies.
+    waited: Duration,
 }
 
 /// Operations by their outcome.
@@ -194,15 +199,24 @@ impl Workload {
         };
         self.moment += 1;
         let rounds = kind.rounds(&self.prefix, element).into();
-        Attempt { kind: kind.clone(), element, started: self.moment, rounds, watched: None }
+        Attempt {
+            kind: kind.clone(),
+            element,
+            started: self.moment,
+            rounds,
+            watched: None,
+            waited: Duration::ZERO,
+        }
     }
 
-    /// Takes the replies to [`Attempt::requests`]. `None`: the attempt has more requests.
+    /// Takes the replies to [`Attempt::requests`], and how long they took. `None`: the attempt has more requests.
     pub fn advance(
         &mut self,
         attempt: &mut Attempt,
         replies: Result<Vec<Reply>, SendError>,
+        waited: Duration,
     ) -> Option<Outcome> {
+        attempt.waited += waited;
         let requests = attempt.rounds.pop_front().expect("the attempt has not ended");
         let is_last = attempt.rounds.is_empty();
         let result = replies.as_ref().ok().and_then(|replies| replies.last());
@@ -271,6 +285,9 @@ impl Workload {
             (Kind::Pop, Some(reply)) if *reply != Reply::Null => {
                 let job = reply.items()?.get(1)?.number()?;
                 self.rings[Ring::Popped as usize].pops.push((span, job));
+            }
+            (Kind::Pop, Some(_)) if attempt.waited >= POP_LATE => {
+                self.rings[Ring::Popped as usize].pops_late.push(span);
             }
             (Kind::Inspect { ring }, Some(reply)) => {
                 let queues: Option<Vec<_>> = reply.items()?.iter().map(Reply::elements).collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft::LEVEL_MAX;
 use resp::Value;
 use test_transactions::{Operation, Outcome, Reply, Role, SendError};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
 use super::net::Host;
@@ -130,9 +130,10 @@ impl Client {
     async fn attempt(&mut self, operation: &Operation) -> Outcome {
         let mut attempt = self.all.transactions.borrow_mut().begin(operation);
         let outcome = loop {
+            let sent_at = Instant::now();
             let replies = self.send(attempt.requests()).await;
-            if let Some(outcome) = self.all.transactions.borrow_mut().advance(&mut attempt, replies)
-            {
+            let mut workload = self.all.transactions.borrow_mut();
+            if let Some(outcome) = workload.advance(&mut attempt, replies, sent_at.elapsed()) {
                 break outcome;
             }
         };
