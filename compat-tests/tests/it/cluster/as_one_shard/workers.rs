@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
+use compat_tests::resp::Value;
 use compat_tests::{timing, wait};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -94,6 +95,57 @@ fn a_client_behind_busy_workers_still_gets_what_it_would_get_alone() {
         let got = ask(&mut client, line).to_string();
         assert!(got.starts_with(reply), "{line}: {got}");
     }
+}
+
+#[test]
+fn a_client_that_leaves_the_line_before_its_turn_takes_no_job() {
+    let cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [queue, other, _] = &tags(&cluster)[..] else { panic!("three shards") };
+    let (mut producer, keys) = (patient(&cluster, 0), format!("{queue} {other}"));
+    for unblocked in [None, Some(("TIMEOUT", "null")), Some(("ERROR", "-UNBLOCKED"))] {
+        let mut waiting = behind_a_served_worker(&cluster, queue, &keys);
+        let mut leaver = patient(&cluster, 0);
+        let id = ask(&mut leaver, "CLIENT ID").integer();
+        send(&mut leaver, &format!("BRPOP {keys} 0"));
+        until_blocked(&cluster, 2);
+        if let Some((how, reply)) = unblocked {
+            assert_eq!(ask(&mut producer, &format!("CLIENT UNBLOCK {id} {how}")).integer(), 1);
+            assert!(leaver.reply().unwrap().to_string().starts_with(reply), "{how}");
+        } else {
+            drop(leaver);
+        }
+        until_blocked(&cluster, 1);
+        ask(&mut producer, &format!("LPUSH {queue} first second"));
+        assert_eq!(waiting.reply().unwrap().items()[1].text(), "first");
+        assert_eq!(ask(&mut producer, &format!("RPOP {queue}")).text(), "second");
+    }
+}
+
+#[test]
+fn a_client_behind_busy_workers_is_served_while_a_shard_of_its_later_keys_is_down() {
+    let mut cluster = Cluster::start(3, 1, SINGLE_REDIS);
+    let [queue, own, dead] = &tags(&cluster)[..] else { panic!("three shards") };
+    let mut waiting = behind_a_served_worker(&cluster, queue, &format!("{queue} {own}empty"));
+    let (mut client, mut producer) = (patient(&cluster, 0), patient(&cluster, 0));
+    send(&mut client, &format!("BRPOP {queue} {own} {dead} 0"));
+    until_blocked(&cluster, 2);
+    cluster.kill_node(2);
+    ask(&mut producer, &format!("LPUSH {own} job"));
+    assert_eq!(client.reply().unwrap().items()[1].text(), "job");
+
+    let nothing = ask(&mut client, &format!("BRPOP {queue} {dead} 0.3"));
+    assert!(!matches!(nothing, Value::Array(_)), "{nothing}");
+    ask(&mut producer, &format!("LPUSH {queue} job"));
+    assert_eq!(waiting.reply().unwrap().items()[1].text(), "job");
+}
+
+/// The only blocked client. The one before it has just got a job, so a newcomer at the first node does not try.
+fn behind_a_served_worker(cluster: &Cluster, queue: &str, keys: &str) -> Client {
+    let [mut served, waiting] = [(); 2].map(|()| idle(cluster, 1, keys).remove(0));
+    ask(&mut patient(cluster, 0), &format!("LPUSH {queue} job"));
+    assert_eq!(served.reply().unwrap().items()[1].text(), "job");
+    until_blocked(cluster, 1);
+    waiting
 }
 
 #[test]
