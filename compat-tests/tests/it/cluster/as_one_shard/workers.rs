@@ -143,7 +143,7 @@ fn a_client_behind_busy_workers_is_served_while_a_shard_of_its_later_keys_is_dow
 fn behind_a_served_worker(cluster: &Cluster, queue: &str, keys: &str) -> Client {
     let [mut served, waiting] = [(); 2].map(|()| idle(cluster, 1, keys).remove(0));
     ask(&mut patient(cluster, 0), &format!("LPUSH {queue} job"));
-    assert_eq!(served.reply().unwrap().items()[1].text(), "job");
+    assert_eq!(served.reply().expect("a job").items()[1].text(), "job");
     until_blocked(cluster, 1);
     waiting
 }
