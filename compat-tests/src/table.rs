@@ -35,9 +35,13 @@ pub struct Arg {
     pub args: Vec<Arg>,
 }
 
-/// Every command of the server, sorted by name.
+/// Every command of the server. Commands and subcommands are sorted by name.
 pub fn read(client: &mut Client) -> Vec<Row> {
-    let docs = client.call(&["COMMAND", "DOCS"]);
+    rows(&client.call(&["COMMAND", "DOCS"]))
+}
+
+/// Each Redis process has another order, with which a seed would give other random commands.
+fn rows(docs: &Value) -> Vec<Row> {
     let mut rows: Vec<Row> =
         docs.pairs().iter().map(|(name, words)| row(&name.text(), words)).collect();
     rows.sort_by(|a, b| a.name.cmp(&b.name));
@@ -58,13 +62,12 @@ impl Row {
 
 fn row(name: &str, words: &Value) -> Row {
     let text = |field| words.field(field).map(|value| value.text()).unwrap_or_default();
-    let subcommands = words.field("subcommands").map(|value| value.pairs()).unwrap_or_default();
     Row {
         name: name.to_owned(),
         group: text("group"),
         since: text("since"),
         args: args(words.field("arguments")),
-        subcommands: subcommands.iter().map(|(name, words)| row(&name.text(), words)).collect(),
+        subcommands: words.field("subcommands").map(|docs| rows(&docs)).unwrap_or_default(),
     }
 }
 

@@ -8,7 +8,7 @@ use compat_tests::standalone::Standalone;
 use compat_tests::table::{self, Row};
 
 use super::generator::Generator;
-use super::random::{EXCLUDED, GROUPS, block};
+use super::random::{block, is_compared};
 use crate::import::Importer;
 
 /// Blocks of a thousand commands before each switch. Later commands hide what earlier ones did.
@@ -17,6 +17,11 @@ const BLOCKS: usize = 3;
 /// Switches; `COMPAT_ROUNDS` sets more.
 const ROUNDS: u64 = 1;
 
+fn rows_of(redis: &Redis) -> Vec<Row> {
+    let all = table::read(&mut Client::connect(redis.port).expect("it runs"));
+    all.iter().flat_map(Row::callable).filter(|row| is_compared(row)).cloned().collect()
+}
+
 fn import_random_commands(start: fn(&[&str]) -> Redis) {
     let seed = seed();
     println!("COMPAT_SEED={seed}");
@@ -24,20 +29,14 @@ fn import_random_commands(start: fn(&[&str]) -> Redis) {
     for _ in 0..number_from("COMPAT_ROUNDS").unwrap_or(ROUNDS) {
         let (redis, node) =
             (start(&["--repl-diskless-sync-delay", "0"]), Standalone::start(&["fsync=no"]));
-        let mut source = Client::connect(redis.port).expect("it runs");
-        let all = table::read(&mut source);
-        let is_sent = |row: &&Row| {
-            GROUPS.contains(&row.group.as_str())
-                && !EXCLUDED.iter().any(|(name, _)| *name == row.name)
-        };
-        let rows: Vec<Row> = all.iter().flat_map(Row::callable).filter(is_sent).cloned().collect();
+        let rows = rows_of(&redis);
         let importer = Importer::new(redis.port, node.port);
         let following = importer.follow(&[]);
         let mut sent = Vec::new();
         for _ in 0..BLOCKS {
             let mut client = Client::connect(redis.port).expect("it runs");
             for words in block(&rows, &mut generator).into_iter().flatten() {
-                if !client.call(&words).is_error() {
+                if !needs_the_comparison(&words) && !client.call(&words).is_error() {
                     sent.push(words);
                 }
             }
@@ -52,6 +51,12 @@ fn import_random_commands(start: fn(&[&str]) -> Redis) {
     }
 }
 
+/// Whether a command is one of those that `docs/operate/migrate.md` leaves to the comparison at the switch.
+fn needs_the_comparison(words: &super::Words) -> bool {
+    let has = |wanted: &str| words.iter().any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()));
+    (has("bitfield") && has("fail")) || (has("setid") && has("entriesread"))
+}
+
 /// The last commands that name the first key which the importer has found to differ.
 fn last_commands(sent: &[super::Words], said: &str) -> String {
     let names = said.split("copied again: ").nth(1).unwrap_or_default();
@@ -63,6 +68,15 @@ fn last_commands(sent: &[super::Words], said: &str) -> String {
         .take(25)
         .map(|words| words.iter().take(16).map(shown).collect::<Vec<_>>().join(" ") + "\n")
         .collect()
+}
+
+#[test]
+#[ignore = "cargo xtask test: redis"]
+fn a_seed_gives_the_same_commands_for_every_process_of_redis() {
+    let seed = seed();
+    let [one, other] = [(); 2]
+        .map(|()| block(&rows_of(&Redis::start(&[])), &mut Generator::new(seed, Vec::new())));
+    assert!(one == other, "seed {seed} does not replay");
 }
 
 #[test]

@@ -28,7 +28,7 @@ const BLOCK_COMMANDS: usize = 1_000;
 const DIFFERENCES_MAX: usize = 10;
 
 /// The groups whose commands are compared.
-pub(super) const GROUPS: [&str; 11] = [
+const GROUPS: [&str; 11] = [
     "string",
     "bitmap",
     "hyperloglog",
@@ -43,7 +43,7 @@ pub(super) const GROUPS: [&str; 11] = [
 ];
 
 /// Commands that are left out, with the reason.
-pub(super) const EXCLUDED: [(&str, &str); 14] = [
+const EXCLUDED: [(&str, &str); 14] = [
     ("hscan", "its items are no pairs with NOVALUES; stories have both"),
     ("restore", "the payloads of Redis 8.8 have a newer version; stories have both directions"),
     ("wait", "blocks"),
@@ -162,15 +162,17 @@ fn followers_answer_random_commands_like_leaders() {
     assert_eq!(clusters[1].leader(0), leader_before, "the follower became the leader");
 }
 
+pub(super) fn is_compared(row: &Row) -> bool {
+    GROUPS.contains(&row.group.as_str()) && !EXCLUDED.iter().any(|(name, _)| *name == row.name)
+}
+
 /// The rows of the commands that are compared: those that both servers have, with the options of both.
 fn rows(ours: &mut Client, redis: &mut Client) -> Vec<Row> {
     let theirs = table::read(redis);
     let all = table::read(ours);
-    let compared = |row: &&Row| {
-        GROUPS.contains(&row.group.as_str()) && !EXCLUDED.iter().any(|(name, _)| *name == row.name)
-    };
     // The rows are those of Redis, because the roles depend on the arguments' names.
-    let theirs: Vec<&Row> = theirs.iter().flat_map(Row::callable).filter(compared).collect();
+    let theirs: Vec<&Row> =
+        theirs.iter().flat_map(Row::callable).filter(|row| is_compared(row)).collect();
     let in_redis = |row: &Row| {
         let other = theirs.iter().find(|other| other.name == row.name)?;
         let mut tokens = Vec::new();

@@ -107,20 +107,9 @@ type Pool = (usize, Choices);
 const UNUSUAL_ONCE_IN: usize = 10;
 
 /// Keys expire at once or after the test. Anything in between would depend on the clock.
-const PERIODS: Pool = (
-    1,
-    &[
-        b"5000000",
-        b"0",
-        b"-1",
-        b"-1000000",
-        b"9223372036854775807",
-        b"-9223372036854775808",
-        b"abc",
-        b"",
-    ],
-);
-/// Random periods hardly repeat. With equal periods, the result of GT and LT would depend on the millisecond.
+const PERIODS_UNUSUAL: Choices =
+    &[b"0", b"-1", b"-1000000", b"9223372036854775807", b"-9223372036854775808", b"abc", b""];
+/// All other periods are random, and hardly repeat: with equal ones, GT and LT would depend on the millisecond.
 const PERIODS_FROM: usize = 1_000_000;
 const PERIODS_TO: usize = 4_000_000_000;
 const UNIX_TIMES: Pool =
@@ -426,7 +415,8 @@ impl Values {
             Role::Increment if random.once_in(6) => any(random, NUMBERS_EDGE),
             Role::Increment => any(random, NUMBERS),
             Role::BitOffset if random.once_in(3) => random.index(2_000).to_string().into_bytes(),
-            Role::Period if random.once_in(2) => {
+            Role::Period if random.once_in(UNUSUAL_ONCE_IN) => any(random, PERIODS_UNUSUAL),
+            Role::Period => {
                 let period = PERIODS_FROM + random.index(PERIODS_TO - PERIODS_FROM);
                 period.to_string().into_bytes()
             }
@@ -562,7 +552,6 @@ fn pool(role: Role) -> Pool {
         Role::BitEncoding => BIT_ENCODINGS,
         Role::Timeout => TIMEOUTS,
         Role::Block => BLOCKS,
-        Role::Period => PERIODS,
         Role::UnixTime => UNIX_TIMES,
         Role::Idle => IDLE,
         Role::Age => AGES,
