@@ -141,6 +141,9 @@ impl ValueComparison {
             let mut members = items(self.run(&[b"SMEMBERS", b"k"]));
             members.sort_by_cached_key(text);
             members
+        } else if is("zset") {
+            // Scores are compared as numbers: only the large encoding keeps the sign of a zero.
+            vec![self.run(&[b"ZRANGE", b"k", b"0", b"-1", b"WITHSCORES"])]
         } else if is("hash") {
             self.fields()
         } else if is("stream") {
@@ -211,5 +214,26 @@ fn without_details(reply: Reply<'static>) -> Reply<'static> {
             Reply::Map(kept.map(|(key, value)| (key, without_details(value))).collect())
         }
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sorted_sets_differ_by_members_and_scores_but_not_by_the_sign_of_zero() {
+        let values = ValueComparison::default();
+        let dump = |score: &str, member: &str| {
+            values.run(&[b"DEL", b"k"]);
+            // The long member gives it the large encoding.
+            values.run(&[b"ZADD", b"k", b"9", &[b'x'; 100], score.as_bytes(), member.as_bytes()]);
+            text(&values.run(&[b"DUMP", b"k"]))
+        };
+        let zero = dump("0", "a");
+        assert_ne!(zero, dump("-0", "a"));
+        assert_eq!(values.is_same(&zero, &dump("-0", "a")), Some(true));
+        assert_eq!(values.is_same(&zero, &dump("5e-324", "a")), Some(false));
+        assert_eq!(values.is_same(&zero, &dump("0", "b")), Some(false));
     }
 }
