@@ -97,6 +97,18 @@ fn what_the_cluster_cannot_repeat_is_copied_while_the_import_follows() {
 
 #[test]
 #[ignore = "cargo xtask test: redis"]
+fn a_range_that_only_valkey_stores_arrives_without_a_comparison() {
+    let (valkey, node) = (Redis::start_valkey(&AT_ONCE), Standalone::start(&["fsync=no"]));
+    let _following = Importer::new(valkey.port, node.port).follow(&[]);
+    send(valkey.port, "CONFIG SET zset-max-listpack-entries 0 ; ZADD z 1 a 2 b 3 c 4 d");
+    let stored = send(valkey.port, "ZRANGESTORE y z -inf inf BYSCORE LIMIT -2 -1");
+    assert_ne!(stored.integer(), 0, "this Valkey does not differ from Redis");
+    let read = |port| send(port, "ZRANGE y 0 -1");
+    wait::until_true("the copy", STEP_LIMIT, || read(node.port) == read(valkey.port));
+}
+
+#[test]
+#[ignore = "cargo xtask test: redis"]
 fn a_switch_fails_while_a_key_is_missing_also_in_a_later_run() {
     let (redis, node) = (Redis::start_newer(&AT_ONCE), Standalone::start(&["fsync=no"]));
     send(redis.port, "ARSET early 0 x");
@@ -152,6 +164,20 @@ fn the_comparison_finds_a_key_that_only_the_cluster_has() {
     let (is_done, said) = importer.run(&["--switch"]);
     assert!(is_done && said.contains("copied again: extra"), "{said}");
     assert_eq!(send(node.port, "EXISTS extra").integer(), 0, "{said}");
+}
+
+#[test]
+#[ignore = "cargo xtask test: redis"]
+fn the_comparison_finds_a_write_that_the_source_does_not_replicate() {
+    let (redis, node) = (Redis::start(&AT_ONCE), Standalone::start(&["fsync=no"]));
+    let importer = Importer::new(redis.port, node.port);
+    let following = importer.follow(&[]);
+    send(redis.port, "SET bits x ; BITFIELD bits OVERFLOW FAIL INCRBY u4 100 70000");
+    wait::until_true("the next line", STEP_LIMIT, || following.log().contains("has everything"));
+    drop(following);
+    let (is_done, said) = importer.run(&["--switch", "--compare", "all"]);
+    assert!(is_done && said.contains("copied again: bits"), "{said}");
+    assert_eq!(send(node.port, "STRLEN bits").integer(), 13, "{said}");
 }
 
 #[test]

@@ -175,9 +175,11 @@ mod tests {
             "SORT {l} BY w* STORE {l}d",
             "XADD s IDMP p i 1-1 f v",
             "TOPK.ADD k a",
+            "ZRANGESTORE a b 0 1 BYSCORE LIMIT -2 5",
         ] {
             assert_eq!(plan_of(line), Plan::Copy, "{line}");
         }
+        assert_ne!(plan_of("ZRANGESTORE a b 0 1 BYSCORE LIMIT 2 -1"), Plan::Copy);
         assert!(keys(2, &words("COPY a b DB 3")).0.contains(&(3, b"b".to_vec())));
         let trimmed = "XADD s NOMKSTREAM MAXLEN = 9 1-1 LIMIT 5";
         assert_eq!(

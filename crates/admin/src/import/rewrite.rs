@@ -121,7 +121,11 @@ pub(super) fn is_inexact(args: &[Bytes]) -> bool {
     let sets_count = is(args, 0, "xgroup")
         && is(args, 1, "create")
         && (5..args.len()).any(|index| is(args, index, "entriesread"));
-    is_idempotent || sets_count || INEXACT.iter().any(|name| is(args, 0, name))
+    // With a negative offset the range is empty, except in a large sorted set of Valkey.
+    let skips_backwards = is(args, 0, "zrangestore")
+        && (6..args.len())
+            .any(|index| is(args, index - 1, "limit") && args[index].starts_with(b"-"));
+    is_idempotent || sets_count || skips_backwards || INEXACT.iter().any(|name| is(args, 0, name))
 }
 
 /// A master sends how far it has trimmed a stream, and leaves the LIMIT beside that, which its replicas ignore.
