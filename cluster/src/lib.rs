@@ -31,3 +31,6 @@ pub use connections::Connections;
 
 /// The cluster id of a node without peers.
 pub const STANDALONE_CLUSTER_ID: &str = "standalone";
+
+/// The id of a node without peers.
+pub const STANDALONE_NODE_ID: u64 = 1;

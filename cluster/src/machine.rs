@@ -21,6 +21,7 @@ const FOUND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Reads `host` or `host:port`, a machine's first address for clients.
 pub fn address(text: &str) -> Result<Address, BadAddress> {
+    let text = text.trim();
     let host = if text.parse::<std::net::Ipv6Addr>().is_ok() { &format!("[{text}]") } else { text };
     text.parse().or_else(|_| format!("{host}:{DEFAULT_PORT}").parse())
 }

@@ -375,10 +375,11 @@ pub fn role(port: u16) -> Option<String> {
     }
 }
 
-/// A field of a section of INFO.
-pub fn info_field(port: u16, section: &str, field: &str) -> Option<String> {
+/// A field of INFO. `sections` are its arguments, with spaces between them.
+pub fn info_field(port: u16, sections: &str, field: &str) -> Option<String> {
     let mut client = Client::connect_within(port, Duration::from_secs(2)).ok()?;
-    let info = match client.try_call(&["INFO", section]).ok()? {
+    let request: Vec<&str> = std::iter::once("INFO").chain(sections.split(' ')).collect();
+    let info = match client.try_call(&request).ok()? {
         Value::Error(_) => return None,
         info => info.text(),
     };

@@ -81,7 +81,7 @@ pub async fn wire(
 /// Whether the nodes do not encrypt connections between each other.
 pub(crate) fn is_plain(store: &KVStore) -> bool {
     let setting = store.spec.config.get("tls-cluster").map(ToString::to_string);
-    setting.is_some_and(|text| text == "no" || text == "false")
+    setting.is_some_and(|text| ["no", "false"].contains(&text.trim().to_ascii_lowercase().as_str()))
 }
 
 /// Whether the Secret's certificate covers all names, is not due for renewal, and has the right

@@ -9,12 +9,12 @@
 //! |---|---|
 //! | `cli`, `up`, `machine` | the command line |
 //! | `callbacks`, `serve` | starts, runs and stops a node |
-//! | `connection`, `listener`, `admin_service`, `http` | serve the ports |
+//! | `connection`, `listener`, `admin_service`, `post_service`, `http` | serve the ports |
 //! | `commands`, `dispatch` | decide what a request does |
 //! | `shared_config`, `authorize`, `redirect`, `readiness`, `recovery`, `sentinel` | need the whole node |
 //! | `data_copy`, `protection` | the same |
 //! | `node` | holds the state of a node, and `node::host` what those of a process share |
-//! | `clients`, `pubsub`, `tracking`, `acl`, `session`, `config` | that state, and the state of one connection |
+//! | `session`, `acl`, `tracking`, `pubsub`, `clients`, `config` | that state, and the state of one connection |
 //! | `process`, `catalog`, `redis_conf` | import no other module |
 //!
 //! | topic | where |
@@ -25,7 +25,8 @@
 //! | CLIENT PAUSE, MONITOR | `dispatch::hooks`, behind one flag |
 //! | configuration | `config` reads TOML, or lines as Redis does; `shared_config` has the cluster's (decision 0036) |
 //! | users and protection | `acl` (decision 0013); `protection` reports what is in force; `process::private` |
-//! | Pub/Sub, caching | `pubsub`, without the log and at most once; `tracking` (decision 0014) |
+//! | Pub/Sub, caching | `pubsub` (decision 0047); `tracking` (decision 0014) |
+//! | all nodes as one Redis | `commands::everywhere` and `commands::figures` ask the others' `post_service` |
 //! | starting and stopping | `serve`: `life`; `unready` answers probes early; `hand_over` and `drain` move clients |
 //! | growth, recovery | `serve::growth`; `recovery` (decision 0042) |
 //! | machines | `machine` hosts their nodes (decisions 0041 and 0045), and `machine::copies` refuses a clone |
@@ -52,6 +53,7 @@ mod http;
 pub mod listener;
 pub mod machine;
 pub mod node;
+mod post_service;
 mod process;
 mod protection;
 mod pubsub;

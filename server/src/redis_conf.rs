@@ -21,6 +21,8 @@ pub(crate) fn content(line: &[u8]) -> Option<&[u8]> {
 /// The first line with content decides: in TOML it is `[section]` or `key = value`.
 pub(crate) fn is_toml(text: &[u8]) -> Option<bool> {
     let first = without_mark(text).split(|byte| *byte == b'\n').find_map(content)?;
+    // Copied from a web page, a line may have no-break spaces. TOML's error then points at them.
+    let first = String::from_utf8_lossy(first).replace('\u{a0}', " ").into_bytes();
     let key = first.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b'=');
     let (key, rest) = first.split_at(key.unwrap_or(first.len()));
     let is_assigned = match rest.trim_ascii_start() {

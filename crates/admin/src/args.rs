@@ -202,10 +202,10 @@ pub(crate) enum AdminCommand {
         #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "machine"])]
         client: Option<String>,
         /// Ids of the nodes [default: one certificate for any node, in FOLDER/nodes].
-        #[arg(long = "nodes", value_name = "ID,...", value_delimiter = ',')]
+        #[arg(long = "nodes", value_name = "ID,...", value_delimiter = ',', value_parser = item::<u64>)]
         nodes: Vec<u64>,
         /// Names and addresses by which clients reach the nodes.
-        #[arg(long, value_name = "HOST,...", value_delimiter = ',',
+        #[arg(long, value_name = "HOST,...", value_delimiter = ',', value_parser = item::<String>,
               default_values = ["localhost", "127.0.0.1", "::1"])]
         hosts: Vec<String>,
         /// Days for which the certificates are valid.
@@ -428,13 +428,18 @@ pub(crate) struct RestoreArgs {
 
 /// `host:port`, or a port of this machine.
 pub(crate) fn node_address(text: &str) -> Result<cluster::Address> {
-    if let Ok(port @ 1..) = text.parse::<u16>() {
+    if let Ok(port @ 1..) = text.trim().parse::<u16>() {
         return Ok(crate::discovery::local(port));
     }
     cluster::machine::address(text).map_err(|_| {
         let text = text.escape_debug();
         Error::Usage(format!("'{text}' is not an address: write host:port, such as 10.0.0.1:6379"))
     })
+}
+
+/// An item of a list, which may have spaces beside its commas.
+fn item<T: std::str::FromStr>(text: &str) -> std::result::Result<T, T::Err> {
+    text.trim().parse()
 }
 
 /// A time between two repetitions: 10s, 5min, 1d.

@@ -19,7 +19,7 @@ pub const REDIS_8: Level = 2;
 /// recovery, and the replies of Redis 8.8.
 pub const TRANSACTIONS: Level = 3;
 
-/// Version 0.4.0: the node record, which has a data folder's incarnation and the rest of its state.
+/// Version 0.4.0: the node record, with a data folder's incarnation and the rest of its state; messages in entries.
 pub const INCARNATIONS: Level = 4;
 
 /// The highest level that this version understands.

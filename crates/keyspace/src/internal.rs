@@ -9,10 +9,11 @@ use crate::hash;
 use crate::limits;
 use crate::number::parse_cursor;
 use crate::psync::Repeat;
+use crate::publish::PUBLISH;
 
 /// Their rows.
 pub(crate) static COMMANDS: &[Command] =
-    &[EXPIRE, TIME, EVICT, EVICT_VOLATILE, limits::SET_LIMITS, limits::CONFIGURE, DRAW];
+    &[EXPIRE, TIME, EVICT, EVICT_VOLATILE, limits::SET_LIMITS, limits::CONFIGURE, DRAW, PUBLISH];
 
 /// The most expired fields that the command deletes of one hash: about a millisecond to apply. It is not a limit for
 /// all hashes together: while slots move, the same command runs where some of them are missing.

@@ -82,6 +82,7 @@ mod pages;
 mod pin;
 mod prefetch;
 mod psync;
+mod publish;
 mod put_back;
 mod random_sample;
 mod rdb;
@@ -136,6 +137,7 @@ pub use pages::take_copied_bytes;
 pub use pin::Pin;
 pub use prefetch::PREFETCH_KEYS_MAX;
 pub use psync::{CommandStream, Executed, Needs, Repeat};
+pub use publish::Published;
 pub use put_back::PutBack;
 pub use rdb::{
     FileFault, RdbChecksum, RdbJoin, RdbReader, RdbTarget, RdbWriter, ReadFault, Record,

@@ -111,6 +111,10 @@ impl<'a> Txn<'a> {
         self.observer.notify(event);
     }
 
+    pub(crate) fn publish(&mut self, to_shard: bool, channel: &[u8], message: &[u8]) {
+        self.observer.publish(to_shard, channel, message);
+    }
+
     /// Sets `key` to a string, replacing any value.
     pub fn set(&mut self, key: &[u8], value: StringValue<'_>, ttl: Ttl) {
         let key_ref = self.key_ref(key);

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
 
 use keyspace::{Args, Spec};
 use parking_lot::Mutex;
 
 use super::Metrics;
 use super::table::{CommandTraits, traits_of};
-use base::unix_ms;
 
 /// Arguments kept per command, as in Redis; the last kept one says how many were left out.
 const ARGS_MAX: usize = 32;
@@ -88,8 +88,8 @@ pub struct CommandLog {
 pub struct Entry {
     /// Ascending, never reset while the process lives.
     pub id: u64,
-    /// Unix time in seconds when it finished.
-    pub at_s: u64,
+    /// Unix time in microseconds when it finished; later than the previous entry's.
+    pub at_us: u64,
     /// [`Logged::amount`]
     pub amount: u64,
     /// Its arguments, shortened.
@@ -104,10 +104,12 @@ impl CommandLog {
     fn add(&self, command: Logged, addr: &str, name: &[u8]) {
         let Logged { amount, args, .. } = command;
         let mut entries = self.entries.lock();
-        let (id, at_s) = (entries.0, unix_ms() / 1000);
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let after_us = entries.1.front().map_or(0, |last| last.at_us + 1);
+        let (id, at_us) = (entries.0, u64::try_from(now.as_micros()).unwrap_or(0).max(after_us));
         entries.0 += 1;
         let (addr, name) = (addr.to_owned(), name.to_owned());
-        entries.1.push_front(Entry { id, at_s, amount, args, addr, name });
+        entries.1.push_front(Entry { id, at_us, amount, args, addr, name });
         entries.1.truncate(self.len_max.load(Ordering::Relaxed));
     }
 
@@ -119,6 +121,11 @@ impl CommandLog {
     /// How many there are.
     pub fn count(&self) -> usize {
         self.entries.lock().1.len()
+    }
+
+    /// How many it keeps.
+    pub fn len_max(&self) -> usize {
+        self.len_max.load(Ordering::Relaxed)
     }
 
     /// Forgets all.

@@ -7,7 +7,7 @@ pub mod admin;
 /// Comparing the replicas of a shard.
 #[path = "gen/ringfort.consistency.v1.rs"]
 pub mod consistency;
-/// Commands and Pub/Sub messages for other nodes.
+/// Commands for other nodes.
 #[path = "gen/ringfort.forward.v1.rs"]
 pub mod forward;
 /// Watching and changing the topology.
@@ -16,6 +16,9 @@ pub mod meta;
 /// Moving slots between shards.
 #[path = "gen/ringfort.migrate.v1.rs"]
 pub mod migrate;
+/// Published messages, and questions about the clients of other processes.
+#[path = "gen/ringfort.post.v1.rs"]
+pub mod post;
 /// Replication, and the records of logs and checkpoints.
 #[path = "gen/ringfort.raft.v1.rs"]
 pub mod raft;

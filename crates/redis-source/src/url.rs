@@ -97,7 +97,8 @@ impl FromStr for SourceUrl {
             return Ok(SourceUrl { hosts: vec![Address::Unix(location.into())], ..url });
         }
         let (hosts, path) = location.split_once('/').unwrap_or((location, ""));
-        let hosts = hosts.split(',').map(|host| address(host, port)).collect::<Result<_, _>>()?;
+        let hosts =
+            hosts.split(',').map(|host| address(host.trim(), port)).collect::<Result<_, _>>()?;
         let master = match (port, path) {
             (SENTINEL_PORT, "") => {
                 return Err(invalid("lacks the master's name: write redis-sentinel://host/NAME"));

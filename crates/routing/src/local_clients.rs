@@ -28,7 +28,7 @@ pub trait LocalClients: Send + Sync {
         grouping: RequestGrouping,
     ) -> Option<Reply<'static>>;
 
-    /// Sends a message that another node published to the subscribers of a channel, or of a shard channel.
+    /// Sends a message that a node of 0.3.0 published to the subscribers of a channel, or of a shard channel.
     fn publish(&self, to_shard: bool, channel: &[u8], message: &[u8]);
 
     /// Reports the keys that change from now on, for another node's clients that cache. `None`: too many nodes ask.

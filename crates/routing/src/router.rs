@@ -58,7 +58,7 @@ pub struct Router {
 
 impl Router {
     /// Admits a peer's call for its clients. A node that has left has no address by which its copies could be told.
-    pub(crate) fn admit_for_clients<T>(
+    pub fn admit_for_clients<T>(
         &self,
         request: &tonic::Request<T>,
     ) -> Result<raft::Caller, tonic::Status> {
@@ -71,6 +71,11 @@ impl Router {
             }
             false => Ok(caller),
         }
+    }
+
+    /// This node's replica.
+    pub fn shard(&self) -> &Shard {
+        &self.shard
     }
 
     /// This node's id in the cluster; 1 standalone.

@@ -44,7 +44,7 @@ pub use mode::Mode;
 pub use row::{Change, Kind, Row, Scope};
 pub use suggestion::did_you_mean;
 pub use table::{Id, ROWS, find};
-pub use value::{OutputClass, OutputLimit};
+pub use value::{OutputClass, OutputLimit, parse_bool};
 
 use text_row::TextRow;
 use value::Value;
@@ -338,6 +338,9 @@ impl Settings {
                     format!("there is no setting '{}'{}", printable(name), did_you_mean(name))
                 }
                 Unfit::ReadOnly(name) => format!("setting '{name}' is read-only: remove it"),
+                Unfit::Value(name, reason) if reason.0.ends_with("memory value") => {
+                    format!("setting '{name}': {reason}{}", value::MEMORY_EXAMPLE)
+                }
                 Unfit::Value(name, reason) => format!("setting '{name}': {reason}"),
             })
             .map_err(ConfigureError)

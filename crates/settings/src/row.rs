@@ -5,7 +5,7 @@ use super::table::Id;
 /// What a value may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `yes` or `no`.
+    /// `yes` or `no`, `true` or `false`.
     Bool,
     /// A decimal number within inclusive bounds.
     Integer {
@@ -14,7 +14,7 @@ pub enum Kind {
         /// Largest.
         max: u64,
     },
-    /// A number of bytes with an optional unit: `k` 1000, `kb` 1024, `m`, `mb`, `g`, `gb`.
+    /// A number of bytes with an optional unit: `k` is 1000; `kb`, `Ki` and `KiB` are 1024; and so on to `t`.
     Bytes {
         /// Smallest.
         min: u64,

@@ -77,10 +77,9 @@ pub struct OutputLimit {
 /// Parses `text` as a value of that kind; the error is the reason that CONFIG SET reports.
 pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
     match kind {
-        Kind::Bool => match text {
-            _ if text.eq_ignore_ascii_case("yes") => Ok(Value::Number(1)),
-            _ if text.eq_ignore_ascii_case("no") => Ok(Value::Number(0)),
-            _ => Err("argument must be 'yes' or 'no'".into()),
+        Kind::Bool => match parse_bool(text) {
+            Some(is_on) => Ok(Value::Number(is_on.into())),
+            None => Err("argument must be 'yes' or 'no'".into()),
         },
         Kind::Integer { min, max } => {
             let number: i128 =
@@ -88,7 +87,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
             within(number, min, max)
         }
         Kind::Bytes { min, max } => {
-            let number = parse_bytes(text).ok_or("argument must be a memory value")?;
+            let number = parse_bytes(text).ok_or_else(|| no_memory_value(text))?;
             within(i128::from(number), min, max)
         }
         Kind::Choice(words) => {
@@ -165,22 +164,58 @@ fn within(number: i128, min: u64, max: u64) -> Result<Value, InvalidValue> {
     }
 }
 
-/// A number of bytes as Redis writes it: `100`, `1k` (1000), `1kb` (1024) and so on to `gb`.
-pub(super) fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1_000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
+/// `yes` and `no` as Redis writes them, or `true` and `false` as TOML and YAML do.
+pub fn parse_bool(text: &str) -> Option<bool> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "yes" | "true" => Some(true),
+        "no" | "false" => Some(false),
+        _ => None,
+    }
 }
+
+/// A number of bytes as Redis writes it, where `1k` is 1000 and `1kb` 1024, or as Kubernetes does: `1Ki`, `1KiB`. With
+/// a unit it may have a fraction.
+pub(super) fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let digits = text.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b'.').count();
+    let (number, unit) = (&text[..digits], text[digits..].trim_start().to_ascii_lowercase());
+    let factor = match unit.as_bytes() {
+        [] | b"b" => 1,
+        [prefix, rest @ ..] => {
+            let power = (1..).zip(b"kmgt").find(|(_, known)| *known == prefix)?.0;
+            match rest {
+                [] => 1000_u128.pow(power),
+                b"b" | b"i" | b"ib" => 1024_u128.pow(power),
+                _ => return None,
+            }
+        }
+    };
+    let whole_bytes = |whole: &str| Some(u128::from(whole.parse::<u64>().ok()?) * factor);
+    let Some((whole, fraction)) = number.split_once('.') else {
+        return whole_bytes(number)?.try_into().ok();
+    };
+    // In many countries, 1.500 is fifteen hundred.
+    let may_be_thousands = whole != "0" && fraction.len() == 3 && fraction.ends_with('0');
+    if factor == 1 || may_be_thousands {
+        return None;
+    }
+    let part = whole_bytes(fraction)? / 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+    let bytes = u64::try_from(whole_bytes(whole)? + part).ok()?;
+    // 0 means no limit.
+    (bytes > 0 || fraction.bytes().all(|digit| digit == b'0')).then_some(bytes)
+}
+
+/// Redis' reason, with an example if the number can be read in several ways.
+fn no_memory_value(text: &str) -> InvalidValue {
+    const REASON: &str = "argument must be a memory value";
+    match text.contains(['.', ',', ' ', '_']) {
+        true => InvalidValue(format!("{REASON}{MEMORY_EXAMPLE}")),
+        false => REASON.into(),
+    }
+}
+
+/// How to write a number of bytes, as the end of a sentence.
+pub(super) const MEMORY_EXAMPLE: &str = ", such as 1500mb, 1.5gb or 2GiB";
 
 fn parse_master_names(text: &str) -> Result<String, InvalidValue> {
     let names: Vec<&str> = text.split_ascii_whitespace().take(MASTERS_MAX + 1).collect();
@@ -233,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_have_redis_units() {
+    fn bytes_have_the_units_of_redis_and_of_kubernetes() {
         let cases = [
             ("0", Some(0)),
             ("100b", Some(100)),
@@ -245,9 +280,20 @@ mod tests {
             ("1gb", Some(1 << 30)),
             ("", None),
             ("gb", None),
-            ("1tb", None),
+            ("1tb", Some(1 << 40)),
+            ("1GiB", Some(1 << 30)),
+            ("512Mi", Some(512 << 20)),
+            ("1.5gb", Some(3 << 29)),
+            ("0.250G", Some(250_000_000)),
+            ("1.5", None),
+            ("1.500gb", None),
+            ("1,5gb", None),
+            ("1.2.3gb", None),
+            ("1.gb", None),
+            ("0.0001kb", None),
+            ("1ib", None),
             ("-1", None),
-            ("1 kb", None),
+            ("1 kb", Some(1024)),
             ("99999999999gb", None),
         ];
         for (text, bytes) in cases {

@@ -1,5 +1,5 @@
-//! What apply tells this node's clients: which keys changed, for those that cache them, and keyspace
-//! notifications.
+//! What apply tells this node's clients: which keys changed, for those that cache them, keyspace
+//! notifications, and the messages of scripts and transactions.
 //!
 //! Apply collects an entry's events and passes them on at once, before its replies. While no client
 //! tracks keys and no notifications are chosen, this costs a few atomic operations for each entry.
@@ -7,7 +7,9 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use cluster::migration::SlotSet;
+use keyspace::Published;
 use keyspace::events::Event;
+use tokio::sync::oneshot;
 
 /// A changed key, and the client that changed it; 0: no client of this node.
 pub type Change = (Vec<u8>, u64);
@@ -19,8 +21,8 @@ pub struct ClientEvents {
     pub changed: Vec<Change>,
     /// A database was emptied.
     pub emptied: bool,
-    /// Notifications.
-    pub notices: Vec<KeyspaceEvent>,
+    /// What subscribers get, in order.
+    pub notices: Vec<Notice>,
 }
 
 impl ClientEvents {
@@ -28,6 +30,27 @@ impl ClientEvents {
     pub fn is_empty(&self) -> bool {
         self.changed.is_empty() && !self.emptied && self.notices.is_empty()
     }
+}
+
+/// Something for subscribers.
+pub enum Notice {
+    /// A keyspace notification.
+    Event(KeyspaceEvent),
+    /// A message of a script or a transaction.
+    Message(Published),
+}
+
+/// The entry that events come from.
+#[derive(Clone, Copy, Debug)]
+pub struct AppliedEntry {
+    /// Its term.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+    /// The shard's feature level there.
+    pub level: base::level::Level,
+    /// This node proposed it.
+    pub is_ours: bool,
 }
 
 /// An event, kept until its entry was applied.
@@ -49,11 +72,20 @@ impl KeyspaceEvent {
 
 /// Sends events to this node's clients. Apply calls it in the order of the log.
 pub trait ClientNotifier: Send + Sync {
-    /// Sends the events of an entry; `is_ours`: this node proposed the entry.
-    fn notify(&self, events: &ClientEvents, is_ours: bool);
+    /// Sends the events of an entry.
+    fn notify(&self, events: ClientEvents, entry: AppliedEntry);
 
-    /// The whole state was replaced, so any key may have changed.
-    fn state_replaced(&self);
+    /// Whether some notices may not be with their subscribers yet.
+    fn is_delivering(&self) -> bool;
+
+    /// Calls `then` once all notices so far are.
+    fn after_delivery(&self, then: Box<dyn FnOnce() + Send>);
+
+    /// Whether a client of any node is known to be subscribed to anything.
+    fn has_subscribers(&self) -> bool;
+
+    /// The whole state was replaced by that after the entry `last`, so any key may have changed.
+    fn state_replaced(&self, last: u64);
 
     /// These slots are frozen. Another shard will own them, and this node does not learn of writes
     /// there.
@@ -61,6 +93,14 @@ pub trait ClientNotifier: Send + Sync {
 
     /// Another shard owns these slots now.
     fn slots_gone(&self, slots: &SlotSet);
+}
+
+/// Waits until all notices so far are with their subscribers.
+pub(crate) async fn delivered(notifier: &dyn ClientNotifier) {
+    let (sender, delivered) = oneshot::channel();
+    notifier.after_delivery(Box::new(move || _ = sender.send(())));
+    // An error means that the node is stopping.
+    let _ = delivered.await;
 }
 
 /// What apply and the clients that cache keys have to know of each other for each key, without a
@@ -114,8 +154,17 @@ impl TrackingProgress {
 pub(crate) struct NoClients;
 
 impl ClientNotifier for NoClients {
-    fn notify(&self, _: &ClientEvents, _: bool) {}
-    fn state_replaced(&self) {}
+    fn notify(&self, _: ClientEvents, _: AppliedEntry) {}
+    fn is_delivering(&self) -> bool {
+        false
+    }
+    fn after_delivery(&self, then: Box<dyn FnOnce() + Send>) {
+        then();
+    }
+    fn has_subscribers(&self) -> bool {
+        false
+    }
+    fn state_replaced(&self, _: u64) {}
     fn slots_frozen(&self, _: &SlotSet) {}
     fn slots_gone(&self, _: &SlotSet) {}
 }

@@ -57,7 +57,7 @@
 //! | an entry that stops every replica | `apply::skipping` (decision 0035) |
 //! | reads from replicas | `replica_lag` measures how old their data is |
 //! | comparing replicas | `consistency`, at the same index after each checkpoint |
-//! | caching, notifications, PSYNC | `client_events` (decision 0014) and `psync` (decision 0027) |
+//! | caching, messages, PSYNC | `client_events` (decisions 0014 and 0047) and `psync` (decision 0027) |
 //! | any moment of the past | `replay` runs an archive's entries again (decision 0028) |
 //!
 //! # Adding a kind of request
@@ -143,7 +143,7 @@ pub use transaction::BatchId;
 
 // What it needs of its node, and tells it.
 pub use self::client_events::{
-    Change, ClientEvents, ClientNotifier, KeyspaceEvent, TrackingProgress,
+    AppliedEntry, Change, ClientEvents, ClientNotifier, KeyspaceEvent, Notice, TrackingProgress,
 };
 pub use self::moving::{
     MigrationHost, MoveProgress, Plan, PlannedMove, ReportError, Stage, WriteHold,

@@ -13,7 +13,7 @@ use settings::Settings;
 
 use crate::across::Across;
 use crate::blocked::Blocked;
-use crate::client_events::TrackingProgress;
+use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::clock::{shard_ms, uptime_ms};
 use crate::consistency::Consistency;
 use crate::eviction::is_full;
@@ -48,6 +48,7 @@ pub struct Shard {
     pub(crate) moving: Arc<MoveTracker>,
     pub(crate) psync: Arc<PsyncFeed>,
     pub(crate) tracking: Arc<TrackingProgress>,
+    pub(crate) notifier: Arc<dyn ClientNotifier>,
     pub(crate) replica_lag: Arc<ReplicaLag>,
     /// DEBUG SET-ACTIVE-EXPIRE.
     pub(crate) has_active_expiry: AtomicBool,
@@ -112,6 +113,16 @@ impl Shard {
     /// Whether a client of this node caches keys.
     pub fn is_tracked(&self) -> bool {
         self.tracking.is_on()
+    }
+
+    /// Whether a client of any node is known to be subscribed to anything.
+    pub fn has_subscribers(&self) -> bool {
+        self.notifier.has_subscribers()
+    }
+
+    /// Whether such a client may get keyspace notifications.
+    pub fn has_event_subscribers(&self) -> bool {
+        self.settings.events().published().0 != 0 && self.has_subscribers()
     }
 
     /// Whether this replica lags no more than reads after READONLY allow.

@@ -110,6 +110,7 @@ impl Shard {
             moving: Arc::default(),
             psync: machine.psync.clone(),
             tracking: machine.tracking.clone(),
+            notifier: machine.notifier.clone(),
             replica_lag: Arc::new(replica_lag),
             has_active_expiry: AtomicBool::new(true),
             expiry_paused_until_ms: AtomicU64::new(0),
@@ -189,6 +190,7 @@ impl Shard {
             slots: self.slots.clone(),
             keyspace: self.keyspace.clone(),
             settings: self.settings.clone(),
+            notifier: self.notifier.clone(),
         }
     }
 }

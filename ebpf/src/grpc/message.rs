@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::Method;
-use proto::{forward, meta, migrate, raft};
+use proto::{forward, meta, migrate, post, raft};
 
 /// A message of a known method.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,8 +36,12 @@ pub enum PeerMessage {
     Executed(forward::ExecuteResponse),
     /// A shard's leader.
     Leader(forward::Leader),
-    /// A published message.
+    /// A published message, from or to version 0.3.0.
     Publish(forward::PublishRequest),
+    /// Messages for the subscribers of another process.
+    Parcel(post::Parcel),
+    /// How many of them have arrived, and what is subscribed to there.
+    Receipt(post::Receipt),
     /// A step of a slot migration.
     Step(migrate::StepRequest),
     /// The migration's state after a step.
@@ -64,14 +68,14 @@ impl PeerMessage {
             (Method::Execute, true) => PeerMessage::Execute(decode(message)?),
             (Method::Execute, false) => PeerMessage::Executed(decode(message)?),
             (Method::FollowLeader, false) => PeerMessage::Leader(decode(message)?),
-            (Method::Publish | Method::PublishToMachine, true) => {
-                PeerMessage::Publish(decode(message)?)
-            }
+            (Method::Publish, true) => PeerMessage::Publish(decode(message)?),
+            (Method::Deliver, true) => PeerMessage::Parcel(decode(message)?),
+            (Method::Deliver, false) => PeerMessage::Receipt(decode(message)?),
             (Method::Steps, true) => PeerMessage::Step(decode(message)?),
             (Method::Steps, false) => PeerMessage::StepAnswer(decode(message)?),
             (Method::Watch, false) => PeerMessage::Topology(decode(message)?),
             (Method::FollowLeader | Method::Watch, true)
-            | (Method::Publish | Method::PublishToMachine, false)
+            | (Method::Publish, false)
             | (Method::Heartbeats | Method::Other(_), _) => PeerMessage::Opaque,
         })
     }

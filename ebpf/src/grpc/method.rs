@@ -29,8 +29,8 @@ pub enum Method {
     FollowLeader,
     /// Forward/Publish
     Publish,
-    /// Clients/Publish, whose messages are those of Forward/Publish.
-    PublishToMachine,
+    /// Post/Deliver
+    Deliver,
     /// Migrate/Steps
     Steps,
     /// Meta/Watch
@@ -51,7 +51,7 @@ const PATHS: [(&str, Method); 13] = [
     ("/ringfort.forward.v1.Forward/Execute", Method::Execute),
     ("/ringfort.forward.v1.Forward/FollowLeader", Method::FollowLeader),
     ("/ringfort.forward.v1.Forward/Publish", Method::Publish),
-    ("/ringfort.forward.v1.Clients/Publish", Method::PublishToMachine),
+    ("/ringfort.post.v1.Post/Deliver", Method::Deliver),
     ("/ringfort.migrate.v1.Migrate/Steps", Method::Steps),
     ("/ringfort.meta.v1.Meta/Watch", Method::Watch),
 ];
@@ -81,7 +81,8 @@ impl Method {
             (is_snapshot(&shape, message), Method::Snapshot),
             (is_heartbeats(message), Method::Heartbeats),
             (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),
-            (shape.fits("1s 2s 3v 30v 31v 32s", "1s") && !is_heartbeats(message), Method::Publish),
+            (shape.fits("1s 2s 3v", "1s") && !is_heartbeats(message), Method::Publish),
+            (shape.fits("40s 41v 42s 43v 44v 45v 46v", "43v"), Method::Deliver),
             (shape.fits("1v 2s", "2s") && !is_snapshot(&shape, message), Method::Steps),
         ])
     }
@@ -94,6 +95,7 @@ impl Method {
             (is_executed(&shape, message), Method::Execute),
             (is_heartbeat_answers(message), Method::Heartbeats),
             (shape.fits("1v 2v 9s 31v", "1v"), Method::FollowLeader),
+            (shape.fits("50v 51v 52s 53v 54v 55s", "51v"), Method::Deliver),
             (is_topology(&shape, message), Method::Watch),
             (is_step_answer(&shape, message), Method::Steps),
         ])
@@ -261,10 +263,11 @@ mod tests {
         let publish = forward::PublishRequest {
             channel: "news".into(),
             message: "hello".into(),
-            except_nodes: vec![7],
             ..Default::default()
         };
         assert_eq!(request(publish.encode_to_vec()), Some(Method::Publish));
+        let parcel = proto::post::Parcel { sent_at: 7, letters: "x".into(), ..Default::default() };
+        assert_eq!(request(parcel.encode_to_vec()), Some(Method::Deliver));
         let step = migrate::StepRequest { shard: 1, step: "x".into() };
         assert_eq!(request(step.encode_to_vec()), Some(Method::Steps));
         let chunk = raft::Chunk {

@@ -214,6 +214,12 @@ pub fn message(message: &PeerMessage) -> String {
             format!("node {} leads in term {}", leader.node, leader.term)
         }
         PeerMessage::Publish(publish) => format!("publish, {} bytes", publish.message.len()),
+        PeerMessage::Parcel(parcel) if parcel.letters.is_empty() => "keep-alive".into(),
+        PeerMessage::Parcel(parcel) => format!("publish, {} bytes", parcel.letters.len()),
+        PeerMessage::Receipt(receipt) => match receipt.subscribed.len() {
+            0 => format!("delivered up to byte {}", receipt.offset),
+            names => format!("subscribers of {}", count_of(names as u64, "channel")),
+        },
         PeerMessage::Step(step) => {
             format!("slot migration: step for s{}, {} bytes", step.shard, step.step.len())
         }

@@ -116,6 +116,7 @@ pub fn is_request(message: &PeerMessage) -> bool {
             | PeerMessage::Snapshot(_)
             | PeerMessage::Execute(_)
             | PeerMessage::Publish(_)
+            | PeerMessage::Parcel(_)
             | PeerMessage::Step(_)
     )
 }

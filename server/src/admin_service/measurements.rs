@@ -96,7 +96,7 @@ fn backup(node: &Node) -> Option<proto::BackupProgress> {
 fn slow_commands(node: &Node) -> Vec<proto::SlowCommand> {
     let latest = node.metrics.log(Reason::Slow).latest(SLOW_COMMANDS_MAX);
     let slow = latest.into_iter().map(|entry| proto::SlowCommand {
-        at_ms: entry.at_s * 1_000,
+        at_ms: entry.at_us / 1_000,
         us: entry.amount,
         arguments: entry.args.into_iter().map(Bytes::from).collect(),
     });

@@ -4,32 +4,47 @@ use std::sync::Arc;
 
 use cluster::migration::SlotSet;
 use keyspace::slot::slot_of;
-use shard::{ClientEvents, ClientNotifier};
+use shard::{AppliedEntry, ClientEvents, ClientNotifier};
 
-use crate::pubsub::KeyspaceNotifications;
+use crate::pubsub::{Notifications, Post};
 use crate::tracking::Tracking;
 
 /// See the module's documentation.
 pub struct NodeNotifier {
     /// Which clients may have cached which keys.
     pub tracking: Arc<Tracking>,
-    /// Keyspace notifications.
-    pub notifications: Arc<KeyspaceNotifications>,
+    /// What subscribers get.
+    pub notifications: Arc<Notifications>,
+    /// Knows whether there are any.
+    pub post: Arc<Post>,
 }
 
 impl ClientNotifier for NodeNotifier {
-    fn notify(&self, events: &ClientEvents, is_ours: bool) {
+    fn notify(&self, events: ClientEvents, entry: AppliedEntry) {
         if events.emptied {
             self.tracking.flush_for_shard();
         }
         self.tracking.invalidate(&events.changed);
-        self.tracking.subscribers.report(events, is_ours);
-        self.notifications.publish_events(&events.notices, is_ours);
+        self.tracking.subscribers.report(&events, entry.is_ours);
+        self.notifications.publish(events.notices, entry);
     }
 
-    fn state_replaced(&self) {
+    fn is_delivering(&self) -> bool {
+        self.notifications.outbox.is_delivering()
+    }
+
+    fn after_delivery(&self, then: Box<dyn FnOnce() + Send>) {
+        self.notifications.outbox.after_delivery(then);
+    }
+
+    fn has_subscribers(&self) -> bool {
+        self.post.has_subscribers()
+    }
+
+    fn state_replaced(&self, last: u64) {
         self.tracking.subscribers.end();
         self.tracking.flush();
+        self.notifications.entries_missed(last);
     }
 
     fn slots_frozen(&self, slots: &SlotSet) {

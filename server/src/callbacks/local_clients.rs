@@ -8,7 +8,7 @@ use routing::{LocalClients, RequestGrouping};
 use tokio::sync::mpsc;
 
 use crate::node::Node;
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, Publication};
 use crate::redirect::redirection;
 
 impl LocalClients for Node {
@@ -24,7 +24,7 @@ impl LocalClients for Node {
 
     fn publish(&self, to_shard: bool, channel: &[u8], message: &[u8]) {
         let kind = if to_shard { Kind::Shard } else { Kind::Channel };
-        self.pubsub.publish(kind, channel, message);
+        self.pubsub.deliver_here(&Publication::new(kind, channel, message));
     }
 
     fn follow_changes(&self) -> Option<mpsc::Receiver<Changes>> {

@@ -3,16 +3,17 @@
 use std::sync::{Arc, Weak};
 
 use keyspace::Args;
-use keyspace::script::{Published, WRONG_COUNT};
+use keyspace::Published;
+use keyspace::command::Flags;
+use keyspace::script::WRONG_COUNT;
 use resp::Reply;
 use shard::ScriptServer;
 use shard::ScriptUser;
 
 use crate::authorize;
-use crate::clients::Monitors;
 use crate::commands::{self, Row, ServerCommand, ServerRun};
 use crate::node::Node;
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, Monitors, Publication};
 
 /// See the module's documentation.
 pub struct NodeScriptServer {
@@ -34,7 +35,7 @@ impl ScriptServer for NodeScriptServer {
 
     fn monitor(&self, db: u8, args: Args<'_>) {
         if self.monitors.is_on() {
-            self.monitors.send(db, &"lua", args);
+            self.monitors.send(db, &"lua", args, None);
         }
     }
 
@@ -57,20 +58,24 @@ impl ScriptServer for NodeScriptServer {
                 commands::wait_in_script(&*self.node.upgrade()?, args)
             }
             (b"publish" | b"spublish", [_, channel, _]) => {
-                // The current number of subscribers on this node. The message is published when the
-                // script's writes are applied.
+                // The message is published when the script's writes are applied.
                 let kind = if name[0] == b's' { Kind::Shard } else { Kind::Channel };
                 let node = self.node.upgrade()?;
-                Reply::Integer(node.pubsub.listeners(kind, channel) as i64)
+                Reply::Integer(node.pubsub.receivers(kind, channel) as i64)
             }
             _ => match commands::lookup(args)? {
                 Row::Server(command) if !command.spec.accepts(args.len()) => {
                     Reply::error(WRONG_COUNT)
                 }
                 Row::Server(ServerCommand {
-                    run: ServerRun::Node(run) | ServerRun::Counting(run, _),
+                    run: ServerRun::Node(run) | ServerRun::Counting(run),
                     ..
                 }) => run(&self.node.upgrade()?, args),
+                Row::Server(ServerCommand { spec, run: ServerRun::Everywhere(it) })
+                    if !spec.flags.has(Flags::NOSCRIPT) =>
+                {
+                    it.at_one(&*self.node.upgrade()?, 0, args)
+                }
                 _ => return None,
             },
         })
@@ -85,7 +90,8 @@ impl ScriptServer for NodeScriptServer {
     fn publish(&self, published: &Published) {
         if let Some(node) = self.node.upgrade() {
             let Published { channel, message, to_shard } = published;
-            commands::publish(&node, *to_shard, channel, message);
+            let kind = if *to_shard { Kind::Shard } else { Kind::Channel };
+            node.pubsub.publish(&Publication::new(kind, channel, message), None);
         }
     }
 }

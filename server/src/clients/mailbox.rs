@@ -3,54 +3,58 @@
 //! Bounded by `client-output-buffer-limit pubsub`. A client that does not read is closed: its
 //! publishers must not wait for it, and memory must not grow.
 
+use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use resp::{Protocol, Reply};
-use settings::{OutputClass, Settings};
+use resp::{Protocol, Reply, ReplyDecoder, Value};
+use settings::{OutputClass, OutputLimit, Settings};
 use tokio::sync::Notify;
 
 use super::Client;
 
+/// Shorter messages are copied into each mailbox, which costs less than sharing them between threads.
+const COPIED_BYTES_MAX: usize = 1024;
+
 /// A message, encoded once for all of its receivers.
-pub struct Message {
-    parts: Reply<'static>,
+pub struct Message<'a> {
+    parts: Reply<'a>,
     /// The RESP2 form, if it has another structure.
-    parts_resp2: Option<Reply<'static>>,
-    resp2: OnceLock<Bytes>,
-    resp3: OnceLock<Bytes>,
+    parts_resp2: Option<Reply<'a>>,
+    resp2: OnceCell<Bytes>,
+    resp3: OnceCell<Bytes>,
 }
 
 /// The channel for invalidations in RESP2.
 pub const INVALIDATE: &[u8] = b"__redis__:invalidate";
 
-impl Message {
+impl<'a> Message<'a> {
     /// For subscribers of a channel.
-    pub fn to_channel(is_shard_channel: bool, channel: &[u8], message: &[u8]) -> Message {
+    pub fn to_channel(is_shard_channel: bool, channel: &'a [u8], message: &'a [u8]) -> Message<'a> {
         let word: &[u8] = if is_shard_channel { b"smessage" } else { b"message" };
         Message::published(&[word, channel, message])
     }
 
     /// For subscribers of a pattern that matches the channel.
-    pub fn to_pattern(pattern: &[u8], channel: &[u8], message: &[u8]) -> Message {
+    pub fn to_pattern(pattern: &'a [u8], channel: &'a [u8], message: &'a [u8]) -> Message<'a> {
         Message::published(&[b"pmessage", pattern, channel, message])
     }
 
     /// Invalidates keys, for clients that may cache them.
-    pub fn invalid<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Message {
+    pub fn invalid(keys: impl Iterator<Item = &'a [u8]>) -> Message<'a> {
         Message::invalid_list(Reply::Array(keys.map(bulk).collect()))
     }
 
     /// Invalidates all keys.
-    pub fn all_invalid() -> Message {
+    pub fn all_invalid() -> Message<'a> {
         Message::invalid_list(Reply::Null)
     }
 
-    fn invalid_list(list: Reply<'static>) -> Message {
+    fn invalid_list(list: Reply<'a>) -> Message<'a> {
         let resp2 = vec![bulk(b"message"), bulk(INVALIDATE), list.clone()];
         Message {
             parts_resp2: Some(Reply::Array(resp2)),
@@ -58,48 +62,72 @@ impl Message {
         }
     }
 
+    /// The keys of an invalidation, for another process.
+    pub fn encoded_keys(&self) -> BytesMut {
+        let mut out = BytesMut::new();
+        if let Reply::Push(parts) = &self.parts {
+            parts.last().inspect(|keys| keys.encode(Protocol::Resp2, &mut out));
+        }
+        out
+    }
+
+    /// The invalidation of those.
+    pub fn of_encoded_keys(encoded: &[u8]) -> Message<'a> {
+        let Ok(Some(Value::Array(keys))) =
+            ReplyDecoder::new(usize::MAX).decode(&mut encoded.into())
+        else {
+            return Message::all_invalid();
+        };
+        let key = |key| {
+            if let Value::Bulk(key) = key {
+                Reply::Bulk(Vec::from(key).into())
+            } else {
+                Reply::Null
+            }
+        };
+        Message::invalid_list(Reply::Array(keys.into_iter().map(key).collect()))
+    }
+
     /// For a client whose invalidations were redirected to a client that is gone.
-    pub fn redirect_broken(gone: u64) -> Message {
+    pub fn redirect_broken(gone: u64) -> Message<'a> {
         let gone = Reply::Integer(i64::try_from(gone).unwrap_or(i64::MAX));
         Message::of(Reply::Push(vec![bulk(b"tracking-redir-broken"), gone]))
     }
 
     /// A line for monitors.
-    pub fn line(text: String) -> Message {
-        Message::of(Reply::Status(text.into()))
+    pub fn line(text: Cow<'_, str>) -> Message<'a> {
+        Message::of(Reply::Status(text.into_owned().into()))
     }
 
-    fn published(parts: &[&[u8]]) -> Message {
+    fn published(parts: &[&'a [u8]]) -> Message<'a> {
         Message::of(Reply::Push(parts.iter().map(|part| bulk(part)).collect()))
     }
 
-    fn of(parts: Reply<'static>) -> Message {
-        Message { parts, parts_resp2: None, resp2: OnceLock::new(), resp3: OnceLock::new() }
+    fn of(parts: Reply<'a>) -> Message<'a> {
+        Message { parts, parts_resp2: None, resp2: OnceCell::new(), resp3: OnceCell::new() }
     }
 
-    fn encoded(&self, protocol: Protocol) -> Bytes {
+    pub(super) fn encoded(&self, protocol: Protocol) -> &Bytes {
+        /// Room for most messages.
+        const USUAL_BYTES: usize = 256;
         let (cell, parts) = match protocol {
             Protocol::Resp2 => (&self.resp2, self.parts_resp2.as_ref().unwrap_or(&self.parts)),
             Protocol::Resp3 => (&self.resp3, &self.parts),
         };
-        let encode = || {
-            let mut out = BytesMut::new();
+        cell.get_or_init(|| {
+            let mut out = BytesMut::with_capacity(USUAL_BYTES);
             parts.encode(protocol, &mut out);
             out.freeze()
-        };
-        cell.get_or_init(encode).clone()
+        })
     }
 }
 
-fn bulk(bytes: &[u8]) -> Reply<'static> {
-    Reply::Bulk(bytes.to_vec().into())
+fn bulk(bytes: &[u8]) -> Reply<'_> {
+    Reply::Bulk(bytes.into())
 }
 
 /// See the module's documentation.
 pub struct Mailbox {
-    /// Weak, since the client owns its mailbox.
-    client: Weak<Client>,
-    client_id: u64,
     settings: Arc<Settings>,
     arrived: Notify,
     waiting: Mutex<Waiting>,
@@ -107,67 +135,65 @@ pub struct Mailbox {
 
 #[derive(Default)]
 struct Waiting {
-    messages: VecDeque<Bytes>,
+    /// Whole messages, one or several in each. Those in `last` follow.
+    pieces: VecDeque<Bytes>,
+    last: BytesMut,
     bytes: u64,
+    /// As when the last piece was begun.
+    limit: OutputLimit,
     /// Since when the soft limit has been exceeded.
     over_since: Option<Instant>,
     /// The limit was exceeded, so no more messages are kept.
     closed: bool,
 }
 
+impl Waiting {
+    fn is_over_limit(&mut self) -> bool {
+        let OutputLimit { hard_bytes, soft_bytes, soft_seconds } = self.limit;
+        let is_over_soft = soft_bytes > 0 && self.bytes > soft_bytes;
+        self.over_since = is_over_soft.then(|| self.over_since.unwrap_or_else(Instant::now));
+        self.over_since.is_some_and(|since| since.elapsed() > Duration::from_secs(soft_seconds))
+            || (hard_bytes > 0 && self.bytes > hard_bytes)
+    }
+}
+
 impl Mailbox {
-    /// The mailbox of a client.
-    pub fn new(client: &Arc<Client>, settings: Arc<Settings>) -> Arc<Mailbox> {
-        let (arrived, waiting) = (Notify::new(), Mutex::default());
-        let (client, client_id) = (Arc::downgrade(client), client.id);
-        Arc::new(Mailbox { client, client_id, settings, arrived, waiting })
+    pub(super) fn new(settings: Arc<Settings>) -> Arc<Mailbox> {
+        Arc::new(Mailbox { settings, arrived: Notify::new(), waiting: Mutex::default() })
     }
 
-    /// The client's id.
-    pub fn client_id(&self) -> u64 {
-        self.client_id
-    }
-
-    /// The client, if it is still connected.
-    pub fn client(&self) -> Option<Arc<Client>> {
-        self.client.upgrade()
-    }
-
-    /// Adds a message, and returns whether the client counts as its receiver. One that was closed does not: it may
-    /// have lost the permission to read it.
-    pub fn put(&self, message: &Message) -> bool {
-        let client = self.client().filter(|client| !client.is_closed.load(Ordering::Acquire));
-        client.inspect(|client| self.push(client, message)).is_some()
-    }
-
-    /// Closes the client if too many messages are waiting.
-    fn push(&self, client: &Client, message: &Message) {
-        let resp3 = client.resp.load(Ordering::Relaxed) == 3;
-        let bytes = message.encoded(if resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
-        let limit = self.settings.output_limit(OutputClass::Pubsub);
-        let mut waiting = self.waiting.lock();
+    /// Adds a message for its client, and closes that if too many are waiting.
+    pub(super) fn put(&self, client: &Client, message: &Bytes) {
+        /// A piece is taken as a whole.
+        const PIECE_BYTES: usize = 64 * 1024;
+        let waiting = &mut *self.waiting.lock();
         if waiting.closed {
             return;
+        } else if waiting.last.is_empty() {
+            waiting.limit = self.settings.output_limit(OutputClass::Pubsub);
         }
-        waiting.bytes += bytes.len() as u64;
-        let over_soft = limit.soft_bytes > 0 && waiting.bytes > limit.soft_bytes;
-        let since = over_soft.then(|| *waiting.over_since.get_or_insert_with(Instant::now));
-        waiting.over_since = since;
-        let soft_limit_time = Duration::from_secs(limit.soft_seconds);
-        let too_long = since.is_some_and(|since| since.elapsed() > soft_limit_time);
-        if too_long || (limit.hard_bytes > 0 && waiting.bytes > limit.hard_bytes) {
+        if waiting.bytes == 0 {
+            self.arrived.notify_one();
+        }
+        waiting.bytes += message.len() as u64;
+        if waiting.is_over_limit() {
             *waiting = Waiting { closed: true, ..Waiting::default() };
-            drop(waiting);
             tracing::warn!(
                 client = client.id,
                 "closed a subscriber: its messages exceed client-output-buffer-limit pubsub"
             );
-            client.kill();
-            return;
+            return client.kill();
         }
-        waiting.messages.push_back(bytes);
-        drop(waiting);
-        self.arrived.notify_one();
+        let is_copied = message.len() <= COPIED_BYTES_MAX;
+        if !waiting.last.is_empty()
+            && (!is_copied || waiting.last.len() + message.len() > PIECE_BYTES)
+        {
+            waiting.pieces.push_back(std::mem::take(&mut waiting.last).freeze());
+        }
+        match is_copied {
+            true => waiting.last.extend_from_slice(message),
+            false => waiting.pieces.push_back(message.clone()),
+        }
     }
 
     /// Whether the client was closed because of its limit.
@@ -184,16 +210,16 @@ impl Mailbox {
     /// [`Mailbox::arrived`] resolves again.
     pub fn take(&self, out: &mut BytesMut, bytes_max: usize) {
         let mut waiting = self.waiting.lock();
-        while out.len() < bytes_max
-            && let Some(message) = waiting.messages.pop_front()
-        {
-            waiting.bytes -= message.len() as u64;
-            out.extend_from_slice(&message);
+        while out.len() < bytes_max && waiting.bytes > 0 {
+            let piece = waiting.pieces.pop_front();
+            let piece = piece.unwrap_or_else(|| std::mem::take(&mut waiting.last).freeze());
+            waiting.bytes -= piece.len() as u64;
+            out.extend_from_slice(&piece);
         }
-        if waiting.messages.is_empty() {
+        if waiting.bytes == 0 {
             waiting.over_since = None;
             // Free the memory of a burst.
-            waiting.messages = VecDeque::new();
+            waiting.pieces = VecDeque::new();
         } else {
             self.arrived.notify_one();
         }

@@ -3,8 +3,8 @@
 //! Leaves out the state that only a connection's own task uses (`session`).
 
 mod describe;
+mod ids;
 mod mailbox;
-mod monitor;
 mod pause;
 mod totals;
 
@@ -18,13 +18,14 @@ use cluster::topology::Side;
 use futures::FutureExt;
 use keyspace::Spec;
 use parking_lot::Mutex;
+use resp::Protocol;
 use settings::Settings;
 use shard::{Ticket, UserName};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
+pub use self::ids::ClientIds;
 pub use self::mailbox::{INVALIDATE, Mailbox, Message};
-pub use self::monitor::Monitors;
 pub use self::pause::{Pause, Paused};
 use self::totals::{Counted, Totals};
 
@@ -78,7 +79,7 @@ pub enum TlsNeed {
 /// The part of a session that other threads see. The counters are only statistics, hence relaxed
 /// atomics.
 pub struct Client {
-    /// Never reused in this process.
+    /// Never reused in this process, and at a single Redis not in any other.
     pub id: u64,
     /// The client's address.
     pub addr: SocketAddr,
@@ -106,6 +107,8 @@ pub struct Client {
     pub redirect: AtomicU64,
     /// Whether it waits for the end of CLIENT PAUSE.
     paused: AtomicBool,
+    /// Whether a client of another node sends its invalidations to it.
+    pub is_redirect_target: AtomicBool,
     /// Whether it sent MONITOR.
     pub monitors: AtomicBool,
     /// Its queue of messages, once it may receive any.
@@ -267,11 +270,11 @@ impl Client {
     }
 
     /// Its queue of messages. Created on first use, by any thread.
-    pub fn mailbox(self: &Arc<Client>, settings: &Arc<Settings>) -> &Arc<Mailbox> {
+    pub fn mailbox(&self, settings: &Arc<Settings>) -> &Arc<Mailbox> {
         let mut made = false;
         let mailbox = self.mailbox.get_or_init(|| {
             made = true;
-            Mailbox::new(self, settings.clone())
+            Mailbox::new(settings.clone())
         });
         if let Some(waker) = self.waker.get()
             && made
@@ -312,11 +315,28 @@ impl Client {
         self.is_asked_to_move() && self.is_asked_to_move.swap(false, Ordering::AcqRel)
     }
 
-    /// Sends it a message, if it has a mailbox.
-    pub fn send(&self, message: &Message) {
-        if let Some(mailbox) = self.mailbox.get() {
-            mailbox.put(message);
-        }
+    /// Sends it a message, and returns whether it counts as a receiver. One that was closed does not: it may have lost
+    /// the permission to read it, or missed the one before.
+    pub fn send(&self, message: &Message<'_>) -> bool {
+        let Some(mailbox) = self.mailbox.get().filter(|_| !self.is_closed()) else { return false };
+        let protocol = if self.speaks_resp3() { Protocol::Resp3 } else { Protocol::Resp2 };
+        mailbox.put(self, message.encoded(protocol));
+        true
+    }
+
+    /// Whether it can take messages between its replies.
+    pub fn speaks_resp3(&self) -> bool {
+        self.resp.load(Ordering::Relaxed) == 3
+    }
+
+    /// Whether it can take another client's invalidations. In RESP2, only a subscriber can.
+    pub fn takes_redirected(&self) -> bool {
+        self.speaks_resp3() || self.listens()
+    }
+
+    /// Whether this node has closed it.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
     /// Sets or clears a tracking flag.
@@ -389,17 +409,16 @@ impl Client {
 /// All connected clients, by id.
 #[derive(Default)]
 pub struct Clients {
-    /// Shared by the nodes of a process, so that a client keeps its id when it moves.
-    next_id: Arc<AtomicU64>,
+    ids: ClientIds,
     count: AtomicU64,
     totals: Arc<Totals>,
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
 impl Clients {
-    /// Without clients, whose ids come from this counter.
-    pub fn new(next_id: Arc<AtomicU64>) -> Clients {
-        Clients { next_id, ..Clients::default() }
+    /// Without clients, whose ids come from `ids`.
+    pub fn new(ids: ClientIds) -> Clients {
+        Clients { ids, ..Clients::default() }
     }
 
     /// Registers a connection, with its remote and its local address.
@@ -410,7 +429,7 @@ impl Clients {
         (laddr, listener): (SocketAddr, ListenerOptions),
         now_ms: u64,
     ) -> Arc<Client> {
-        let id = self.next_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = self.ids.next(now_ms);
         self.insert(id, stream, (addr, laddr, listener), now_ms)
     }
 
@@ -461,6 +480,7 @@ impl Clients {
             is_asked_to_move: AtomicBool::new(false),
             cannot_move: AtomicBool::new(false),
             monitors: AtomicBool::new(false),
+            is_redirect_target: AtomicBool::new(false),
             mailbox: OnceLock::new(),
             waker: OnceLock::new(),
             readonly: AtomicBool::new(false),

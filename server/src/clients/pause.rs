@@ -1,7 +1,8 @@
 //! CLIENT PAUSE: makes this node's clients wait, all of them or only those that write.
 //!
 //! As in Redis, it affects only clients. Commands that other nodes forward to this leader are
-//! executed. While writes are paused, this node does not delete expired keys either.
+//! executed. While writes are paused, this node does not delete expired keys either. A single Redis passes the
+//! command on to all its nodes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -14,9 +14,10 @@ use shard::uptime_ms;
 
 use super::connection::BASE;
 use super::{
-    EVERY_NODE, Scope, ServerCommand, ServerRun, client_filter, client_list, client_tracking,
-    errors,
+    EVERY_NODE, Everywhere, Scope, ServerCommand, ServerRun, client_filter, client_list,
+    client_tracking, errors, everywhere,
 };
+use crate::node::Node;
 use crate::session::ReplyMode;
 
 /// The container.
@@ -61,7 +62,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
         spec: Spec {
             name: "id",
             since: "5.0.0",
-            summary: "Returns the connection's id, unique in this process.",
+            summary: "Returns the connection's id.",
             arity: 2,
             flags: OWN,
             ..BASE
@@ -91,7 +92,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             args: client_list::KILL_ARGS,
             ..BASE
         },
-        run: ServerRun::Session(client_list::kill),
+        run: ServerRun::Everywhere(client_list::KILL),
     },
     ServerCommand {
         spec: Spec {
@@ -105,7 +106,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: &["nondeterministic_output"],
             ..BASE
         },
-        run: ServerRun::Session(client_list::list),
+        run: ServerRun::Everywhere(client_list::LIST),
     },
     ServerCommand {
         spec: Spec {
@@ -135,7 +136,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
         spec: Spec {
             name: "pause",
             since: "3.0.0",
-            summary: "Suspends this node's clients for some time: all commands, or only writes.",
+            summary: "Suspends the clients for some time: all commands, or only writes.",
             arity: -3,
             flags: ADMIN,
             args: &[
@@ -148,7 +149,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             ],
             ..BASE
         },
-        run: ServerRun::Ordered(pause),
+        run: ServerRun::Everywhere(Everywhere { here: pause, join: everywhere::at_every_node }),
     },
     ServerCommand {
         spec: Spec {
@@ -224,7 +225,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             ],
             ..BASE
         },
-        run: ServerRun::Ordered(unblock),
+        run: ServerRun::Everywhere(Everywhere { here: unblock, join: everywhere::sum }),
     },
     ServerCommand {
         spec: Spec {
@@ -236,11 +237,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             flags: ADMIN,
             ..BASE
         },
-        run: ServerRun::Ordered(|scope, _| {
-            scope.node.pause.end();
-            scope.node.shard.pause_expiry(0);
-            Reply::OK
-        }),
+        run: ServerRun::Everywhere(Everywhere { here: unpause, join: everywhere::at_every_node }),
     },
 ];
 
@@ -303,7 +300,7 @@ fn setinfo(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 }
 
 /// CLIENT UNBLOCK id [TIMEOUT | ERROR]
-fn unblock(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+fn unblock(node: &Node, _: u64, args: Args<'_>) -> Reply<'static> {
     let ending = match &args[3..] {
         [] => Ending::TimedOut,
         [word] if word.eq_ignore_ascii_case(b"TIMEOUT") => Ending::TimedOut,
@@ -314,16 +311,16 @@ fn unblock(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         _ => return errors::wrong_form("CLIENT", args),
     };
     let Some(id) = errors::strict_integer(args[2]) else { return errors::NOT_AN_INTEGER };
-    let client = u64::try_from(id).ok().and_then(|id| scope.node.clients.get(id));
+    let client = u64::try_from(id).ok().and_then(|id| node.clients.get(id));
     let Some(ticket) = client.and_then(|client| client.blocked_on()) else {
         return Reply::Integer(0);
     };
-    scope.node.router.end_wait(&ticket, ending);
+    node.router.end_wait(&ticket, ending);
     Reply::Integer(1)
 }
 
 /// CLIENT PAUSE milliseconds [WRITE | ALL]
-fn pause(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
+fn pause(node: &Node, _: u64, args: Args<'_>) -> Reply<'static> {
     let paused = match &args[3..] {
         [] => Paused::All,
         [word] if word.eq_ignore_ascii_case(b"ALL") => Paused::All,
@@ -337,8 +334,14 @@ fn pause(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
     let Ok(timeout_ms) = u64::try_from(timeout_ms) else {
         return Reply::error("ERR timeout is negative");
     };
-    scope.node.pause.start(paused, uptime_ms().saturating_add(timeout_ms));
-    scope.node.shard.pause_expiry(scope.node.pause.until_ms());
+    node.pause.start(paused, uptime_ms().saturating_add(timeout_ms));
+    node.shard.pause_expiry(node.pause.until_ms());
+    Reply::OK
+}
+
+fn unpause(node: &Node, _: u64, _: Args<'_>) -> Reply<'static> {
+    node.pause.end();
+    node.shard.pause_expiry(0);
     Reply::OK
 }
 
@@ -414,7 +417,7 @@ const HELP: &[&str] = &[
     "NO-TOUCH (ON|OFF)",
     "    Choose whether this connection's reads count as use of a key.",
     "PAUSE <timeout> [WRITE|ALL]",
-    "    Suspend all commands of this node's clients, or only writes, for some milliseconds.",
+    "    Suspend all commands of the clients, or only writes, for some milliseconds.",
     "REPLY (ON|OFF|SKIP)",
     "    Choose whether this connection gets replies.",
     "SETINFO (LIB-NAME|LIB-VER) <value>",

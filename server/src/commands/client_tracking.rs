@@ -1,20 +1,20 @@
 //! CLIENT TRACKING and related subcommands, for client-side caching. `crate::tracking` keeps the
 //! table of keys and sends the invalidation messages.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use keyspace::command::{Arg, ArgKind};
+use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
 use resp::Reply;
 
 use super::client::OWN;
 use super::connection::BASE;
 use super::{Scope, ServerCommand, ServerRun, errors};
-use crate::clients::{Client, TrackingFlag};
+use crate::clients::TrackingFlag;
+use crate::pubsub::Kind;
 use crate::session::{Session, Tracks};
-use crate::tracking::Mode;
+use crate::tracking::{Mode, Target};
 
 pub(super) const CACHING: ServerCommand = ServerCommand {
     spec: Spec {
@@ -51,7 +51,7 @@ pub(super) const TRACKING: ServerCommand = ServerCommand {
         complexity: "O(1), and O(N) for N prefixes",
         summary: "Turns invalidation messages for the keys that this connection reads on or off.",
         arity: -3,
-        flags: OWN,
+        flags: OWN.and(Flags::NAMES_LISTENER),
         args: &[
             Arg::new(
                 "status",
@@ -145,6 +145,19 @@ fn info(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     ])
 }
 
+/// The id after REDIRECT, if these are the arguments of CLIENT TRACKING.
+pub fn redirect_target(spec: &Spec, args: Args<'_>) -> Option<u64> {
+    let mut options = args.get(3..).filter(|_| spec.flags.has(Flags::NAMES_LISTENER))?.iter();
+    while let Some(option) = options.next() {
+        if option.eq_ignore_ascii_case(b"redirect") {
+            return errors::strict_integer(options.next()?)?.try_into().ok();
+        } else if option.eq_ignore_ascii_case(b"prefix") {
+            options.next();
+        }
+    }
+    None
+}
+
 /// Replies when the changes of all shards arrive at this node.
 fn tracking_everywhere(
     scope: &mut Scope<'_>,
@@ -161,7 +174,12 @@ fn tracking_everywhere(
 }
 
 fn tracking(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let find = |id| scope.node.clients.get(id);
+    let node = scope.node;
+    let find = |id: u64| {
+        let is_elsewhere = || node.pubsub.listeners(Kind::Redirect, &id.to_be_bytes()) > 0;
+        let elsewhere = || is_elsewhere().then(|| Target::Elsewhere(id, node.pubsub.clone()));
+        node.clients.get(id).map(Target::Here).or_else(elsewhere)
+    };
     let options = match Options::parse(&args[3..], &find) {
         Ok(options) => options,
         Err(error) => return error,
@@ -196,7 +214,7 @@ pub(super) fn stop(scope: &mut Scope<'_>) {
 fn start(scope: &mut Scope<'_>, options: Options<'_>) {
     let Options { target, bcast, optin, optout, noloop, prefixes } = options;
     let client = &scope.session.client;
-    client.redirect.store(target.as_ref().map_or(0, |target| target.id), Ordering::Relaxed);
+    client.redirect.store(target.as_ref().map_or(0, Target::id), Ordering::Relaxed);
     client.set_tracking(TrackingFlag::On, true);
     client.set_tracking(TrackingFlag::Bcast, bcast);
     client.set_tracking(TrackingFlag::BrokenRedirect, false);
@@ -208,7 +226,7 @@ fn start(scope: &mut Scope<'_>, options: Options<'_>) {
 /// What follows ON or OFF.
 #[derive(Default)]
 struct Options<'a> {
-    target: Option<Arc<Client>>,
+    target: Option<Target>,
     bcast: bool,
     optin: bool,
     optout: bool,
@@ -219,7 +237,7 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     fn parse(
         mut rest: &[&'a [u8]],
-        find: &dyn Fn(u64) -> Option<Arc<Client>>,
+        find: &dyn Fn(u64) -> Option<Target>,
     ) -> Result<Options<'a>, Reply<'static>> {
         let mut options = Options::default();
         while let [option, tail @ ..] = rest {

@@ -2,13 +2,12 @@
 //!
 //! Leaves out what is logged (`metrics::command_log`).
 
-use std::sync::Arc;
-
 use keyspace::command::{Arg, ArgKind, Flags};
 use keyspace::{Args, Spec};
-use metrics::command_log::{Entry, Reason};
+use metrics::command_log::{CommandLog, Entry, Reason};
 use resp::Reply;
 
+use super::everywhere::{self, Everywhere, Gathered};
 use super::server::BASE;
 use super::{EVERY_NODE, ServerCommand, ServerRun, errors};
 use crate::node::Node;
@@ -66,10 +65,7 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: TIPS_OF_GET,
             ..BASE
         },
-        run: ServerRun::Node(|node, args| match (entry_count(args[2]), reason(args[3])) {
-            (Ok(count), Ok(reason)) => latest(node, reason, count),
-            (Err(error), _) | (_, Err(error)) => error,
-        }),
+        run: GET,
     },
     ServerCommand {
         spec: Spec {
@@ -93,9 +89,7 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: TIPS_OF_LEN,
             ..BASE
         },
-        run: ServerRun::Node(|node, args| {
-            reason(args[2]).map_or_else(|error| error, |reason| len(node, reason))
-        }),
+        run: LEN,
     },
     ServerCommand {
         spec: Spec {
@@ -109,9 +103,7 @@ const OF_COMMANDLOG: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Node(|node, args| {
-            reason(args[2]).map_or_else(|error| error, |reason| reset(node, reason))
-        }),
+        run: RESET,
     },
 ];
 
@@ -128,7 +120,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             tips: TIPS_OF_GET,
             ..BASE
         },
-        run: ServerRun::Node(get_slow),
+        run: GET,
     },
     ServerCommand {
         spec: Spec {
@@ -151,7 +143,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             tips: TIPS_OF_LEN,
             ..BASE
         },
-        run: ServerRun::Node(|node, _| len(node, Reason::Slow)),
+        run: LEN,
     },
     ServerCommand {
         spec: Spec {
@@ -164,7 +156,7 @@ const OF_SLOWLOG: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Node(|node, _| reset(node, Reason::Slow)),
+        run: RESET,
     },
 ];
 
@@ -193,13 +185,39 @@ const HELP_OF_SLOWLOG: &[&str] = &[
     "    Delete all entries.",
 ];
 
-fn get_slow(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
-    let count = match args {
+const GET: ServerRun = ServerRun::Everywhere(Everywhere { here: latest, join: join_latest });
+
+const LEN: ServerRun = ServerRun::Everywhere(Everywhere {
+    here: |node, _, args| {
+        log(node, args).map_or_else(|error| error, |it| Reply::Integer(it.count() as i64))
+    },
+    join: |node, args, gathered| match (everywhere::sum(node, args, gathered), log(node, args)) {
+        (Reply::Integer(all), Ok(log)) if node.pubsub.is_shared() => {
+            Reply::Integer(all.min(log.len_max() as i64))
+        }
+        (own, _) => own,
+    },
+});
+
+const RESET: ServerRun = ServerRun::Everywhere(Everywhere {
+    here: |node, _, args| log(node, args).map(CommandLog::reset).err().unwrap_or(Reply::OK),
+    join: everywhere::ok,
+});
+
+/// The log that a subcommand of either is about.
+fn log<'n>(node: &'n Node, args: Args<'_>) -> Result<&'n CommandLog, Reply<'static>> {
+    let is_slowlog = args[0].eq_ignore_ascii_case(b"slowlog");
+    Ok(node.metrics.log(if is_slowlog { Reason::Slow } else { reason(args[args.len() - 1])? }))
+}
+
+fn wanted_count(args: Args<'_>) -> Result<usize, Reply<'static>> {
+    match args {
         [_, _] => Ok(DEFAULT_COUNT),
-        [_, _, count] => entry_count(count),
-        _ => Err(errors::wrong_form("SLOWLOG", args)),
-    };
-    count.map_or_else(|error| error, |count| latest(node, Reason::Slow, count))
+        [name, _, _, _, ..] if name.eq_ignore_ascii_case(b"slowlog") => {
+            Err(errors::wrong_form("SLOWLOG", args))
+        }
+        _ => entry_count(args[2]),
+    }
 }
 
 /// How many entries to return; -1: all.
@@ -224,24 +242,35 @@ fn reason(word: &[u8]) -> Result<Reason, Reply<'static>> {
     }
 }
 
-fn latest(node: &Node, reason: Reason, count: usize) -> Reply<'static> {
-    Reply::Array(node.metrics.log(reason).latest(count).into_iter().map(entry).collect())
+fn latest(node: &Node, _: u64, args: Args<'_>) -> Reply<'static> {
+    let entries = wanted_count(args).and_then(|count| Ok(log(node, args)?.latest(count)));
+    // Tools look for the entries above the last id that they have seen, at any node.
+    let id = |it: &Entry| if node.pubsub.is_shared() { it.at_us } else { it.id };
+    let replies =
+        |all: Vec<Entry>| Reply::Array(all.into_iter().map(|it| entry(id(&it), it)).collect());
+    entries.map_or_else(|error| error, replies)
 }
 
-fn len(node: &Node, reason: Reason) -> Reply<'static> {
-    Reply::Integer(node.metrics.log(reason).count() as i64)
+fn join_latest(node: &Node, args: Args<'_>, gathered: Gathered) -> Reply<'static> {
+    let items = |reply| if let Reply::Array(items) = reply { items } else { Vec::new() };
+    let mut entries: Vec<_> = gathered.replies.into_iter().flat_map(items).collect();
+    entries.sort_by_key(|entry| match entry {
+        Reply::Array(fields) if let Some(Reply::Integer(id)) = fields.first() => -id,
+        _ => 0,
+    });
+    if let (Ok(count), Ok(log), true) =
+        (wanted_count(args), log(node, args), node.pubsub.is_shared())
+    {
+        entries.truncate(count.min(log.len_max()));
+    }
+    Reply::Array(entries)
 }
 
-fn reset(node: &Node, reason: Reason) -> Reply<'static> {
-    node.metrics.log(reason).reset();
-    Reply::OK
-}
-
-fn entry(entry: Entry) -> Reply<'static> {
+fn entry(id: u64, entry: Entry) -> Reply<'static> {
     let bulk = |bytes: Vec<u8>| Reply::Bulk(bytes.into());
     Reply::Array(vec![
-        Reply::Integer(entry.id as i64),
-        Reply::Integer(entry.at_s as i64),
+        Reply::Integer(id as i64),
+        Reply::Integer((entry.at_us / 1_000_000) as i64),
         Reply::Integer(entry.amount as i64),
         Reply::Array(entry.args.into_iter().map(bulk).collect()),
         bulk(entry.addr.into_bytes()),

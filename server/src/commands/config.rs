@@ -12,11 +12,11 @@ use keyspace::limits::{LIMITS, Limit, Limits};
 use keyspace::{Args, Spec};
 use proto::forward::ConfigureRequest;
 use resp::Reply;
-use settings::{CheckedValues, Id, SetError, Settings, limits as names, shared};
+use settings::{CheckedValues, Id, SetError, Settings, limits as names};
 use tokio::sync::oneshot;
 
 use super::server::BASE;
-use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, errors};
+use super::{EVERY_NODE, Everywhere, Scope, ServerCommand, ServerRun, errors, everywhere};
 use crate::config::NO_CERTIFICATES;
 use crate::node::Node;
 use crate::protection::{self, PROTECTED_MODE};
@@ -71,7 +71,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: EVERY_NODE,
             ..BASE
         },
-        run: ServerRun::Session(resetstat),
+        run: ServerRun::Everywhere(Everywhere { here: resetstat, join: everywhere::ok }),
     },
     ServerCommand {
         spec: Spec {
@@ -200,9 +200,23 @@ fn set(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'stati
         if shared.settings.is_empty() {
             return Reply::OK;
         }
-        crate::shared_config::configure_all(&node, shared).await.err().unwrap_or(Reply::OK)
+        spread(&node, shared, shown).await.err().unwrap_or(Reply::OK)
     }
     .boxed()
+}
+
+/// Sets at all nodes of a single Redis what this one has set, also at those that are down or yet to come.
+async fn spread(
+    node: &Arc<Node>,
+    request: ConfigureRequest,
+    names: Vec<String>,
+) -> Result<(), Reply<'static>> {
+    shared_config::configure_all(node, request).await?;
+    if node.pubsub.is_shared() {
+        let kept = node.tasks.spawn_with_result(shared_settings::keep(node.clone(), names)).await;
+        kept.map_err(|_| Reply::error("ERR the server is stopping"))??;
+    }
+    Ok(())
 }
 
 /// Starts to replicate this node's values of the named settings, if any of them belongs to the cluster.
@@ -219,10 +233,7 @@ fn names_in(args: Args<'_>) -> Vec<String> {
 /// The settings that the other nodes of a single Redis get: not those that are replicated anyway, and not those that
 /// describe this node.
 fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
-    let is_shared = |pair: &&[&[u8]]| {
-        let scope = shared::scope_of(&String::from_utf8_lossy(pair[0]));
-        matches!(scope, Some(settings::Scope::Replicas | settings::Scope::Access))
-    };
+    let is_shared = |pair: &&[&[u8]]| shared_config::is_common(&String::from_utf8_lossy(pair[0]));
     let words = args.chunks_exact(2).filter(is_shared).flatten();
     ConfigureRequest {
         settings: words.map(|word| word.to_vec().into()).collect(),
@@ -244,10 +255,9 @@ fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
             share(scope.node, &names_in(&args[2..]));
             let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
             if node.mode().is_single_redis() {
+                let names = names_in(&args[2..]);
                 scope.node.tasks.spawn(async move {
-                    if let Err(Reply::Error(why)) =
-                        crate::shared_config::configure_all(&node, shared).await
-                    {
+                    if let Err(Reply::Error(why)) = spread(&node, shared, names).await {
                         tracing::warn!("CONFIG SET in a transaction: {why}");
                     }
                 });
@@ -267,7 +277,8 @@ fn change_at(node: &Node, args: Args<'_>) -> Result<Change, Reply<'static>> {
         return Err(Reply::Error(refusal.to_string().into()));
     }
     let protects = |[name, value]: &[&[u8]; 2]| {
-        name.eq_ignore_ascii_case(PROTECTED_MODE.as_bytes()) && value.eq_ignore_ascii_case(b"yes")
+        name.eq_ignore_ascii_case(PROTECTED_MODE.as_bytes())
+            && settings::parse_bool(&String::from_utf8_lossy(value)) == Some(true)
     };
     if args.as_chunks().0.iter().any(protects) && protection::stays_open_if_protected(node) {
         let why = "it has no effect on a node that is configured without it: set requirepass";
@@ -330,8 +341,9 @@ fn change(settings: &Settings, args: Args<'_>) -> Result<Change, Reply<'static>>
     }
 }
 
-fn resetstat(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
-    let stats = &scope.node.metrics.stats;
+fn resetstat(node: &Node, _: u64, _: Args<'_>) -> Reply<'static> {
+    node.host.figures.lock().clear();
+    let stats = &node.metrics.stats;
     let counters = [
         &stats.connections,
         &stats.connections_refused,
@@ -353,7 +365,7 @@ fn resetstat(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     for counter in counters {
         counter.store(0, Ordering::Relaxed);
     }
-    scope.node.metrics.reset();
+    node.metrics.reset();
     Reply::OK
 }
 

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base::unix_ms;
-use keyspace::{Args, Lookups};
+use keyspace::Args;
 use resp::Reply;
 use shard::MoveProgress;
 
+use super::figures::Totals;
 use super::{info_commands, info_keys, replication};
-use crate::acl::Reason;
 use crate::node::Node;
 use crate::process::systemd;
 use crate::process::usage::{Process, main_thread_seconds, os, process_seconds};
@@ -23,7 +23,7 @@ use crate::pubsub::Kind;
 
 /// A section: its title, when it is shown, and the function that writes its lines. The order is
 /// Redis'.
-type Section = (&'static str, Shown, fn(&Node, u64, &mut String));
+type Section = (&'static str, Shown, fn(&Node, &View, &mut String));
 
 /// Whether a section is shown if it was not named.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,16 +43,45 @@ const SECTIONS: &[Section] = &[
     ("Replication", Shown::Always, |node, _, lines| replication::info(node, lines)),
     ("CPU", Shown::Always, cpu),
     ("Modules", Shown::Always, modules),
-    ("Commandstats", Shown::WithAll, |node, _, lines| info_commands::counts(node, lines)),
-    ("Errorstats", Shown::Always, |node, _, lines| info_commands::errors(node, lines)),
+    ("Commandstats", Shown::WithAll, |_, view, lines| info_commands::counts(&view.totals, lines)),
+    ("Errorstats", Shown::Always, |_, view, lines| info_commands::errors(&view.totals, lines)),
     ("Latencystats", Shown::WithAll, |node, _, lines| info_commands::times(node, lines)),
     ("Cluster", Shown::Always, cluster),
     ("Keyspace", Shown::Always, info_keys::keyspace),
 ];
 
+/// As an argument of INFO: only this node's figures, also at a single Redis.
+const OWN_NODE: &str = "node";
+
+/// The sections with figures that a single Redis adds up, besides `Commandstats`.
+const ADDED_UP: [&str; 4] = ["Clients", "Memory", "Stats", "Errorstats"];
+
+/// What the sections show besides the node's own state.
+pub(super) struct View {
+    now_ms: u64,
+    pub(super) totals: Totals,
+    /// The totals are the cluster's.
+    is_shared: bool,
+    /// The argument [`OWN_NODE`] was given.
+    pub(super) is_own: bool,
+}
+
+impl View {
+    fn show(&self, lines: &mut String, names: &str) {
+        names.split_whitespace().for_each(|name| field(lines, name, self.totals.get(name)));
+    }
+}
+
 /// INFO [section ...]
 pub(super) fn info(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
-    let (now_ms, mut text) = (unix_ms(), String::new());
+    let shared = adds_figures(node, args);
+    let totals = match shared {
+        Some(with_commands) => Totals::of_cluster(node, with_commands),
+        None => Totals::of_node(node, shows_commands(args)),
+    };
+    let view =
+        View { now_ms: unix_ms(), totals, is_shared: shared.is_some(), is_own: is_own(args) };
+    let mut text = String::new();
     let chosen = |(title, shown, _): &&Section| is_selected(title, *shown, &args[1..]);
     for (title, _, write_lines) in SECTIONS.iter().filter(chosen) {
         if !text.is_empty() {
@@ -61,27 +90,44 @@ pub(super) fn info(node: &Arc<Node>, args: Args<'_>) -> Reply<'static> {
         text.push_str("# ");
         text.push_str(title);
         text.push_str("\r\n");
-        write_lines(node, now_ms, &mut text);
+        write_lines(node, &view, &mut text);
     }
     Reply::Verbatim("txt", text.into())
 }
 
 /// Whether INFO with these arguments needs the other shards' numbers of keys.
-pub(super) fn counts_keys(args: Args<'_>) -> bool {
+pub(super) fn counts_keys(node: &Node, args: Args<'_>) -> bool {
     is_selected("Keyspace", Shown::Always, &args[1..])
+        && !is_own(args)
+        && node.router.counts_all_shards()
+}
+
+/// Whether it needs the other nodes' figures, and if so, whether also those of each command.
+pub(super) fn adds_figures(node: &Node, args: Args<'_>) -> Option<bool> {
+    let is_shown = |title: &&str| is_selected(title, Shown::Always, &args[1..]);
+    let has_figures = shows_commands(args) || ADDED_UP.iter().any(is_shown);
+    (has_figures && node.pubsub.is_shared() && !is_own(args)).then(|| shows_commands(args))
+}
+
+fn shows_commands(args: Args<'_>) -> bool {
+    is_selected("Commandstats", Shown::WithAll, &args[1..])
+}
+
+fn is_own(args: Args<'_>) -> bool {
+    args[1..].iter().any(|name| name.eq_ignore_ascii_case(OWN_NODE.as_bytes()))
 }
 
 /// Whether the arguments select a section; unknown names are ignored.
 fn is_selected(title: &str, shown: Shown, names: Args<'_>) -> bool {
     let named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
-    let default_sections = names.is_empty() || named("default");
+    let default_sections = (names.len() == usize::from(named(OWN_NODE))) || named("default");
     (default_sections && shown == Shown::Always)
         || named("all")
         || named("everything")
         || named(title)
 }
 
-fn modules(node: &Node, _: u64, lines: &mut String) {
+fn modules(node: &Node, _: &View, lines: &mut String) {
     for (name, version) in node.shard.keyspace().redis_modules() {
         let described =
             format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]");
@@ -89,7 +135,7 @@ fn modules(node: &Node, _: u64, lines: &mut String) {
     }
 }
 
-fn server_section(node: &Node, _: u64, lines: &mut String) {
+fn server_section(node: &Node, _: &View, lines: &mut String) {
     let uptime_seconds = node.router.uptime_ms() / 1000;
     // A clock before 1970 is wrong; it is reported as 1970.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -127,19 +173,22 @@ fn commit() -> &'static str {
     commit.unwrap_or("00000000")
 }
 
-fn clients(node: &Node, _: u64, lines: &mut String) {
-    field(lines, "connected_clients", node.clients.len());
+fn clients(node: &Node, view: &View, lines: &mut String) {
+    view.show(lines, "connected_clients");
     field(lines, "maxclients", node.config.settings.maxclients());
-    field(lines, "blocked_clients", node.blocked_clients());
-    field(lines, "tracking_clients", node.tracking.counts().clients);
-    field(lines, "pubsub_clients", node.clients.totals().listening());
-    field(lines, "watching_clients", node.clients.totals().watching());
+    view.show(lines, "blocked_clients tracking_clients pubsub_clients watching_clients");
 }
 
-fn memory(node: &Node, _: u64, lines: &mut String) {
+fn memory(node: &Node, view: &View, lines: &mut String) {
     let process = Process::now();
-    let used = node.shard.keyspace().memory_bytes() as u64;
-    let limit = node.config.settings.maxmemory_bytes();
+    let (used, limit) = (view.totals.get("used_memory"), view.totals.get("maxmemory"));
+    // What the process' memory is compared with.
+    let held = match view.is_shared && node.host.is_machine() {
+        true => {
+            node.host.running().iter().map(|it| it.shard.keyspace().memory_bytes() as u64).sum()
+        }
+        false => node.shard.keyspace().memory_bytes() as u64,
+    };
     memory_field(lines, "used_memory", used);
     memory_field(lines, "used_memory_rss", process.resident_bytes);
     let peak = process.resident_bytes_peak.max(used);
@@ -150,7 +199,7 @@ fn memory(node: &Node, _: u64, lines: &mut String) {
     field(lines, "used_memory_overhead", 0);
     field(lines, "used_memory_startup", 0);
     field(lines, "used_memory_dataset", used);
-    field(lines, "used_memory_dataset_perc", percent(used, process.resident_bytes));
+    field(lines, "used_memory_dataset_perc", percent(held, process.resident_bytes));
     memory_field(lines, "total_system_memory", process.machine_bytes);
     let [of_scripts, of_functions] = node.shard.status().script_memory_bytes;
     memory_field(lines, "used_memory_lua", of_scripts);
@@ -163,18 +212,17 @@ fn memory(node: &Node, _: u64, lines: &mut String) {
     field(lines, "number_of_cached_scripts", scripts);
     field(lines, "number_of_functions", functions);
     field(lines, "number_of_libraries", libraries);
-    let ratio = process.resident_bytes as f64 / used.max(1) as f64;
+    let ratio = process.resident_bytes as f64 / held.max(1) as f64;
     field(lines, "mem_fragmentation_ratio", format_args!("{ratio:.2}"));
-    field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(used));
-    field(lines, "mem_not_counted_for_evict", node.shard.keyspace().kept_replies_bytes());
+    field(lines, "mem_fragmentation_bytes", process.resident_bytes.saturating_sub(held));
+    view.show(lines, "mem_not_counted_for_evict");
     // The buffers of clients are not measured.
     field(lines, "mem_clients_normal", 0);
     field(lines, "mem_allocator", "mimalloc");
-    field(lines, "lazyfree_pending_objects", node.metrics.stats.discarded.load(Ordering::Acquire));
-    field(lines, "lazyfreed_objects", node.metrics.stats.freed.load(Ordering::Relaxed));
+    view.show(lines, "lazyfree_pending_objects lazyfreed_objects");
 }
 
-fn persistence(node: &Node, _: u64, lines: &mut String) {
+fn persistence(node: &Node, _: &View, lines: &mut String) {
     let saved = node.saved();
     let changes = node.metrics.stats.changes.load(Ordering::Relaxed);
     field(lines, "loading", 0);
@@ -196,59 +244,48 @@ fn persistence(node: &Node, _: u64, lines: &mut String) {
     field(lines, "aof_last_write_status", "ok");
 }
 
-fn stats(node: &Node, _: u64, lines: &mut String) {
+fn stats(node: &Node, view: &View, lines: &mut String) {
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    field(lines, "total_connections_received", read(&node.metrics.stats.connections));
-    field(lines, "total_commands_processed", read(&node.metrics.stats.commands));
-    field(lines, "instantaneous_ops_per_sec", read(&node.throughput.commands));
-    field(lines, "total_net_input_bytes", read(&node.metrics.stats.input_bytes));
-    field(lines, "total_net_output_bytes", read(&node.metrics.stats.output_bytes));
-    let kilobytes = |bytes| format!("{:.2}", read(bytes) as f64 / 1024.0);
-    field(lines, "instantaneous_input_kbps", kilobytes(&node.throughput.input_bytes));
-    field(lines, "instantaneous_output_kbps", kilobytes(&node.throughput.output_bytes));
-    field(lines, "rejected_connections", read(&node.metrics.stats.connections_refused));
+    view.show(
+        lines,
+        "total_connections_received total_commands_processed instantaneous_ops_per_sec",
+    );
+    view.show(lines, "total_net_input_bytes total_net_output_bytes");
+    for name in ["instantaneous_input", "instantaneous_output"] {
+        let kilobytes = view.totals.get(name) as f64 / 1024.0;
+        field(lines, &format!("{name}_kbps"), format_args!("{kilobytes:.2}"));
+    }
+    view.show(lines, "rejected_connections");
     // Replicas follow the log; there is no SYNC or PSYNC to count.
     field(lines, "sync_full", 0);
     field(lines, "sync_partial_ok", 0);
     field(lines, "sync_partial_err", 0);
-    field(lines, "expired_subkeys", read(&node.metrics.stats.expired_fields));
-    field(lines, "expired_keys", read(&node.metrics.stats.expired));
-    field(lines, "evicted_keys", read(&node.metrics.stats.evicted));
+    view.show(lines, "expired_subkeys expired_keys evicted_keys");
     field(lines, "evicted_clients", 0);
-    let Lookups { hits, misses } = node.metrics.commands.lookups();
-    field(lines, "keyspace_hits", hits);
-    field(lines, "keyspace_misses", misses);
-    field(lines, "total_error_replies", node.metrics.errors.total());
-    field(lines, "total_reads_processed", read(&node.metrics.stats.reads));
-    field(lines, "total_writes_processed", read(&node.metrics.stats.replies));
-    let [input, output] =
-        [&node.metrics.stats.closed_at_input_limit, &node.metrics.stats.closed_at_output_limit];
-    field(lines, "client_query_buffer_limit_disconnections", read(input));
-    field(lines, "client_output_buffer_limit_disconnections", read(output));
+    view.show(lines, "keyspace_hits keyspace_misses total_error_replies");
+    view.show(lines, "total_reads_processed total_writes_processed");
+    view.show(lines, "client_query_buffer_limit_disconnections");
+    view.show(lines, "client_output_buffer_limit_disconnections");
     field(lines, "total_forwarded_requests", read(&node.metrics.stats.forwarded));
     field(lines, "total_entries_applied", read(&node.metrics.stats.entries));
     field(lines, "total_writes_applied", read(&node.metrics.stats.writes));
-    field(lines, "pubsub_channels", node.pubsub.count(Kind::Channel));
-    field(lines, "pubsub_patterns", node.pubsub.count(Kind::Pattern));
-    field(lines, "pubsubshard_channels", node.pubsub.count(Kind::Shard));
+    for (name, kind) in [
+        ("pubsub_channels", Kind::Channel),
+        ("pubsub_patterns", Kind::Pattern),
+        ("pubsubshard_channels", Kind::Shard),
+    ] {
+        let shared = view.is_shared.then(|| node.pubsub.names(kind, None).len());
+        field(lines, name, shared.unwrap_or_else(|| node.pubsub.own_names(kind)));
+    }
     // Checkpoints are written without forking.
     field(lines, "latest_fork_usec", 0);
     field(lines, "total_forks", 0);
-    let tracking = node.tracking.counts();
-    field(lines, "tracking_total_keys", tracking.keys);
-    field(lines, "tracking_total_items", tracking.items);
-    field(lines, "tracking_total_prefixes", tracking.prefixes);
-    for (name, reason) in [
-        ("auth", Reason::Auth),
-        ("cmd", Reason::Command),
-        ("key", Reason::Key),
-        ("channel", Reason::Channel),
-    ] {
-        field(lines, &format!("acl_access_denied_{name}"), node.acl.log.lock().total(reason));
-    }
+    view.show(lines, "tracking_total_keys tracking_total_items tracking_total_prefixes");
+    view.show(lines, "acl_access_denied_auth acl_access_denied_cmd");
+    view.show(lines, "acl_access_denied_key acl_access_denied_channel");
 }
 
-fn cpu(_: &Node, _: u64, lines: &mut String) {
+fn cpu(_: &Node, _: &View, lines: &mut String) {
     let [user_seconds, system_seconds] = process_seconds();
     field(lines, "used_cpu_sys", format_args!("{system_seconds:.6}"));
     field(lines, "used_cpu_user", format_args!("{user_seconds:.6}"));
@@ -261,7 +298,7 @@ fn cpu(_: &Node, _: u64, lines: &mut String) {
 
 /// First the progress of the whole migration, as every node knows it. Then the slots that this node
 /// moves to other shards: all zero unless it leads a shard that does so.
-fn cluster(node: &Node, now_ms: u64, lines: &mut String) {
+fn cluster(node: &Node, &View { now_ms, .. }: &View, lines: &mut String) {
     field(lines, "cluster_enabled", u8::from(node.config.settings.cluster_enabled()));
     if !node.mode().is_clustered() {
         return;

@@ -1,27 +1,28 @@
 //! INFO's sections about commands: calls, times and errors.
 
+use super::figures::{OF_COMMAND, Totals};
 use super::info::field;
 use super::registry;
 use crate::node::Node;
 
 /// Commandstats
-pub(super) fn counts(node: &Node, lines: &mut String) {
-    for total in registry::totals(node) {
-        let us = total.ns / 1000;
-        let each = total.ns as f64 / 1000.0 / total.calls.max(1) as f64;
-        let (calls, rejected, failed) = (total.calls, total.rejected, total.failed);
+pub(super) fn counts(totals: &Totals, lines: &mut String) {
+    for name in totals.0.keys().filter_map(|name| name.strip_suffix(OF_COMMAND[0])) {
+        let [calls, ns, rejected, failed] =
+            OF_COMMAND.map(|part| totals.get(&format!("{name}{part}")));
+        let (us, each) = (ns / 1000, ns as f64 / 1000.0 / calls.max(1) as f64);
         let value = format!(
             "calls={calls},usec={us},usec_per_call={each:.2},rejected_calls={rejected},\
              failed_calls={failed}"
         );
-        field(lines, &format!("cmdstat_{}", total.name), value);
+        field(lines, name, value);
     }
 }
 
 /// Errorstats
-pub(super) fn errors(node: &Node, lines: &mut String) {
-    for (code, count) in node.metrics.errors.by_code() {
-        field(lines, &format!("errorstat_{code}"), format_args!("count={count}"));
+pub(super) fn errors(totals: &Totals, lines: &mut String) {
+    for (name, count) in totals.0.iter().filter(|(name, _)| name.starts_with("errorstat_")) {
+        field(lines, name, format_args!("count={count}"));
     }
 }
 

@@ -3,12 +3,14 @@
 
 use proto::forward::DatabaseKeys;
 
-use super::info::field;
+use super::info::{View, field};
 use crate::node::Node;
 
 /// Writes the section.
-pub(super) fn keyspace(node: &Node, _: u64, lines: &mut String) {
-    for DatabaseKeys { db, keys, expires, average_ttl_ms, subexpiry } in node.router.key_counts() {
+pub(super) fn keyspace(node: &Node, view: &View, lines: &mut String) {
+    let databases =
+        if view.is_own { node.shard.key_counts().databases } else { node.router.key_counts() };
+    for DatabaseKeys { db, keys, expires, average_ttl_ms, subexpiry } in databases {
         let value = format_args!(
             "keys={keys},expires={expires},avg_ttl={average_ttl_ms},subexpiry={subexpiry}"
         );

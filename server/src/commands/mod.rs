@@ -28,6 +28,8 @@ mod describe;
 #[cfg(test)]
 mod docs;
 mod errors;
+mod everywhere;
+pub mod figures;
 mod hotkeys;
 mod info;
 mod info_commands;
@@ -50,12 +52,13 @@ pub(crate) mod testing;
 mod transactions;
 
 pub use config::set_for_peer;
+pub use everywhere::{Everywhere, ask, needs_to_ask, run_for_peer, take_redirect};
 pub use lookup_errors::{
     TOO_NEW, unknown_command, unknown_inner_command, unknown_subcommand, wrong_arity,
 };
-pub use pubsub::{in_subscribe_mode, publish, subscribe_mode_error};
+pub use pubsub::{in_subscribe_mode, need_of_post, subscribe_mode_error};
 pub use registry::{catalog, lookup, totals};
-pub use replication::wait_in_script;
+pub use replication::{of_leader, wait_in_script};
 
 /// Tips of commands that concern one node or connection: a client of a cluster sends them to all
 /// nodes.
@@ -90,9 +93,11 @@ pub enum ServerRun {
     Ordered(fn(&mut Scope<'_>, Args<'_>) -> Reply<'static>),
     /// Like `Ordered`, but independent of the session, so that scripts may call it too.
     Node(fn(&Arc<Node>, Args<'_>) -> Reply<'static>),
-    /// Like `Node`. If the second function says so, a single Redis first counts the keys of all shards.
-    Counting(fn(&Arc<Node>, Args<'_>) -> Reply<'static>, fn(Args<'_>) -> bool),
-    /// Like `Ordered`, but returns several replies, as SUBSCRIBE does; not allowed inside MULTI.
+    /// Like `Node`. A single Redis first asks all nodes for their figures (INFO).
+    Counting(fn(&Arc<Node>, Args<'_>) -> Reply<'static>),
+    /// Concerns the clients of a node, and at a single Redis those of all.
+    Everywhere(Everywhere),
+    /// Like `Ordered`, but returns several replies, as SUBSCRIBE does.
     Several(fn(&mut Scope<'_>, Args<'_>) -> Vec<Reply<'static>>),
     /// Like `Ordered`, but asynchronous. The second function is used inside MULTI, where the reply
     /// must be available at once; `None`: not allowed there.
@@ -185,17 +190,35 @@ impl ServerCommand {
             ServerRun::Session(_)
                 | ServerRun::Ordered(_)
                 | ServerRun::Node(_)
-                | ServerRun::Counting(..)
+                | ServerRun::Counting(_)
+                | ServerRun::Everywhere(_)
+                | ServerRun::Several(_)
                 | ServerRun::Deferred(_, Some(_))
         );
         runs && !self.spec.flags.has(Flags::NO_MULTI)
     }
 
-    /// Runs a command that MULTI may queue.
+    /// Runs a command that MULTI has queued. As in Redis, SUBSCRIBE may have more replies than EXEC announces.
+    pub async fn answer_in_multi(
+        &self,
+        scope: &mut Scope<'_>,
+        args: Args<'_>,
+    ) -> Vec<Reply<'static>> {
+        match self.run {
+            ServerRun::Several(run) => run(scope, args),
+            ServerRun::Everywhere(it) if scope.node.pubsub.is_shared() => {
+                vec![it.at_all(scope, args).await]
+            }
+            _ => vec![self.answer(scope, args)],
+        }
+    }
+
+    /// Runs a command that has one reply at once.
     pub fn answer(&self, scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
         match self.run {
             ServerRun::Session(run) | ServerRun::Ordered(run) => run(scope, args),
-            ServerRun::Node(run) | ServerRun::Counting(run, _) => run(scope.node, args),
+            ServerRun::Node(run) | ServerRun::Counting(run) => run(scope.node, args),
+            ServerRun::Everywhere(everywhere) => everywhere.at_own(scope, args),
             ServerRun::Deferred(_, Some(in_multi)) => in_multi(scope, args),
             ServerRun::Several(_)
             | ServerRun::Deferred(_, None)

@@ -9,7 +9,7 @@ use resp::Reply;
 
 use super::{Scope, ServerCommand, ServerRun, errors, registry};
 use crate::node::Node;
-use crate::pubsub::{Audience, Kind, Subscriptions};
+use crate::pubsub::{Kind, Need, Publication, Subscriptions};
 use crate::session::Session;
 
 const ANYTIME: Flags = Flags::PUBSUB.and(Flags::LOADING).and(Flags::STALE);
@@ -119,9 +119,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             channels: ChannelArgs::First,
             ..BASE
         },
-        run: ServerRun::Ordered(|scope, args| {
-            integer(publish(scope.node, false, args[1], args[2]))
-        }),
+        run: ServerRun::Ordered(|scope, args| publish(scope, Kind::Channel, args)),
     },
     ServerCommand {
         spec: Spec {
@@ -140,7 +138,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             channels: ChannelArgs::First,
             ..BASE
         },
-        run: ServerRun::Ordered(|scope, args| integer(publish(scope.node, true, args[1], args[2]))),
+        run: ServerRun::Ordered(|scope, args| publish(scope, Kind::Shard, args)),
     },
     ServerCommand {
         spec: Spec {
@@ -161,7 +159,7 @@ const QUERIES: &[ServerCommand] = &[
     ServerCommand {
         spec: Spec {
             name: "channels",
-            summary: "Lists the channels with subscribers on this node.",
+            summary: "Lists the channels with subscribers.",
             args: &[Arg::new("pattern", ArgKind::Pattern).optional()],
             ..QUERY
         },
@@ -183,16 +181,16 @@ const QUERIES: &[ServerCommand] = &[
         spec: Spec {
             name: "numpat",
             complexity: "O(1)",
-            summary: "Counts the patterns with subscribers on this node.",
+            summary: "Counts the patterns with subscribers.",
             arity: 2,
             ..QUERY
         },
-        run: ServerRun::Node(|node, _| integer(node.pubsub.count(Kind::Pattern))),
+        run: ServerRun::Node(|node, _| integer(node.pubsub.names(Kind::Pattern, None).len())),
     },
     ServerCommand {
         spec: Spec {
             name: "numsub",
-            summary: "Counts the subscribers of channels on this node.",
+            summary: "Counts the subscribers of channels.",
             args: &[Arg::new("channel", ArgKind::String).multiple().optional()],
             ..QUERY
         },
@@ -202,7 +200,7 @@ const QUERIES: &[ServerCommand] = &[
         spec: Spec {
             name: "shardchannels",
             since: "7.0.0",
-            summary: "Lists the shard channels with subscribers on this node.",
+            summary: "Lists the shard channels with subscribers.",
             args: &[Arg::new("pattern", ArgKind::Pattern).optional()],
             ..QUERY
         },
@@ -212,7 +210,7 @@ const QUERIES: &[ServerCommand] = &[
         spec: Spec {
             name: "shardnumsub",
             since: "7.0.0",
-            summary: "Counts the subscribers of shard channels on this node.",
+            summary: "Counts the subscribers of shard channels.",
             args: &[Arg::new("shardchannel", ArgKind::String).multiple().optional()],
             ..QUERY
         },
@@ -220,8 +218,8 @@ const QUERIES: &[ServerCommand] = &[
     },
 ];
 
-fn integer(count: usize) -> Reply<'static> {
-    Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+fn integer(count: impl TryInto<i64>) -> Reply<'static> {
+    Reply::Integer(count.try_into().unwrap_or(i64::MAX))
 }
 
 fn bulk(bytes: &[u8]) -> Reply<'static> {
@@ -236,17 +234,16 @@ fn confirmation(word: &'static str, name: Reply<'static>, count: usize) -> Reply
 
 fn subscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'static>> {
     let word = match kind {
-        Kind::Channel => "subscribe",
         Kind::Pattern => "psubscribe",
         Kind::Shard => "ssubscribe",
+        _ => "subscribe",
     };
     let node = scope.node;
-    let client = scope.session.client.clone();
-    let subscriptions = scope.session.subscriptions.get_or_insert_with(|| {
-        Box::new(Subscriptions::new(node.pubsub.clone(), client, &node.config.settings))
-    });
+    let Session { client, subscriptions, unconfirmed, .. } = &mut *scope.session;
+    let new = || Box::new(Subscriptions::new(node.pubsub.clone(), client.clone()));
+    let subscriptions = subscriptions.get_or_insert_with(new);
     let add = |name: &&[u8]| {
-        subscriptions.add(kind, name);
+        subscriptions.add(kind, name, unconfirmed);
         confirmation(word, bulk(name), subscriptions.count(kind))
     };
     let confirmations = args[1..].iter().map(add).collect();
@@ -256,9 +253,9 @@ fn subscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'st
 
 fn unsubscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'static>> {
     let word = match kind {
-        Kind::Channel => "unsubscribe",
         Kind::Pattern => "punsubscribe",
         Kind::Shard => "sunsubscribe",
+        _ => "unsubscribe",
     };
     let mut subscriptions = scope.session.subscriptions.as_mut();
     let names: Vec<Vec<u8>> = match &subscriptions {
@@ -275,7 +272,7 @@ fn unsubscribe(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Vec<Reply<'
     }
     for name in names {
         if let Some(subscriptions) = &mut subscriptions {
-            subscriptions.remove(kind, &name);
+            subscriptions.remove(kind, &name, Some(&mut scope.session.unconfirmed));
         }
         replies.push(confirmation(word, Reply::Bulk(name.into()), count(&subscriptions)));
     }
@@ -303,24 +300,23 @@ pub fn subscribe_mode_error(spec: &Spec) -> Option<Reply<'static>> {
     })
 }
 
-/// Publishes to a shard channel or to a channel of the whole cluster; returns how many clients of
-/// this node got the message.
-pub fn publish(node: &Node, to_shard: bool, channel: &[u8], message: &[u8]) -> usize {
-    let kind = if to_shard { Kind::Shard } else { Kind::Channel };
-    if !node.mode().is_clustered() {
-        return node.pubsub.publish(kind, channel, message);
+fn publish(scope: &mut Scope<'_>, kind: Kind, args: Args<'_>) -> Reply<'static> {
+    let publication = Publication::new(kind, args[1], args[2]);
+    integer(scope.node.pubsub.publish(&publication, Some(&mut scope.session.unconfirmed)))
+}
+
+/// What a command needs of the exchange with other processes.
+pub fn need_of_post(node: &Node, spec: &Spec) -> Option<Need> {
+    match spec.channels {
+        ChannelArgs::First => Some(Need::Publishing),
+        ChannelArgs::All | ChannelArgs::Patterns => Some(Need::Subscribing),
+        ChannelArgs::None if !node.pubsub.is_shared() => None,
+        ChannelArgs::None if spec.flags.has(Flags::MONITORS) => Some(Need::Subscribing),
+        ChannelArgs::None => {
+            let counts = spec.flags.has(Flags::PUBSUB) && !spec.flags.has(Flags::UNSUBSCRIBES);
+            counts.then_some(Need::Counts)
+        }
     }
-    // A node that forwards may have subscribers of any shard's channels.
-    let audience = match kind != Kind::Shard || node.serves_any_client() {
-        true => Audience::All,
-        false => Audience::Shard(node.router.topology().owner(keyspace::slot::slot_of(channel))),
-    };
-    node.cluster_broadcast.publish(
-        (&node.router, node.shard.id()),
-        audience,
-        kind,
-        (channel, message),
-    )
 }
 
 fn channels(node: &Node, kind: Kind, args: Args<'_>) -> Reply<'static> {
@@ -343,15 +339,15 @@ fn help(_: &Arc<Node>, _: Args<'_>) -> Reply<'static> {
         "PUBSUB",
         &[
             "CHANNELS [<pattern>]",
-            "    List the channels with subscribers on this node, or those that match.",
+            "    List the channels with subscribers, or those that match.",
             "NUMPAT",
-            "    Count the patterns with subscribers on this node.",
+            "    Count the patterns with subscribers.",
             "NUMSUB [<channel> ...]",
-            "    Count the subscribers of these channels on this node, not including patterns.",
+            "    Count the subscribers of these channels, not including patterns.",
             "SHARDCHANNELS [<pattern>]",
-            "    List the shard channels with subscribers on this node, or those that match.",
+            "    List the shard channels with subscribers, or those that match.",
             "SHARDNUMSUB [<shardchannel> ...]",
-            "    Count the subscribers of these shard channels on this node.",
+            "    Count the subscribers of these shard channels.",
         ],
     )
 }

@@ -180,8 +180,9 @@ mod tests {
     fn commands_for_scripts_are_not_flagged_noscript() {
         for row in all().flat_map(|row| std::iter::once(row).chain(subcommands(row))) {
             let Row::Server(command) = row else { continue };
-            let is_for_scripts =
-                matches!(command.run, ServerRun::Node(_) | ServerRun::Counting(..));
+            let is_for_scripts = matches!(command.run, ServerRun::Node(_) | ServerRun::Counting(_))
+                || (matches!(command.run, ServerRun::Everywhere(_))
+                    && !command.spec.flags.has(keyspace::command::Flags::NOSCRIPT));
             let spec = row.spec();
             assert!(!is_for_scripts || !spec.flags.has(Flags::NOSCRIPT), "{}", full_name(spec));
         }

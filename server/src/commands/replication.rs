@@ -3,20 +3,26 @@
 //! A group's leader is the master and its followers are slaves. An offset is a log index: it counts
 //! entries, not bytes, but grows and compares as Redis' offsets do.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Address;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use keyspace::Args;
+use proto::post::question::About;
+use proto::post::{Empty, Replication};
 use raft::{GroupStatus, NodeId};
 use resp::Reply;
 use settings::Fsync;
 use tokio::time::Instant;
 
 use super::{Scope, errors};
+use crate::clients::Client;
 use crate::node::Node;
+use crate::pubsub::Patience;
 use crate::readiness::has_working_leader;
 
 /// Interval at which WAIT checks the followers' logs: a fraction of a round trip with fsync.
@@ -111,6 +117,11 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
     // Zero means no timeout: it waits until the client disconnects.
     let deadline = (timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(timeout_ms));
     async move {
+        if node.pubsub.is_shared()
+            && !(node.shard.group().leads() && node.router.any_slots().shard().is_some())
+        {
+            return wait_at_all_leaders(&node, wanted, deadline, &client).await;
+        }
         loop {
             let count = replicas_at(&node, index);
             let timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
@@ -120,6 +131,55 @@ fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Outp
             tokio::time::sleep(WAIT_POLL).await;
         }
     }
+}
+
+/// The same for a client whose writes may be at any leader: waits for all that these have committed by now.
+async fn wait_at_all_leaders(
+    node: &Arc<Node>,
+    wanted: i64,
+    deadline: Option<Instant>,
+    client: &Client,
+) -> i64 {
+    /// Between two questions, at most. A replica that takes longer is down.
+    const PAUSE_MAX: Duration = Duration::from_millis(100);
+    let sizes = node.router.topology().shards().iter().map(|it| it.replicas.len()).min();
+    let implied = i64::try_from(sizes.unwrap_or(0) / 2).expect("groups are small");
+    let (mut committed, mut pause, mut count) = (BTreeMap::new(), WAIT_POLL, implied);
+    while !(1..=implied).contains(&wanted) {
+        let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let patience =
+            Patience::UpTo(left.unwrap_or(Duration::MAX).clamp(PAUSE_MAX, 3 * PAUSE_MAX));
+        let answers = node.pubsub.post.ask(About::Replication(Empty {}), patience).await;
+        let answers = answers.into_iter().filter_map(|(_, answer)| answer.ok());
+        let mut leaders: Vec<Replication> = answers.flat_map(|it| it.replication).collect();
+        leaders.extend(node.with_siblings().iter().filter_map(|it| of_leader(it)));
+        let of_shard = |id| {
+            let leader =
+                leaders.iter().filter(|it| it.shard == id).max_by_key(|it| it.committed)?;
+            let index = *committed.entry(id).or_insert(leader.committed);
+            i64::try_from(leader.matched.iter().filter(|at| **at >= index).count()).ok()
+        };
+        let counts = node.router.topology().shards().iter().map(|it| it.id).map(of_shard).min();
+        count = counts.flatten().unwrap_or(0).max(count);
+        if count >= wanted || deadline.is_some_and(|at| Instant::now() >= at) || client.has_left() {
+            break;
+        }
+        tokio::time::sleep(pause.min(left.unwrap_or(pause))).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
+    count
+}
+
+/// How far the followers are, if this node leads.
+pub fn of_leader(node: &Node) -> Option<Replication> {
+    let group = node.shard.group();
+    let GroupStatus { committed, matched, .. } = group.leads().then(|| group.status())?;
+    let matched = matched.into_iter().filter_map(|(_, index)| index).collect();
+    Some(Replication {
+        shard: node.shard.id(),
+        committed: committed.max(node.shard.reached_index()),
+        matched,
+    })
 }
 
 fn replicas_now(scope: &Scope<'_>) -> i64 {

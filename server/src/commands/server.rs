@@ -65,7 +65,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             ],
             ..BASE
         },
-        run: ServerRun::Counting(info::info, info::counts_keys),
+        run: ServerRun::Counting(info::info),
     },
     ServerCommand {
         spec: Spec {
@@ -91,7 +91,11 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
             since: "1.0.0",
             summary: "Shows every command that this node's clients send.",
             arity: 1,
-            flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
+            flags: Flags::ADMIN
+                .and(Flags::NOSCRIPT)
+                .and(Flags::LOADING)
+                .and(Flags::STALE)
+                .and(Flags::MONITORS),
             ..BASE
         },
         run: ServerRun::Ordered(monitor),
@@ -202,8 +206,7 @@ fn time(node: &crate::node::Node) -> Reply<'static> {
 /// MONITOR
 fn monitor(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     let (node, client) = (scope.node, &scope.session.client);
-    client.mailbox(&node.config.settings);
-    node.monitors.add(client);
+    node.monitors.add(client, &mut scope.session.unconfirmed);
     node.acl.recheck_listener(scope.session.users_seen, &node.clients, &node.pubsub);
     Reply::OK
 }

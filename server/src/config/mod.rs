@@ -21,7 +21,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster::topology::{Replica, Shard, Topology};
-use cluster::{Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, STANDALONE_CLUSTER_ID};
+use cluster::{
+    Address, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, STANDALONE_CLUSTER_ID, STANDALONE_NODE_ID,
+};
 use settings::Settings;
 use tls::{Credentials, Wire};
 
@@ -337,9 +339,6 @@ fn first_address(
     startup.is_encrypted = first.encrypted;
     Ok(first.address)
 }
-
-/// The id of a node without peers.
-pub(crate) const STANDALONE_NODE_ID: u64 = 1;
 
 impl Config {
     /// Whether connections with peers and `ringfort admin` use TLS.

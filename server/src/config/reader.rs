@@ -203,8 +203,10 @@ impl<'a> Reader<'a> {
 
     fn set(&mut self, name: &str, value: String) -> Result<(), Mistake> {
         let value = match name {
-            "cluster-enabled" if value.eq_ignore_ascii_case("no") => return Ok(()),
-            "cluster-enabled" if value.eq_ignore_ascii_case("yes") => return Err(NO_CLUSTER.into()),
+            "cluster-enabled" if settings::parse_bool(&value) == Some(false) => return Ok(()),
+            "cluster-enabled" if settings::parse_bool(&value) == Some(true) => {
+                return Err(NO_CLUSTER.into());
+            }
             "databases" => self.at_most_all_databases(value),
             "maxmemory-policy" => self.known_policy(value),
             "notify-keyspace-events" => self.known_events(value),

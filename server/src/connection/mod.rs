@@ -13,6 +13,7 @@ mod exchange;
 mod latency;
 mod moving;
 mod pieces;
+mod post;
 mod psync;
 mod stream;
 mod transaction;
@@ -49,6 +50,7 @@ use crate::clients::Mailbox;
 use crate::clients::{Client, TlsNeed};
 use crate::dispatch::{Action, Dispatch, Exec};
 use crate::node::{Node, uses_data};
+use crate::pubsub::Kind;
 use crate::redirect::is_last;
 use crate::session::Session;
 
@@ -174,6 +176,9 @@ impl Connection {
         node.tracking.leave(client);
         node.monitors.remove(client);
         node.clients.remove(client.id);
+        if client.is_redirect_target.load(Ordering::SeqCst) {
+            node.pubsub.remove(Kind::Redirect, &client.id.to_be_bytes(), client.id, None);
+        }
         self.sink.0.unregister(self.sink.1);
     }
 
@@ -391,9 +396,14 @@ impl Connection {
                     self.flush(None).await?;
                     continue;
                 }
-                wait @ (Action::CatchUp | Action::CountKeys) => {
-                    self.dispatch.wait_for_shards(matches!(wait, Action::CountKeys)).await;
+                wait @ (Action::CatchUp | Action::Ask) => {
+                    self.dispatch.wait_for_others(matches!(wait, Action::Ask), args).await;
                     continue;
+                }
+                Action::AwaitPost(need) => {
+                    if Box::pin(self.await_post(need)).await? {
+                        continue;
+                    }
                 }
                 Action::Reply(answer) => self.answer(answer).await,
                 Action::ReplyLater(answer) => self.answer_later(answer).await?,
@@ -486,11 +496,12 @@ impl Connection {
 
     /// Finishes the pending segment. Its replies follow those that are ready.
     async fn flush(&mut self, mut exec: Option<&mut Exec>) -> Result<(), End> {
-        let dispatch = &mut self.dispatch;
-        dispatch.pause_meter();
-        if dispatch.segment.request.is_empty() {
+        self.dispatch.pause_meter();
+        if self.dispatch.segment.request.is_empty() {
             return Ok(());
         }
+        self.confirm().await?;
+        let dispatch = &mut self.dispatch;
         let mut segment = std::mem::take(&mut dispatch.segment);
         segment.request.may_divide = true;
         let router = &dispatch.node.router;
@@ -507,7 +518,7 @@ impl Connection {
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis().await?;
         }
-        self.finished(segment, exec.as_deref());
+        self.finished(segment, exec);
         Ok(())
     }
 
@@ -524,7 +535,7 @@ impl Connection {
     }
 
     /// Takes over a finished segment's replies.
-    fn finished(&mut self, mut segment: Box<Segment>, merge: Option<&Exec>) {
+    fn finished(&mut self, mut segment: Box<Segment>, merge: Option<&mut Exec>) {
         self.take_replies(&mut segment, merge);
         self.resolve_invalidations(segment.response.seen);
         segment.clear();
@@ -533,7 +544,7 @@ impl Connection {
     }
 
     #[inline]
-    fn take_replies(&mut self, segment: &mut Segment, merge: Option<&Exec>) {
+    fn take_replies(&mut self, segment: &mut Segment, merge: Option<&mut Exec>) {
         let dispatch = &mut self.dispatch;
         dispatch.log(std::mem::take(&mut segment.response.logged));
         if dispatch.shard == dispatch.node.shard.id() {
@@ -541,7 +552,11 @@ impl Connection {
             session.last_write_index = session.last_write_index.max(segment.response.index);
         }
         match merge {
-            Some(exec) if !exec.merge.is_empty() => self.merge(exec, Some(&segment.response)),
+            Some(exec) if !exec.merge.is_empty() => {
+                let seen = segment.response.seen;
+                exec.response = Some(Box::new(std::mem::take(&mut segment.response)));
+                segment.response.seen = seen;
+            }
             _ if segment.response.out.len() > COPIED_BYTES_MAX && dispatch.out.is_empty() => {
                 std::mem::swap(&mut dispatch.out, &mut segment.response.out);
             }
@@ -551,12 +566,14 @@ impl Connection {
 
     /// Writes all replies.
     async fn write(&mut self) -> Result<(), End> {
+        self.confirm().await?;
         let Dispatch { out, node, session, .. } = &mut self.dispatch;
         self.stream.write(out, node, session).await
     }
 
     /// Writes the messages that wait for a subscriber after the replies.
     async fn deliver(&mut self, mailbox: &Mailbox) -> Result<(), End> {
+        self.confirm().await?;
         let Dispatch { out, node, session, .. } = &mut self.dispatch;
         self.stream.deliver(mailbox, out, node, session).await
     }

@@ -1,7 +1,7 @@
 //! Moves a connection to another node of its machine, when its own node leaves. The client notices nothing.
 //!
 //! It moves between two turns, or while a command is blocked. What only its node can keep ties it to that: a WATCH
-//! until it ends, and for good MONITOR, tracking and subscriptions to keyspace events, which would have a gap.
+//! until it ends, and for good MONITOR, tracking and subscriptions to its replica's events, which would have a gap.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -40,12 +40,16 @@ impl Connection {
     pub(super) fn can_move(&self) -> bool {
         let (node, session) = (&self.dispatch.node, &self.dispatch.session);
         // Older nodes send their messages to replicas only.
-        let has_older_peers = node.shard.group().level() < routing::upgrade::GATEWAY_MIN;
+        let level = node.shard.group().level();
+        let has_older_peers = level < routing::upgrade::GATEWAY_MIN;
         let mut names = session.subscriptions.iter().flat_map(|subscriptions| subscriptions.all());
         let is_tied = session.tracks.is_some()
             || session.client.monitors.load(Ordering::Relaxed)
+            || session.client.is_redirect_target.load(Ordering::Relaxed)
             || names.any(|(kind, name)| {
-                has_older_peers || name == INVALIDATE || node.notifications.may_reach(kind, name)
+                has_older_peers
+                    || name == INVALIDATE
+                    || node.notifications.is_from_replica(kind, name, level)
             });
         session.client.cannot_move.store(is_tied, Ordering::Relaxed);
         !is_tied && session.watches.is_empty()
@@ -55,12 +59,9 @@ impl Connection {
     pub fn move_to(mut self, heir: &Node) -> Moved {
         let (node, old) = (self.dispatch.node.clone(), self.client().clone());
         let new = heir.clients.adopt(&old);
-        let session = &mut self.dispatch.session;
-        session.subscriptions = session.subscriptions.take().map(|subscriptions| {
-            let moved =
-                || subscriptions.moved_to(heir.pubsub.clone(), new.clone(), &heir.config.settings);
-            Box::new(node.host.post.between_messages(moved))
-        });
+        if let Some(subscriptions) = &mut self.dispatch.session.subscriptions {
+            subscriptions.move_to(heir.pubsub.clone(), new.clone());
+        }
         old.existing_mailbox().inspect(|mailbox| mailbox.take(&mut self.dispatch.out, usize::MAX));
         // The heir may have applied a change that would have closed this client.
         if heir.acl.users().list.version != node.acl.users().list.version {

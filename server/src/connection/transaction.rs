@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use resp::Reply;
-use shard::{Response, Watch, WatchedKey};
+use shard::{Watch, WatchedKey};
 
 use super::stream::End;
 use super::{Connection, readable};
@@ -14,12 +14,13 @@ use crate::session::QueuedRun;
 impl Connection {
     /// Finishes a transaction. If it is watched or has to be merged, it is the whole segment.
     pub(super) async fn exec(&mut self, mut exec: Exec) -> Result<(), End> {
-        let (before, mut flushed) = (self.dispatch.out.len(), Ok(()));
-        if !exec.watches.is_empty() || !exec.merge.is_empty() {
-            if self.dispatch.segment.request.is_empty() {
-                self.merge(&exec, None);
-            }
-            flushed = self.flush(Some(&mut exec)).await;
+        if exec.watches.is_empty() && exec.merge.is_empty() {
+            return Ok(());
+        }
+        let before = self.dispatch.out.len();
+        let flushed = self.flush(Some(&mut exec)).await;
+        if flushed.is_ok() && !exec.merge.is_empty() {
+            Box::pin(self.merge(&exec)).await;
         }
         if exec.silent {
             self.dispatch.out.truncate(before);
@@ -32,11 +33,11 @@ impl Connection {
     }
 
     /// Merges the replies of a transaction's data commands with those of the commands that the
-    /// connection itself answers. Without a `response`, there were no data commands and no watch.
-    pub(super) fn merge(&mut self, exec: &Exec, response: Option<&Response>) {
+    /// connection itself answers.
+    async fn merge(&mut self, exec: &Exec) {
         let Dispatch { session, node, out, now_ms, .. } = &mut self.dispatch;
         let data = exec.merge.iter().filter(|queued| queued.is_data()).count();
-        let replies = response.map(|response| (response, response.transaction_replies()));
+        let replies = exec.response.as_ref().map(|it| (it, it.transaction_replies()));
         let mut replies = match replies {
             None => None,
             Some((_, Some(replies))) if replies.len() == data => Some(replies),
@@ -57,11 +58,13 @@ impl Connection {
                         unreachable!("the same lookup found it when it was queued")
                     };
                     let mut scope = Scope { session: &mut *session, node: &*node, now_ms: *now_ms };
-                    let reply = command.answer(&mut scope, &args);
-                    reply.encode(session.protocol, out);
+                    for reply in command.answer_in_multi(&mut scope, &args).await {
+                        reply.encode(session.protocol, out);
+                    }
                 }
             }
         }
+        self.dispatch.refresh_hooks();
     }
 
     /// [`readable`] for a client with watches, which are renewed meanwhile if they leave their leader.

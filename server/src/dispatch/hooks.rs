@@ -11,7 +11,7 @@ use keyspace::{Args, Command, Run, Spec};
 use super::{Action, Dispatch, runs_inside_multi};
 use crate::clients::Paused;
 use crate::commands::Row;
-use crate::session::{Queued, QueuedRun};
+use crate::session::{Queued, QueuedRun, Session};
 
 /// Replaces passwords.
 const REDACTED: &[u8] = b"(redacted)";
@@ -97,21 +97,20 @@ impl Dispatch {
     }
 
     /// Sends a request to the monitors. For EXEC, sends the queued commands first.
-    fn send_to_monitors(&self, row: Row, args: Args<'_>) {
+    fn send_to_monitors(&mut self, row: Row, args: Args<'_>) {
         let spec = row.spec();
         if spec.flags.has(Flags::ENDS_SESSION) {
             // As in Redis, a client that stops monitoring does not see the command that does so.
             self.node.monitors.remove(&self.session.client);
         }
-        let send = |db, spec: &Spec, args: Args<'_>| {
+        let Session { client, multi, unconfirmed, db, .. } = &mut self.session;
+        let mut send = |db, spec: &Spec, args: Args<'_>| {
             if !spec.flags.has(Flags::ADMIN) {
-                self.node.monitors.send(db, &self.session.client.addr, &redacted(spec, args));
+                self.node.monitors.send(db, &client.addr, &redacted(spec, args), Some(unconfirmed));
             }
         };
         if row.is_exec() {
-            for Queued { db, args, run } in
-                self.session.multi.iter().flat_map(|multi| &multi.queued)
-            {
+            for Queued { db, args, run } in multi.iter().flat_map(|multi| &multi.queued) {
                 let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                 match run {
                     QueuedRun::Data(command) => send(*db, &command.spec, &args),
@@ -120,7 +119,7 @@ impl Dispatch {
                 }
             }
         }
-        send(self.session.db, spec, args);
+        send(*db, spec, args);
     }
 
     /// Records the keys that a tracking client is about to read.

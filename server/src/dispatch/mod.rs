@@ -29,12 +29,13 @@ use keyspace::{Args, Spec, script};
 use metrics::Meter;
 use metrics::command_log::Logged;
 use resp::Reply;
-use shard::{Admission, Segment, Watch, WatchedKey};
+use shard::{Admission, Response, Segment, Watch, WatchedKey};
 
 use self::target::Target;
 use crate::commands::{self, Row, ServerRun};
 use crate::config::Meaning;
 use crate::node::Node;
+use crate::pubsub::Need;
 use crate::session::Queued;
 use crate::session::{ReplyMode, Session};
 use crate::tracking::PendingInvalidations;
@@ -56,8 +57,10 @@ pub enum Action {
     Flush,
     /// Wait until this replica has applied what this node has acknowledged, then offer the same request again.
     CatchUp,
-    /// Ask all shards how many keys they have, then offer the same request again.
-    CountKeys,
+    /// Ask the other nodes for what the command needs, then offer the same request again.
+    Ask,
+    /// Wait until messages can be exchanged with the other processes, then offer the same request again.
+    AwaitPost(Need),
     /// Await this result, which takes only a moment, and reply with it.
     Reply(BoxFuture<'static, Reply<'static>>),
     /// The same, but it may take as long as the client asked for.
@@ -77,7 +80,10 @@ pub enum Action {
 impl Action {
     /// Whether the request has not run, and is offered again.
     fn is_delay(&self) -> bool {
-        matches!(self, Action::Flush | Action::CatchUp | Action::CountKeys | Action::Pause)
+        matches!(
+            self,
+            Action::Flush | Action::CatchUp | Action::Ask | Action::AwaitPost(_) | Action::Pause
+        )
     }
 }
 
@@ -88,6 +94,8 @@ pub struct Exec {
     /// The transaction's commands, if the connection itself answers some of them: the replies have
     /// to be merged. Empty: nothing to merge.
     pub merge: Vec<Queued>,
+    /// The replies of its data commands, if they have to be merged and there are any.
+    pub response: Option<Box<Response>>,
     /// The client wants no replies.
     pub silent: bool,
 }
@@ -129,8 +137,10 @@ pub struct Dispatch {
     sent_to_monitors: bool,
     /// Whether the request has already waited for [`Action::CatchUp`].
     has_caught_up: bool,
-    /// The same for [`Action::CountKeys`].
-    has_counted_keys: bool,
+    /// The same for [`Action::Ask`].
+    has_asked: bool,
+    /// Whether this turn has found that it can publish.
+    can_publish: bool,
     /// Keys that a tracking client reads, whose values may come from another replica.
     pub pending_invalidations: PendingInvalidations,
     /// Measures the commands that run here.
@@ -163,7 +173,8 @@ impl Dispatch {
             admitted: None,
             sent_to_monitors: false,
             has_caught_up: false,
-            has_counted_keys: false,
+            has_asked: false,
+            can_publish: false,
             pending_invalidations: PendingInvalidations::default(),
             may_log_requests: false,
             input_end: 0,
@@ -174,7 +185,7 @@ impl Dispatch {
     pub fn begin_turn(&mut self, now_ms: u64, input: &[u8]) {
         self.input_end = input.as_ptr_range().end.addr();
         self.may_log_requests = self.node.metrics.may_log_request(input.len());
-        self.commands = 0;
+        (self.commands, self.can_publish) = (0, false);
         self.last = None;
         self.admission = self.node.shard.gate().admission();
         self.refresh(now_ms);
@@ -220,8 +231,7 @@ impl Dispatch {
             Ok((row, target)) => {
                 let action = self.run_with_text(row, target, args);
                 self.admitted =
-                    matches!(action, Action::Flush | Action::CatchUp | Action::CountKeys)
-                        .then_some(row);
+                    matches!(action, Action::Flush | Action::CatchUp | Action::Ask).then_some(row);
                 if self.may_log_requests && !action.is_delay() {
                     self.log(self.node.metrics.large_request(row.spec(), args));
                 }
@@ -238,7 +248,7 @@ impl Dispatch {
     /// Resets the state that applied only to this request. Its reply may still be pending.
     pub fn end_request(&mut self) {
         self.commands += 1;
-        (self.sent_to_monitors, self.has_caught_up, self.has_counted_keys) = (false, false, false);
+        (self.sent_to_monitors, self.has_caught_up, self.has_asked) = (false, false, false);
         if self.session.reply_mode == ReplyMode::Skip {
             self.session.reply_mode = ReplyMode::On;
         }
@@ -273,7 +283,7 @@ impl Dispatch {
             return action;
         }
         if let Row::Server(command) = row
-            && let Some(action) = self.count_keys_once(command, args)
+            && let Some(action) = self.prepare(command, args)
         {
             return action;
         }

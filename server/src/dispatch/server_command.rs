@@ -5,7 +5,9 @@ use keyspace::command::Flags;
 use resp::Reply;
 
 use super::{Action, Dispatch};
-use crate::commands::{Scope, ServerCommand, ServerRun};
+use crate::commands::{self, Row, Scope, ServerCommand, ServerRun};
+use crate::pubsub::Need;
+use crate::session::QueuedRun;
 
 impl Dispatch {
     /// [`Action::CatchUp`] if this replica lacks writes that were answered here, once per request.
@@ -15,25 +17,44 @@ impl Dispatch {
         waits.then_some(Action::CatchUp)
     }
 
-    /// [`Action::CountKeys`] if a command needs that, once per request and after the connection's earlier writes.
-    pub(super) fn count_keys_once(
+    /// What has to come first at other nodes, if anything.
+    pub(super) fn prepare(
         &mut self,
-        command: &ServerCommand,
+        command: &'static ServerCommand,
         args: Args<'_>,
     ) -> Option<Action> {
-        let ServerRun::Counting(_, counts_keys) = command.run else { return None };
-        if self.has_counted_keys || !counts_keys(args) || !self.node.router.counts_all_shards() {
+        if !self.node.mode().is_clustered() {
+            return None;
+        } else if !self.has_asked && commands::needs_to_ask(&self.node, command, args) {
+            // Once per request, and after the connection's earlier writes.
+            self.has_asked = self.segment.request.is_empty();
+            return Some(if self.has_asked { Action::Ask } else { Action::Flush });
+        }
+        let need = |spec| commands::need_of_post(&self.node, spec);
+        let need = match &self.session.multi {
+            None => need(&command.spec),
+            Some(_) if !Row::Server(command).is_exec() => None,
+            Some(multi) => multi
+                .queued
+                .iter()
+                .filter_map(|queued| match queued.run {
+                    QueuedRun::Server(spec) => need(spec),
+                    QueuedRun::Data(_) | QueuedRun::Denied(_) => None,
+                })
+                .max(),
+        }?;
+        if (need <= Need::Publishing && self.can_publish) || self.node.pubsub.post.is_ready(need) {
+            self.can_publish |= need == Need::Publishing;
             return None;
         }
-        self.has_counted_keys = self.segment.request.is_empty();
-        Some(if self.has_counted_keys { Action::CountKeys } else { Action::Flush })
+        Some(if self.segment.request.is_empty() { Action::AwaitPost(need) } else { Action::Flush })
     }
 
-    /// Carries out [`Action::CountKeys`], or else [`Action::CatchUp`].
-    pub async fn wait_for_shards(&mut self, counts_keys: bool) {
+    /// Carries out [`Action::Ask`], or else [`Action::CatchUp`].
+    pub async fn wait_for_others(&mut self, asks: bool, args: Args<'_>) {
         self.pause_meter();
-        match counts_keys {
-            true => Box::pin(self.node.router.count_keys()).await,
+        match asks {
+            true => Box::pin(commands::ask(&self.node, args)).await,
             false => self.node.router.catch_up().await,
         }
         self.check_lease();
@@ -70,10 +91,17 @@ impl Dispatch {
         let Dispatch { node, session, now_ms, .. } = self;
         let mut scope = Scope { session, node, now_ms: *now_ms };
         match command.run {
+            ServerRun::Everywhere(everywhere) if scope.node.pubsub.is_shared() => {
+                let answer = everywhere.at_all(&mut scope, args);
+                self.meter.end(args, 0);
+                self.refresh_hooks();
+                Action::ReplyLater(answer)
+            }
             ServerRun::Session(_)
+            | ServerRun::Everywhere(_)
             | ServerRun::Ordered(_)
             | ServerRun::Node(_)
-            | ServerRun::Counting(..) => {
+            | ServerRun::Counting(_) => {
                 let reply = command.answer(&mut scope, args);
                 if command.spec.flags.has(Flags::UNSUBSCRIBES) {
                     self.flush_mailbox();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::Args;
 use keyspace::command::Flags;
 use keyspace::slot::slot_of;
+use keyspace::{Args, Published};
 use resp::Reply;
 use shard::{RunAs, Watch, WatchedKey};
 
@@ -12,6 +12,7 @@ use super::target::CROSSSLOT;
 use super::{Action, Dispatch, Exec};
 use crate::authorize;
 use crate::commands::{Row, Transaction};
+use crate::pubsub::Kind;
 use crate::session::{Multi, Queued, QueuedRun};
 
 const QUEUED: Reply<'static> = Reply::Status(std::borrow::Cow::Borrowed("QUEUED"));
@@ -98,7 +99,12 @@ impl Dispatch {
         let Some(multi) = &self.session.multi else {
             return self.reply(&Reply::error("ERR EXEC without MULTI"));
         };
-        let data = multi.queued.iter().filter(|queued| queued.is_data()).count();
+        // The messages of a transaction that writes are part of its entry.
+        let logs_messages = multi.queued.iter().any(Queued::writes)
+            && self.node.shard.keyspace().level() >= base::level::INCARNATIONS;
+        let is_logged =
+            |queued: &&Queued| queued.is_data() || (logs_messages && queued.publishes());
+        let data = multi.queued.iter().filter(is_logged).count();
         let merged = data < multi.queued.len();
         if !self.segment.request.is_empty() && (merged || !self.session.watches.is_empty()) {
             return Action::Flush;
@@ -115,7 +121,7 @@ impl Dispatch {
         if self.needs_other_segment(shard) {
             return Action::Flush;
         }
-        let multi = self.leave_multi().expect("checked above");
+        let mut multi = self.leave_multi().expect("checked above");
         if multi.refused {
             self.unwatch();
             return self.reply(&Reply::error(
@@ -135,11 +141,26 @@ impl Dispatch {
             watch.flag.set();
         }
         self.open_segment(shard);
+        if logs_messages {
+            multi.queued.iter_mut().filter(|it| it.publishes()).for_each(|it| self.log_message(it));
+        }
         // Merging needs the replies even if the client does not.
         let silent = self.silent();
         self.add_transaction(&multi.queued, watch, data > 0, silent && !merged);
         let merge = if merged { multi.queued } else { Vec::new() };
-        Action::Exec(Exec { watches, merge, silent })
+        Action::Exec(Exec { watches, merge, response: None, silent })
+    }
+
+    /// Turns a queued PUBLISH or SPUBLISH into a command for the log.
+    fn log_message(&self, queued: &mut Queued) {
+        let to_shard = queued.args[0].eq_ignore_ascii_case(b"spublish");
+        let (message, channel) = (queued.args.swap_remove(2), queued.args.swap_remove(1));
+        let receivers = self
+            .node
+            .pubsub
+            .receivers(if to_shard { Kind::Shard } else { Kind::Channel }, &channel);
+        let (command, args) = Published { channel, message, to_shard }.into_command(receivers);
+        (queued.run, queued.args) = (QueuedRun::Data(command), args);
     }
 
     /// Adds a transaction to the segment.
@@ -177,7 +198,7 @@ impl Dispatch {
     }
 
     /// Ends MULTI, and returns the queued commands.
-    pub(super) fn leave_multi(&mut self) -> Option<Multi> {
+    pub fn leave_multi(&mut self) -> Option<Multi> {
         self.session.client.note_queued(-1);
         self.session.multi.take()
     }

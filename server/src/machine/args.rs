@@ -17,7 +17,7 @@ const PORT_MAX: i64 = (u16::MAX - HTTP_PORT_OFFSET) as i64 - SHARDS_MAX as i64;
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
     /// Machines of the cluster, as HOST or HOST:PORT; the list may include this one, and be the same on all.
-    #[arg(long, value_name = "HOST,...", value_delimiter = ',', value_parser = cluster::machine::address)]
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',', value_parser = machine_to_join)]
     pub(super) join: Vec<Address>,
     /// Folder with tls.crt, tls.key and ca.crt, as `ringfort admin certs --machine` creates it.
     #[arg(long, value_name = "DIR")]
@@ -41,4 +41,12 @@ pub struct StartArgs {
     /// Change a setting of this machine's replicas; may be repeated. `ringfort serve --help` lists the settings.
     #[arg(long, value_name = "NAME=VALUE")]
     pub(super) set: Vec<String>,
+}
+
+fn machine_to_join(text: &str) -> Result<Address, String> {
+    match cluster::machine::address(text) {
+        Ok(address) if i64::from(address.port) <= PORT_MAX => Ok(address),
+        Ok(_) => Err(format!("a machine's port is its --port, which is at most {PORT_MAX}")),
+        Err(_) => Err("write hosts with commas between them, such as a,b,10.0.0.3:7000".into()),
+    }
 }

@@ -4,12 +4,9 @@ use std::sync::Arc;
 
 use cluster::fleet::GATEWAY_SHARD;
 use proto::forward::clients_server::{Clients, ClientsServer};
-use proto::forward::{
-    AwaitUsersRequest, AwaitUsersResponse, ConfigureRequest, ConfigureResponse, PublishRequest,
-    PublishResponse,
-};
+use proto::forward::{AwaitUsersRequest, AwaitUsersResponse, ConfigureRequest, ConfigureResponse};
 use routing::LocalClients;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use crate::node::Host;
 use crate::node::host::Hosted;
@@ -23,18 +20,6 @@ pub(super) fn service(host: Arc<Host>) -> ClientsServer<Service> {
 
 #[tonic::async_trait]
 impl Clients for Service {
-    async fn publish(
-        &self,
-        request: Request<Streaming<PublishRequest>>,
-    ) -> Result<Response<PublishResponse>, Status> {
-        self.0.hub.admit(&request)?;
-        let mut messages = request.into_inner();
-        while let Some(message) = messages.message().await? {
-            self.0.post.deliver(&message, None);
-        }
-        Ok(Response::new(PublishResponse {}))
-    }
-
     async fn await_users(
         &self,
         request: Request<AwaitUsersRequest>,

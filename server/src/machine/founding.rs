@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::STANDALONE_NODE_ID;
 use cluster::admin::proto;
 use cluster::admin::proto::machine_service_server::MachineService;
 use cluster::fleet::{Breakdown, Fleet, Seat};
@@ -18,7 +19,7 @@ use tonic::{Request, Response, Status};
 
 use super::Machine;
 use crate::acl::Configured;
-use crate::config::{FIRST_EPOCH, NO_CERTIFICATES, STANDALONE_NODE_ID};
+use crate::config::{FIRST_EPOCH, NO_CERTIFICATES};
 use crate::serve::{assignment, growth};
 
 /// How long a claim lasts. By then the machine has found the new cluster, or `init` has died.

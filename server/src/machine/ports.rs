@@ -47,6 +47,7 @@ impl Machine {
         let address = self.identity.address.higher(MACHINE_PORT_OFFSET).to_string();
         hub.become_machine(MachineName { id: self.description().id, address }, wire.clone());
         let routes = Routes::new(MachineServiceServer::new(founding::Service::new(self.clone())));
+        let routes = routes.add_service(crate::post_service::of_machine(self.host.clone()));
         let service = hub.service(routes.add_service(clients_service::service(self.host.clone())));
         if let Some(socket) = sockets.http {
             self.host

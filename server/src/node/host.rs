@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use cluster::Address;
 use cluster::fleet::GATEWAY_SHARD;
 use parking_lot::Mutex;
+use proto::post::Figures;
 use raft::{Hub, LogThreads, Storage, StorageOptions, StorageResult};
 use routing::Siblings;
 use tokio::sync::Semaphore;
@@ -14,7 +15,7 @@ use tokio::sync::Semaphore;
 use super::Node;
 use super::starting::Starting;
 use crate::process::threads::{ClientThreads, cores};
-use crate::pubsub::Post;
+use crate::pubsub::{Peer, Post};
 
 /// See the module's documentation. The default is for one node.
 pub struct Host {
@@ -25,6 +26,8 @@ pub struct Host {
     pub(crate) siblings: Siblings,
     pub(crate) threads: ClientThreads,
     pub(crate) post: Arc<Post>,
+    /// What the other processes of a single Redis have last answered for INFO.
+    pub(crate) figures: Mutex<BTreeMap<Peer, Vec<Figures>>>,
     /// The last id of a client.
     pub(crate) client_ids: Arc<AtomicU64>,
     /// If there is one, the whole process runs on one thread.
@@ -100,6 +103,7 @@ impl Host {
             was_complete: AtomicBool::new(false),
             prospect: Mutex::new(Prospect::Stops),
             post: Arc::default(),
+            figures: Mutex::default(),
             client_ids: Arc::default(),
             simulation: None,
             machine,
@@ -130,6 +134,11 @@ impl Host {
         self.nodes.lock().clone()
     }
 
+    /// Those that have loaded their data.
+    pub(crate) fn running(&self) -> Vec<Arc<Node>> {
+        self.nodes.lock().values().filter_map(Hosted::node).collect()
+    }
+
     /// Those with a replica.
     pub(crate) fn replicas(&self) -> BTreeMap<u32, Hosted> {
         self.nodes().into_iter().filter(|(shard, _)| *shard != GATEWAY_SHARD).collect()
@@ -137,7 +146,7 @@ impl Host {
 
     /// Waits until all of them that run have the users and settings of this epoch.
     pub(crate) async fn wait_for_users(&self, epoch: u64) {
-        for node in self.nodes().into_values().filter_map(|hosted| hosted.node()) {
+        for node in self.running() {
             tokio::select! {
                 () = node.acl.wait_until_applied(epoch) => {}
                 () = node.tasks.supervisor().stopping() => {}

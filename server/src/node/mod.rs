@@ -26,10 +26,10 @@ use self::history::History;
 pub use self::host::{Host, Simulation};
 use self::shared_settings::SharedSettingsState;
 use crate::acl::Acl;
-use crate::clients::{Clients, Monitors, Pause};
+use crate::clients::{Clients, Pause};
 use crate::config::{Bound, Config};
 use crate::process::Tasks;
-use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
+use crate::pubsub::{Monitors, Notifications, PubSub};
 use crate::tracking::Tracking;
 
 /// One replica of one shard, with its ports.
@@ -64,14 +64,12 @@ pub struct Node {
     pub clients: Clients,
     /// Pub/sub subscriptions.
     pub pubsub: Arc<PubSub>,
-    /// Keyspace notifications.
-    pub notifications: Arc<KeyspaceNotifications>,
+    /// What subscribers get of the shard's log.
+    pub notifications: Arc<Notifications>,
     /// Which clients may have cached which keys.
     pub tracking: Arc<Tracking>,
     /// Clients that run MONITOR.
     pub monitors: Arc<Monitors>,
-    /// Sends published messages to the other nodes.
-    pub cluster_broadcast: Arc<ClusterBroadcast>,
     /// What it counts and times.
     pub metrics: Arc<Metrics>,
     /// The last checkpoint, and when this node noticed it.
@@ -104,6 +102,12 @@ impl Node {
         self.mode().forwards() || self.router.topology().shards().len() == 1
     }
 
+    /// The nodes of its process, with itself first.
+    pub fn with_siblings(self: &Arc<Node>) -> Vec<Arc<Node>> {
+        let others = self.host.running().into_iter().filter(|other| !Arc::ptr_eq(other, self));
+        std::iter::once(self.clone()).chain(others).collect()
+    }
+
     /// What the node keeps on disk besides its data.
     pub fn record(&self) -> &Arc<raft::NodeRecord> {
         self.shard.group().storage().record()
@@ -113,7 +117,6 @@ impl Node {
     /// change.
     pub fn settings_changed(&self) {
         let settings = &self.config.settings;
-        self.notifications.choose(settings.events(), settings.events_of_cluster());
         self.metrics.settings_changed(settings);
         self.shard.settings_changed();
     }

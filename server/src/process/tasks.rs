@@ -35,11 +35,6 @@ impl Tasks {
         self.supervisor.spawn(task);
     }
 
-    /// Runs a task that goes on after this node has stopped. It must hold nothing of the node's data or folder.
-    pub fn spawn_for_process(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.runtime.spawn(task);
-    }
-
     /// Runs work that must finish even if its client disconnects. The receiver fails if the node stops first.
     pub fn spawn_with_result<T: Send + 'static>(
         &self,

@@ -1,153 +1,167 @@
-//! Pub/Sub: the subscriptions, and the messages on their way to subscribers.
+//! Pub/Sub: the subscriptions, and the messages on their way to subscribers. Decision 0047.
 //!
-//! A message is delivered at most once, to the clients that are subscribed when it is published, as
-//! in Redis. In a cluster, every node sends it to the other nodes (`broadcast`). Messages to shard
-//! channels (SPUBLISH) are sent only to the nodes of the channel's shard.
+//! A subscriber gets every message whose publisher was answered, once and in order, or is closed.
+//!
+//! | module | job |
+//! |---|---|
+//! | this one | what a node's commands use |
+//! | `subscriptions`, `listeners` | those of one client, and those of the process |
+//! | `notifications`, `outbox` | the messages that come from a shard's log |
+//! | `post` | the way to other processes |
+//! | `monitors` | MONITOR, whose lines take the same way |
 //!
 //! Invariant: a client is registered for a channel exactly while its [`Subscriptions`] contain the
-//! channel. Only the connection writes to its socket: messages wait in the client's [`Mailbox`].
+//! channel. Only the connection writes to its socket: messages wait in the client's mailbox.
 
-mod broadcast;
+mod letter;
+mod listeners;
+mod monitors;
+mod names;
 mod notifications;
+mod outbox;
 mod post;
-mod queue;
 mod subscriptions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::topology::Side;
 use keyspace::glob;
-use parking_lot::RwLock;
+pub use proto::post::Kind;
+use raft::NodeId;
+use settings::Settings;
 
-pub use broadcast::{Audience, ClusterBroadcast};
-pub use notifications::KeyspaceNotifications;
-pub use post::Post;
-pub use subscriptions::Subscriptions;
+pub use self::letter::Publication;
+use self::listeners::{Home, Listener};
+pub use self::monitors::Monitors;
+pub use self::notifications::Notifications;
+pub use self::post::{Need, Patience, Peer, Post, Ticket, Unanswered};
+pub use self::subscriptions::Subscriptions;
+use crate::clients::Client;
 
-use crate::clients::{Client, Mailbox, Message};
+/// The kinds that clients subscribe to by name.
+const NAMED: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
 
-/// The kinds of subscriptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// A channel by its name.
-    Channel,
-    /// All channels whose names match a glob pattern.
-    Pattern,
-    /// A channel that belongs to a shard.
-    Shard,
-}
-
-impl Kind {
-    /// All kinds, in the order in which a disconnecting client's subscriptions are removed.
-    pub const ALL: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
-}
-
-/// The subscribers of one name by client id, which is the order in which they connected.
-type Listeners = BTreeMap<u64, Arc<Mailbox>>;
-
-/// The subscriptions of this node's clients.
-#[derive(Default)]
+/// One node's part of the process' [`Post`]. Counts are the node's, or at a single Redis the cluster's.
 pub struct PubSub {
-    /// By [`Kind`], then by name.
-    lists: RwLock<[BTreeMap<Vec<u8>, Listeners>; 3]>,
+    /// The process'.
+    pub post: Arc<Post>,
+    home: Home,
+    settings: Arc<Settings>,
 }
 
 impl PubSub {
-    /// Subscribes a client. Returns whether it was not subscribed yet.
-    pub fn add(&self, kind: Kind, name: &[u8], mailbox: &Arc<Mailbox>) -> bool {
-        let mut lists = self.lists.write();
-        let listeners = lists[kind as usize].entry(name.to_vec()).or_default();
-        listeners.insert(mailbox.client_id(), Arc::clone(mailbox)).is_none()
+    /// For a node of this shard.
+    pub fn new(post: Arc<Post>, node: NodeId, shard: u32, settings: Arc<Settings>) -> PubSub {
+        PubSub { post, home: Home { node, shard }, settings }
     }
 
-    /// Removes a client's subscription.
-    pub fn remove(&self, kind: Kind, name: &[u8], client: u64) {
-        let mut lists = self.lists.write();
-        let list = &mut lists[kind as usize];
-        if let Some(listeners) = list.get_mut(name) {
-            listeners.remove(&client);
-            if listeners.is_empty() {
-                list.remove(name);
-            }
+    /// Whether the node is one of several that are a single Redis.
+    #[inline]
+    pub fn is_shared(&self) -> bool {
+        self.settings.mode() == settings::Mode::SingleRedis { has_peers: true }
+    }
+
+    /// Subscribes a client.
+    pub fn add(&self, kind: Kind, name: &[u8], client: &Arc<Client>, ticket: &mut Ticket) {
+        client.mailbox(&self.settings);
+        self.post.change((kind, name), Some(ticket), |listeners| {
+            listeners.add(kind, name, Listener { client: client.clone(), home: self.home });
+            true
+        });
+    }
+
+    /// Removes a client's subscription, if it has it.
+    pub fn remove(&self, kind: Kind, name: &[u8], client: u64, ticket: Option<&mut Ticket>) {
+        self.post.change((kind, name), ticket, |listeners| listeners.remove(kind, name, client));
+    }
+
+    /// Sends a message to the subscribers of all nodes, and returns the reply of PUBLISH. A client with several
+    /// matching subscriptions receives it several times.
+    pub fn publish(&self, publication: &Publication<'_>, ticket: Option<&mut Ticket>) -> u64 {
+        if !self.settings.mode().is_clustered() {
+            return self.deliver_here(publication);
         }
+        let receivers = self.post.publish(publication, ticket, Some(self.home.node));
+        if self.is_shared() { receivers.here + receivers.elsewhere } else { receivers.at_node }
     }
 
-    /// Sends a message to this node's subscribers. Returns the number of deliveries. A client with
-    /// several matching subscriptions receives it several times.
-    pub fn publish(&self, kind: Kind, channel: &[u8], message: &[u8]) -> usize {
-        self.publish_where(kind, channel, message, |_| true)
+    /// Sends a message to this node's subscribers, and counts them.
+    pub fn deliver_here(&self, publication: &Publication<'_>) -> u64 {
+        let (mut receivers, is_here) = (0, |it: &Listener| it.home == self.home);
+        self.post.listeners.read().deliver(publication, is_here, |_| receivers += 1);
+        receivers
     }
 
     /// Sends a message to this node's subscribers that connect from that side.
     pub fn publish_to_side(&self, side: Side, channel: &[u8], message: &[u8]) {
-        let is_there =
-            |one: &Mailbox| one.client().is_some_and(|client| client.listener.side == side);
-        self.publish_where(Kind::Channel, channel, message, is_there);
+        let is_there = |it: &Listener| it.home == self.home && it.client.listener.side == side;
+        let publication = Publication::new(Kind::Channel, channel, message);
+        self.post.listeners.read().deliver(&publication, is_there, |_| {});
     }
 
-    fn publish_where(
-        &self,
-        kind: Kind,
-        channel: &[u8],
-        message: &[u8],
-        is_receiver: impl Fn(&Mailbox) -> bool,
-    ) -> usize {
-        let send = |listeners: &Listeners, message: Message| {
-            let receivers = listeners.values().filter(|mailbox| is_receiver(mailbox));
-            receivers.filter(|mailbox| mailbox.put(&message)).count()
-        };
-        let lists = self.lists.read();
-        let mut receivers = 0;
-        if let Some(listeners) = lists[kind as usize].get(channel) {
-            receivers +=
-                send(listeners, Message::to_channel(kind == Kind::Shard, channel, message));
-        }
-        if kind == Kind::Channel {
-            for (pattern, listeners) in &lists[Kind::Pattern as usize] {
-                if glob::matches(pattern, channel) {
-                    receivers += send(listeners, Message::to_pattern(pattern, channel, message));
-                }
-            }
-        }
-        receivers
-    }
-
-    /// Calls `found` for each client with a subscription that matches.
+    /// Calls `found` for each of this node's clients with a subscription that matches.
     pub fn clients_that(
         &self,
         matches: impl Fn(&Client, Kind, &[u8]) -> bool,
         mut found: impl FnMut(&Client),
     ) {
-        let lists = self.lists.read();
-        for kind in Kind::ALL {
-            for (name, listeners) in &lists[kind as usize] {
-                for client in listeners.values().filter_map(|mailbox| mailbox.client()) {
-                    if matches(&client, kind, name) {
-                        found(&client);
-                    }
+        let listeners = self.post.listeners.read();
+        for (kind, name, listeners) in listeners.iter().filter(|(kind, ..)| NAMED.contains(kind)) {
+            for Listener { client, home } in listeners.values() {
+                if *home == self.home && matches(client, kind, name) {
+                    found(client);
                 }
             }
         }
     }
 
-    /// Names with subscribers that match the pattern.
-    pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let lists = self.lists.read();
-        let names = lists[kind as usize].keys();
-        names
-            .filter(|name| pattern.is_none_or(|pattern| glob::matches(pattern, name)))
-            .cloned()
-            .collect()
+    /// What PUBLISH would reply now.
+    pub fn receivers(&self, kind: Kind, channel: &[u8]) -> u64 {
+        let here = |listeners: &listeners::Listeners| {
+            listeners.reached_by(kind, channel).map(|(_, all)| self.count(all)).sum()
+        };
+        let mut receivers: u64 = here(&self.post.listeners.read());
+        self.each_other(|names| {
+            receivers += names.reached_by(kind, channel).map(|(_, it)| it).sum::<u64>()
+        });
+        receivers
     }
 
     /// Number of subscribers of a name.
-    pub fn listeners(&self, kind: Kind, name: &[u8]) -> usize {
-        self.lists.read()[kind as usize].get(name).map_or(0, BTreeMap::len)
+    pub fn listeners(&self, kind: Kind, name: &[u8]) -> u64 {
+        let mut count =
+            self.post.listeners.read().of(kind).get(name).map_or(0, |all| self.count(all));
+        self.each_other(|names| count += names.of(kind).get(name).unwrap_or(&0));
+        count
     }
 
-    /// Number of names with subscribers.
-    pub fn count(&self, kind: Kind) -> usize {
-        self.lists.read()[kind as usize].len()
+    /// Names with subscribers that match the pattern.
+    pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> BTreeSet<Vec<u8>> {
+        let matches = |name: &&Vec<u8>| pattern.is_none_or(|pattern| glob::matches(pattern, name));
+        let mut found = BTreeSet::new();
+        self.each_other(|names| found.extend(names.of(kind).keys().filter(matches).cloned()));
+        let listeners = self.post.listeners.read();
+        let here = listeners.of(kind).iter().filter(|(_, all)| self.count(all) > 0);
+        found.extend(here.map(|(name, _)| name).filter(matches).cloned());
+        found
+    }
+
+    /// Number of names that clients of this node are subscribed to.
+    pub fn own_names(&self, kind: Kind) -> usize {
+        let is_own = |all: &&BTreeMap<u64, Listener>| all.values().any(|it| it.home == self.home);
+        self.post.listeners.read().of(kind).values().filter(is_own).count()
+    }
+
+    fn count(&self, listeners: &BTreeMap<u64, Listener>) -> u64 {
+        let counts =
+            |it: &&Listener| !it.client.is_closed() && (it.home == self.home || self.is_shared());
+        listeners.values().filter(counts).count() as u64
+    }
+
+    fn each_other(&self, look: impl FnMut(&names::Names<u64>)) {
+        if self.is_shared() {
+            self.post.each_other(look);
+        }
     }
 }

@@ -1,77 +1,83 @@
-//! Keyspace notifications: from apply to the subscribers.
+//! Takes what apply reports to the subscribers: keyspace notifications, and the messages of scripts and transactions.
 //!
-//! Every replica applies every write, so each notifies its own clients, once. With
-//! `notify-keyspace-events-from cluster`, the replica that proposed an entry also notifies the
-//! nodes of the other shards, so that one connection receives the events of the whole cluster. An
-//! entry has one proposer, so each event arrives once while nothing fails, and never more than
-//! once.
+//! Every replica applies every write, so each can notify its own clients. All else goes through the [`Outbox`]: the
+//! messages, the notifications for the nodes of other shards (`notify-keyspace-events-from cluster`), and at a single
+//! Redis all notifications, so that they keep their order with its messages.
 
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
+use base::level;
 use keyspace::events::{Class, Classes, Event};
-use routing::Router;
 use settings::Settings;
-use shard::KeyspaceEvent;
+use shard::{AppliedEntry, KeyspaceEvent, Notice};
 
-use super::{Audience, ClusterBroadcast, Kind, PubSub};
+use super::outbox::{Entry, Outbox};
+use super::{Kind, PubSub, Publication};
 use crate::clients::Client;
 
 /// See the module's documentation.
-pub struct KeyspaceNotifications {
+pub struct Notifications {
     pubsub: Arc<PubSub>,
-    broadcast: Arc<ClusterBroadcast>,
     settings: Arc<Settings>,
-    classes: AtomicU16,
-    everywhere: AtomicBool,
-    /// The router and the id of this node's shard, once the node has started. Weak, since the router owns the shard,
-    /// which owns this.
-    router: OnceLock<(Weak<Router>, u32)>,
+    /// The shard's feature level, as of the last entry with notices.
+    level: AtomicU32,
+    /// What other nodes have yet to get.
+    pub outbox: Arc<Outbox>,
 }
 
-impl KeyspaceNotifications {
-    /// Publishes to the subscribers of `pubsub`, and through `broadcast` to those of other shards.
-    pub fn new(
-        pubsub: Arc<PubSub>,
-        broadcast: Arc<ClusterBroadcast>,
-        settings: Arc<Settings>,
-    ) -> KeyspaceNotifications {
-        let (classes, everywhere, router) = Default::default();
-        KeyspaceNotifications { pubsub, broadcast, settings, classes, everywhere, router }
+impl Notifications {
+    /// For the replica of the node that has `pubsub`.
+    pub fn new(pubsub: Arc<PubSub>, settings: Arc<Settings>) -> Notifications {
+        Notifications {
+            pubsub,
+            settings,
+            level: AtomicU32::new(level::MAX),
+            outbox: Arc::default(),
+        }
     }
 
-    /// Called when the node has started. There are no subscribers before.
-    pub fn attach(&self, router: &Arc<Router>, shard: u32) {
-        self.router.get_or_init(|| (Arc::downgrade(router), shard));
-    }
-
-    /// Sets the event classes to publish, and whether to notify the other shards' nodes.
-    pub fn choose(&self, classes: Classes, everywhere: bool) {
-        self.classes.store(classes.0, Ordering::Relaxed);
-        self.everywhere.store(everywhere, Ordering::Relaxed);
-    }
-
-    /// Publishes an entry's events, in order; `is_ours`: this node proposed the entry.
-    pub fn publish_events(&self, events: &[KeyspaceEvent], is_ours: bool) {
-        if events.is_empty() {
+    /// Publishes an entry's notices, in order.
+    pub fn publish(&self, mut notices: Vec<Notice>, entry: AppliedEntry) {
+        if notices.is_empty() {
             return;
         }
-        let notifies_others = is_ours && self.everywhere.load(Ordering::Relaxed);
-        let sender = self.router.get().filter(|_| notifies_others);
-        let sender = sender.and_then(|(router, shard)| Some((router.upgrade()?, *shard)));
-        let sender = sender.filter(|(router, _)| router.mode().is_clustered());
-        for KeyspaceEvent { name, db, key } in events {
-            self.publish(name, *db, key, &mut |channel, message| {
-                if let Some((router, shard)) = &sender {
-                    let (audience, message) = (Audience::OtherShards, (channel, message));
-                    self.broadcast.publish((router, *shard), audience, Kind::Channel, message);
-                }
-            });
+        self.level.store(entry.level, Ordering::Relaxed);
+        let (classes, is_alone) = (self.settings.events(), !self.settings.mode().is_clustered());
+        let notifies_itself = !self.are_the_clusters(entry.level);
+        for notice in &notices {
+            if is_alone || (notifies_itself && matches!(notice, Notice::Event(_))) {
+                each_publication(notice, classes, |_, it| _ = self.pubsub.deliver_here(&it));
+            }
+        }
+        // A leader of 0.3.0 sends its notifications in a way that its successor cannot go on with.
+        let sends_events = self.settings.events_of_cluster()
+            && (entry.is_ours || entry.level >= level::INCARNATIONS);
+        notices.retain(|notice| sends_events || matches!(notice, Notice::Message(_)));
+        if !is_alone && !notices.is_empty() {
+            self.outbox.push(Entry::new(entry, notices, classes, notifies_itself));
         }
     }
 
-    /// Whether a subscriber of this name may get events.
-    pub fn may_reach(&self, kind: Kind, name: &[u8]) -> bool {
+    /// Publishes a miss: one of this node's reads did not find a key.
+    pub fn publish_miss(&self, event: Event<'_>) {
+        let level = self.level.load(Ordering::Relaxed);
+        let notice = Notice::Event(KeyspaceEvent::of(event));
+        each_publication(&notice, self.settings.events(), |_, publication| {
+            match self.are_the_clusters(level) {
+                true => _ = self.pubsub.publish(&publication, None),
+                false => _ = self.pubsub.deliver_here(&publication),
+            }
+        });
+    }
+
+    /// Whether this node's clients get the notifications of its own shard like those of any other.
+    fn are_the_clusters(&self, level: level::Level) -> bool {
+        self.pubsub.is_shared() && self.settings.events_of_cluster() && level >= level::INCARNATIONS
+    }
+
+    /// Whether a subscriber of this name may get notifications that only this node's replica sends to it.
+    pub fn is_from_replica(&self, kind: Kind, name: &[u8], level: level::Level) -> bool {
         const START: &[u8] = b"__key";
         let plain = name
             .iter()
@@ -79,7 +85,15 @@ impl KeyspaceNotifications {
             .count();
         let may_match =
             name.starts_with(START) || (plain < name.len() && START.starts_with(&name[..plain]));
-        may_match && self.classes.load(Ordering::Relaxed) != 0
+        may_match && self.settings.events().0 != 0 && !self.are_the_clusters(level)
+    }
+
+    /// A snapshot has taken the place of the entries up to `last`.
+    pub fn entries_missed(&self, last: u64) {
+        self.outbox.lose_through(last);
+        let level = self.level.load(Ordering::Relaxed);
+        let has_missed = |_: &Client, kind, name: &[u8]| self.is_from_replica(kind, name, level);
+        self.pubsub.clients_that(has_missed, Client::close_after_replies);
     }
 
     /// Disconnects the subscribers of shard channels that have moved to another shard. When they
@@ -91,25 +105,31 @@ impl KeyspaceNotifications {
             self.pubsub.clients_that(is_gone, Client::close_after_replies);
         }
     }
+}
 
-    /// Publishes a miss: one of this node's reads did not find a key.
-    pub fn publish_miss(&self, event: Event<'_>) {
-        self.publish(event.name, event.db, event.key, &mut |_, _| {});
-    }
+/// A notice has at most so many publications.
+pub(super) const PUBLICATIONS_MAX: u32 = 2;
 
-    fn publish(&self, name: &str, db: u8, key: &[u8], also: &mut dyn FnMut(&[u8], &[u8])) {
-        let classes = Classes(self.classes.load(Ordering::Relaxed));
-        let mut publish = |channel: &[u8], message: &[u8]| {
-            self.pubsub.publish(Kind::Channel, channel, message);
-            also(channel, message);
-        };
-        if classes.has(Class::Keyspace) {
-            let mut channel = format!("__keyspace@{db}__:").into_bytes();
-            channel.extend_from_slice(key);
-            publish(&channel, name.as_bytes());
+/// Calls `publish` with each publication of a notice, after its number.
+pub(super) fn each_publication(
+    notice: &Notice,
+    classes: Classes,
+    mut publish: impl FnMut(u32, Publication<'_>),
+) {
+    match notice {
+        Notice::Message(it) => {
+            let kind = if it.to_shard { Kind::Shard } else { Kind::Channel };
+            publish(0, Publication::new(kind, &it.channel, &it.message));
         }
-        if classes.has(Class::Keyevent) {
-            publish(format!("__keyevent@{db}__:{name}").as_bytes(), key);
+        Notice::Event(KeyspaceEvent { name, db, key }) => {
+            if classes.has(Class::Keyspace) {
+                let channel = [format!("__keyspace@{db}__:").as_bytes(), key].concat();
+                publish(0, Publication::new(Kind::Channel, &channel, name.as_bytes()));
+            }
+            if classes.has(Class::Keyevent) {
+                let channel = format!("__keyevent@{db}__:{name}");
+                publish(1, Publication::new(Kind::Channel, channel.as_bytes(), key));
+            }
         }
     }
 }

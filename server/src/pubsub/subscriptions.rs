@@ -3,64 +3,60 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use settings::Settings;
-
-use super::{Kind, PubSub};
-use crate::clients::{Client, Mailbox};
+use super::listeners::Listener;
+use super::{Kind, NAMED, PubSub, Ticket};
+use crate::clients::Client;
 
 /// Channels and patterns of one client. Dropping this removes all subscriptions.
 pub struct Subscriptions {
     pubsub: Arc<PubSub>,
     client: Arc<Client>,
-    mailbox: Arc<Mailbox>,
     /// By [`Kind`].
-    names: [BTreeSet<Vec<u8>>; 3],
+    names: [BTreeSet<Vec<u8>>; NAMED.len()],
 }
 
 impl Subscriptions {
     /// No subscriptions yet.
-    pub fn new(
-        pubsub: Arc<PubSub>,
-        client: Arc<Client>,
-        settings: &Arc<Settings>,
-    ) -> Subscriptions {
-        let mailbox = client.mailbox(settings).clone();
-        Subscriptions { pubsub, client, mailbox, names: Default::default() }
+    pub fn new(pubsub: Arc<PubSub>, client: Arc<Client>) -> Subscriptions {
+        Subscriptions { pubsub, client, names: Default::default() }
     }
 
     /// Subscribes to a name, unless it is subscribed already.
-    pub fn add(&mut self, kind: Kind, name: &[u8]) {
+    pub fn add(&mut self, kind: Kind, name: &[u8], ticket: &mut Ticket) {
         if self.names[kind as usize].insert(name.to_vec()) {
-            self.pubsub.add(kind, name, &self.mailbox);
+            self.pubsub.add(kind, name, &self.client, ticket);
             self.note(kind);
         }
     }
 
     /// Unsubscribes from a name.
-    pub fn remove(&mut self, kind: Kind, name: &[u8]) {
+    pub fn remove(&mut self, kind: Kind, name: &[u8], ticket: Option<&mut Ticket>) {
         if self.names[kind as usize].remove(name) {
-            self.pubsub.remove(kind, name, self.client.id);
+            self.pubsub.remove(kind, name, self.client.id, ticket);
             self.note(kind);
         }
     }
 
-    /// The same subscriptions for the client that has taken this one's place at another node.
-    pub fn moved_to(
-        self,
-        pubsub: Arc<PubSub>,
-        client: Arc<Client>,
-        settings: &Arc<Settings>,
-    ) -> Subscriptions {
-        let mut moved = Subscriptions::new(pubsub, client, settings);
-        self.all().for_each(|(kind, name)| moved.add(kind, name));
-        moved
+    /// Gives them to the client that takes this one's place at another node of the process, between two messages.
+    pub fn move_to(&mut self, pubsub: Arc<PubSub>, client: Arc<Client>) {
+        client.mailbox(&pubsub.settings);
+        let mut listeners = pubsub.post.listeners.write();
+        if self.client.is_closed() {
+            client.close_after_replies();
+        }
+        for (kind, name) in self.all() {
+            listeners.add(kind, name, Listener { client: client.clone(), home: pubsub.home });
+        }
+        drop(listeners);
+        (self.pubsub, self.client) = (pubsub, client);
+        NAMED.into_iter().for_each(|kind| self.note(kind));
     }
 
     /// All names, with their kinds.
     pub fn all(&self) -> impl Iterator<Item = (Kind, &[u8])> {
         let of_kind =
             |kind: Kind| self.names[kind as usize].iter().map(move |name| (kind, &name[..]));
-        Kind::ALL.into_iter().flat_map(of_kind)
+        NAMED.into_iter().flat_map(of_kind)
     }
 
     /// The names of one kind, in order.
@@ -73,8 +69,8 @@ impl Subscriptions {
     pub fn count(&self, kind: Kind) -> usize {
         let len = |kind: Kind| self.names[kind as usize].len();
         match kind {
-            Kind::Channel | Kind::Pattern => len(Kind::Channel) + len(Kind::Pattern),
             Kind::Shard => len(Kind::Shard),
+            _ => len(Kind::Channel) + len(Kind::Pattern),
         }
     }
 
@@ -90,9 +86,9 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        for kind in Kind::ALL {
+        for kind in NAMED {
             for name in self.names(kind) {
-                self.remove(kind, &name);
+                self.remove(kind, &name, None);
             }
         }
     }

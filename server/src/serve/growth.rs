@@ -21,7 +21,7 @@ use base::atomic_file::{self, Readers};
 use cluster::admin::proto::GrowRequest;
 use cluster::fleet::Fleet;
 use cluster::topology::{Replica, Shard, Topology};
-use cluster::{Address, PEER_PORT_OFFSET};
+use cluster::{Address, PEER_PORT_OFFSET, STANDALONE_NODE_ID};
 use keyspace::DATABASES_MAX;
 use keyspace::limits::LIMITS;
 use prost::Message as _;
@@ -32,7 +32,7 @@ use tls::{Credentials, Wire};
 
 use super::start::start_meta_group;
 use super::{ServeError, assignment, upkeep};
-use crate::config::{FIRST_EPOCH, STANDALONE_NODE_ID};
+use crate::config::FIRST_EPOCH;
 use crate::node::Node;
 use crate::node::shared_settings::entry;
 use crate::{listener, protection};

@@ -143,6 +143,7 @@ async fn serve_peers_on(
     let socket = tokio::net::TcpListener::from_std(socket)?;
     let routes = node.router.add_services(raft::service(groups.clone()));
     let routes = routes.add_service(admin_service::service(node));
+    let routes = routes.add_service(crate::post_service::of_node(node));
     let port = node.host.hub.open(
         socket.local_addr()?.port(),
         routes,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use base::random::random_u64;
 use base::{Supervisor, unix_ms};
-use cluster::STANDALONE_CLUSTER_ID;
 use cluster::topology::Topology;
+use cluster::{STANDALONE_CLUSTER_ID, STANDALONE_NODE_ID};
 use metrics::Metrics;
 use parking_lot::Mutex;
 use raft::{
@@ -21,12 +21,12 @@ use shard::{Shard, ShardOptions};
 use super::ServeError;
 use crate::acl::Acl;
 use crate::callbacks::{NodeNotifier, NodeScriptServer};
-use crate::clients::Clients;
-use crate::config::{Bound, Config, ReplicaConfig, STANDALONE_NODE_ID};
+use crate::clients::{ClientIds, Clients};
+use crate::config::{Bound, Config, ReplicaConfig};
 use crate::node::shared_settings::SharedSettingsState;
 use crate::node::{Host, LastCheckpoint, Node};
 use crate::process::Tasks;
-use crate::pubsub::{ClusterBroadcast, KeyspaceNotifications, PubSub};
+use crate::pubsub::{Monitors, Notifications, PubSub};
 use crate::tracking::{self, Tracking};
 use crate::{commands, recovery, shared_config};
 
@@ -70,7 +70,7 @@ pub async fn start(
     let assignment = NodeAssignment::of(&config, bound, &host);
     let (tasks, peers) =
         (Tasks::on_current_runtime(supervisor), peers(&config, &assignment, &storage, &host)?);
-    let messaging = Messaging::new(&config, &assignment, &host, &tasks);
+    let messaging = Messaging::new(&config, &assignment, &host);
     let options = ShardOptions {
         group: group_options(&config, &assignment),
         data_dir: config.data_dir.clone(),
@@ -85,6 +85,8 @@ pub async fn start(
     let clustered = config.cluster.is_some();
     let replicated = clustered.then(|| meta.topology.now().users().clone());
     let acl = Acl::open(commands::catalog(), &config.settings, replicated, storage.record())?;
+    let (last, settings) = (host.client_ids.clone(), config.settings.clone());
+    let ids = ClientIds { last, node: assignment.id, settings };
     let node = Arc::new_cyclic(|node: &Weak<Node>| {
         let options = RouterOptions {
             shard: shard.clone(),
@@ -101,23 +103,22 @@ pub async fn start(
             started_at_ms: unix_ms(),
             last_save: Mutex::new(LastCheckpoint { at_ms: unix_ms(), ..LastCheckpoint::default() }),
             run_id: format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), std::process::id()),
-            clients: Clients::new(host.client_ids.clone()),
+            clients: Clients::new(ids),
             shard,
             tasks,
             config,
             bound,
             acl,
+            monitors: Arc::new(Monitors::new(messaging.pubsub.clone())),
             pubsub: messaging.pubsub,
             notifications: messaging.notifications,
             tracking: messaging.tracking,
-            cluster_broadcast: messaging.cluster_broadcast,
             metrics,
             host,
             is_open: AtomicBool::new(false),
             awaits_upgrade: AtomicBool::new(false),
             is_saving: AtomicBool::new(false),
             pause: Default::default(),
-            monitors: Default::default(),
             drain: Default::default(),
             throughput: Default::default(),
             backup: Default::default(),
@@ -152,7 +153,9 @@ fn connect(node: &Arc<Node>) -> Result<Groups, ServeError> {
         shared_config::settings::apply(node, &node.router.topology());
     }
     let notifications = node.notifications.clone();
-    notifications.attach(&node.router, node.shard.id());
+    let outbox = &notifications.outbox;
+    node.tasks.spawn(node.pubsub.post.serve(&node.router, outbox.clone()));
+    node.tasks.spawn(outbox.clone().run(node.pubsub.post.clone(), node.shard.group().clone()));
     node.shard.keyspace().on_key_miss(move |event| notifications.publish_miss(event));
     node.tasks.spawn(tracking::watch(
         node.tracking.clone(),
@@ -188,23 +191,17 @@ fn peers(
 /// What sends messages to clients. The shard reports to it, so it is made first.
 struct Messaging {
     pubsub: Arc<PubSub>,
-    cluster_broadcast: Arc<ClusterBroadcast>,
-    notifications: Arc<KeyspaceNotifications>,
+    notifications: Arc<Notifications>,
     tracking: Arc<Tracking>,
 }
 
 impl Messaging {
-    fn new(config: &Config, assignment: &NodeAssignment, host: &Host, tasks: &Tasks) -> Messaging {
-        let (pubsub, settings) = (Arc::<PubSub>::default(), &config.settings);
-        let registration = host.post.register(assignment.id, assignment.shard, pubsub.clone());
-        let broadcast =
-            Arc::new(ClusterBroadcast::new(host.post.clone(), registration, tasks.clone()));
-        let notifications =
-            KeyspaceNotifications::new(pubsub.clone(), broadcast.clone(), settings.clone());
+    fn new(config: &Config, assignment: &NodeAssignment, host: &Host) -> Messaging {
+        let (post, settings) = (host.post.clone(), &config.settings);
+        let pubsub = Arc::new(PubSub::new(post, assignment.id, assignment.shard, settings.clone()));
         Messaging {
+            notifications: Arc::new(Notifications::new(pubsub.clone(), settings.clone())),
             pubsub,
-            cluster_broadcast: broadcast,
-            notifications: Arc::new(notifications),
             tracking: Arc::new(Tracking::new(settings.clone())),
         }
     }
@@ -213,6 +210,7 @@ impl Messaging {
         Arc::new(NodeNotifier {
             tracking: self.tracking.clone(),
             notifications: self.notifications.clone(),
+            post: self.pubsub.post.clone(),
         })
     }
 }

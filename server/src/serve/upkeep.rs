@@ -32,6 +32,10 @@ pub(super) fn start(node: &Arc<Node>) {
 /// Starts those of a cluster's node. See [`routing::Router::start_cluster_upkeep`].
 pub(super) fn start_for_cluster(node: &Arc<Node>, configured: Topology, contacts: Vec<u64>) {
     node.router.start_cluster_upkeep(configured, contacts, node.tasks.supervisor());
+    if node.pubsub.post.has_subscribers() {
+        // A standalone node has grown.
+        node.pubsub.post.keep_links();
+    }
     node.tasks.spawn(shared_config::follow(node.clone()));
     node.tasks.spawn(shared_config::keep_fresh(node.clone()));
     node.tasks.spawn(shared_config::settings::keep_reporting_file(node.clone()));

@@ -13,7 +13,7 @@ pub use self::follower::{FollowerInfo, SyncRequest};
 pub use self::transaction::{Multi, Queued, QueuedRun};
 use crate::acl::User;
 use crate::clients::{Client, Mailbox};
-use crate::pubsub::Subscriptions;
+use crate::pubsub::{Subscriptions, Ticket};
 
 /// Whether replies are sent (`CLIENT REPLY`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +70,8 @@ pub struct Session {
     pub watches: Vec<Watch>,
     /// Subscribed channels.
     pub subscriptions: Option<Box<Subscriptions>>,
+    /// What other processes have to confirm before the next reply is written, or the next command is executed.
+    pub unconfirmed: Ticket,
     /// CLIENT TRACKING: which reads are recorded.
     pub tracks: Option<Tracks>,
     /// What a server that is about to follow has reported about itself (REPLCONF).
@@ -99,6 +101,7 @@ impl Session {
             multi: None,
             watches: Vec::new(),
             subscriptions: None,
+            unconfirmed: Ticket::default(),
             tracks: None,
             replica: FollowerInfo::default(),
             sync: None,
@@ -114,7 +117,8 @@ impl Session {
         self.client.db.store(0, Ordering::Relaxed);
         self.client.multi_len.store(-1, Ordering::Relaxed);
         self.client.resp.store(2, Ordering::Relaxed);
-        *self = Session { closing: self.closing, ..Session::new(self.client.clone(), default) };
+        let (closing, unconfirmed) = (self.closing, std::mem::take(&mut self.unconfirmed));
+        *self = Session { closing, unconfirmed, ..Session::new(self.client.clone(), default) };
     }
 
     /// Logs a user in.

@@ -1,6 +1,6 @@
 //! The queue between MULTI and EXEC.
 
-use keyspace::command::Flags;
+use keyspace::command::{ChannelArgs, Flags};
 use keyspace::{Args, Command, Run, Spec};
 
 /// Commands that one transaction may queue. A million is far more than any real transaction has.
@@ -33,6 +33,11 @@ impl Queued {
     /// Whether it may change data.
     pub fn writes(&self) -> bool {
         matches!(self.run, QueuedRun::Data(command) if command.run.writes()) || self.is_script()
+    }
+
+    /// Whether it is PUBLISH or SPUBLISH.
+    pub fn publishes(&self) -> bool {
+        matches!(self.run, QueuedRun::Server(spec) if spec.channels == ChannelArgs::First)
     }
 
     /// Whether it runs a script. Then the whole transaction runs on a draft.

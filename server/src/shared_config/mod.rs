@@ -12,6 +12,7 @@ use cluster::topology::Topology;
 use resp::Reply;
 
 pub use self::acknowledge::configure_all;
+pub use self::saved::is_common;
 pub use self::users::{change_users, keep_fresh, sync_before_serving};
 use crate::node::Node;
 

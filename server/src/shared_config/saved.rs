@@ -1,11 +1,12 @@
-//! What CONFIG REWRITE saves on machines. `ringfort start` writes a node's file anew at each start, and replaces nodes,
-//! so the values are kept among the cluster's settings. Decision 0036.
+//! What CONFIG REWRITE saves on machines, and CONFIG SET at a single Redis. `ringfort start` writes a node's file anew
+//! at each start, and nodes are replaced, so the values are kept among the cluster's settings. Decision 0036.
 //!
 //! | name | value |
 //! |---|---|
 //! | `all/timeout` | saved for all nodes, also for later ones |
 //! | `7/timeout` | that of node 7, which overrides it |
-//! | `7/flag/timeout` | what `ringfort start --set` said at the last start of node 7 |
+//! | `7/flag/timeout` | what `ringfort start --set`, or else its file, said at the last start of node 7 |
+//! | `7/file` | empty: the file of node 7 has been recorded |
 //!
 //! Like a file, a flag counts when it changes. Nodes of 0.3.0 keep these names, and ignore them.
 
@@ -47,6 +48,23 @@ pub(super) fn note_flags(values: &mut Values, node: NodeId, flags: &Texts) {
     }
 }
 
+/// Records what the file of a node without a machine says. A new node's does not count against a saved value.
+pub(super) fn note_file(values: &mut Values, node: NodeId, file: &Texts) {
+    let (is_new, mut flags) = (!values.contains_key(&of_file(node)), file.clone());
+    flags.retain(|name, _| is_common(name));
+    if is_new {
+        values.insert(of_file(node), Arc::default());
+        values
+            .extend(flags.iter().map(|(name, text)| (of_flag(node, name), text.as_bytes().into())));
+    }
+    note_flags(values, node, &flags);
+}
+
+/// Whether all nodes of a single Redis have the same value of a setting that the cluster does not have anyway.
+pub fn is_common(name: &str) -> bool {
+    matches!(scope_of(name), Some(Scope::Replicas | Scope::Access))
+}
+
 /// Saves values of one of these `nodes`. They count for all if every node has saved the same, or `is_single_redis`,
 /// where CONFIG SET has changed all.
 pub(super) fn save(
@@ -82,6 +100,10 @@ fn of_node(node: NodeId, name: &str) -> String {
     format!("{node}/{name}")
 }
 
+fn of_file(node: NodeId) -> String {
+    format!("{node}/file")
+}
+
 fn of_flag(node: NodeId, name: &str) -> String {
     format!("{node}/flag/{name}")
 }
@@ -107,6 +129,17 @@ mod tests {
         assert_eq!(timeouts(&values), ["5", "", ""]);
         save(&mut values, 2, &timeout("5"), &[1, 2], false);
         assert_eq!(timeouts(&values), ["5", "5", "5"]);
+    }
+
+    #[test]
+    fn a_file_overrides_a_saved_value_only_when_it_changes() {
+        let mut values = Values::new();
+        note_file(&mut values, 1, &Texts::new());
+        save(&mut values, 1, &timeout("5"), &[1], true);
+        note_file(&mut values, 2, &timeout("1"));
+        assert_eq!(timeouts(&values), ["5", "5", "5"]);
+        note_file(&mut values, 1, &timeout("2"));
+        assert_eq!(timeouts(&values), ["2", "5", "5"]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use prost::Message as _;
 use routing::upgrade::ask_status;
 use routing::{ChangeError, UPGRADE_UNFINISHED};
 use settings::shared::{Texts, shared};
-use settings::{CheckedValues, Id, Settings};
+use settings::{CheckedValues, Id, Scope, Settings};
 
 use super::acknowledge::wait_for_all_nodes;
 use super::{UpdateError, saved};
@@ -58,7 +58,13 @@ fn with_own_file(node: &Node, topology: &Topology) -> SharedSettings {
         return before.clone();
     }
     let mut next = before.with_file(own, &node.shared_settings.file.lock(), prevails);
-    let Some(fleet) = topology.fleet() else { return next };
+    let Some(fleet) = topology.fleet() else {
+        if node.mode().is_single_redis() {
+            saved::note_file(&mut next.values, own, &node.shared_settings.configured.lock());
+            saved::forget(&mut next.values, |id| topology.has_removed(id));
+        }
+        return next;
+    };
     let flags = machine_flags(node, fleet);
     // Nobody edits a machine's files. One differs from the last only by a flag, or since 0.3.0 has rewritten that.
     for name in shared().map(|id| id.row().name) {
@@ -94,7 +100,7 @@ pub fn apply(node: &Node, topology: &Topology) {
     for id in shared().filter(|id| values.get(id.row().name) != applied.get(id.row().name)) {
         take(node, id.row().name, values.get(id.row().name), &settings.default_value(id));
     }
-    if topology.fleet().is_some() {
+    if topology.fleet().is_some() || node.mode().is_single_redis() {
         for (name, at_start) in state.at_start.lock().iter() {
             let [before, now] =
                 [&*applied, &values].map(|all| saved::value(all, node.router.node_id(), name));
@@ -183,6 +189,35 @@ pub fn current_values(settings: &Settings, names: &[String]) -> Values {
     shared().filter(is_named).map(|id| entry(settings, id)).collect()
 }
 
+/// CONFIG SET at a single Redis has changed these settings of all nodes that answer: saves them for the others, and for
+/// new ones.
+pub async fn keep(node: Arc<Node>, names: Vec<String>) -> Result<(), UpdateError> {
+    let (own, mut changed) = (node.router.node_id(), own_values(&node.config.settings));
+    let is_named = |name: &str| names.iter().any(|named| named.eq_ignore_ascii_case(name));
+    changed.retain(|name, _| saved::is_common(name) && Settings::names_of(name).any(is_named));
+    if let Some((name, _)) = changed.iter().find(|(_, value)| value.len() > SAVED_BYTES_MAX) {
+        let why = format!(
+            "'{name}' has more than {SAVED_BYTES_MAX} bytes, so a restart forgets it: shorten it"
+        );
+        return Err(UpdateError::Refused(why));
+    }
+    let edit = |topology: &Topology| {
+        let nodes: Vec<_> = topology.replicas().map(|(_, replica)| replica.node_id).collect();
+        let mut next = with_own_file(&node, topology);
+        saved::save(&mut next.values, own, &changed, &nodes, true);
+        next
+    };
+    // A node of 0.3.0 ignores what is saved.
+    if changed.is_empty() || node.shard.group().level() < level::INCARNATIONS {
+        return Ok(());
+    }
+    let unknown = |why| {
+        UpdateError::Unknown(format!("nodes that are down or new may lack the settings: {why}"))
+    };
+    wait_for_all_nodes(&node, change(&node, edit).await.map_err(unknown)?).await;
+    Ok(())
+}
+
 /// CONFIG REWRITE on a machine: saves the values that a restart would change.
 pub async fn save(node: Arc<Node>) -> Result<(), UpdateError> {
     let (own, settings) = (node.router.node_id(), &node.config.settings);
@@ -264,6 +299,12 @@ pub async fn file_was_rewritten(node: &Arc<Node>) {
             file.extend([entry(settings, id)]);
         }
     }
+    let changed = [Scope::Replicas, Scope::Access].map(|scope| settings.changed(scope));
+    let mut written = own_values(settings);
+    written.retain(|name, _| {
+        !overridden.contains(*name) && changed.iter().any(|it| it.contains_key(name))
+    });
+    node.shared_settings.configured.lock().extend(written);
     let reported = node.tasks.spawn_with_result(keep_reporting_file(node.clone()));
     // Without a quorum of shard 0 the report follows later.
     let _ = tokio::time::timeout(REPORT_INTERVAL, reported).await;

@@ -36,8 +36,9 @@ pub use self::pending_invalidations::PendingInvalidations;
 pub use self::staleness::watch;
 use self::subscribers::Subscribers;
 use self::table::Table;
-pub use self::table::{Counts, Mode};
+pub use self::table::{Counts, Mode, Target};
 use crate::clients::Client;
+use crate::pubsub::{Kind, Need};
 
 /// See the module's documentation.
 pub struct Tracking {
@@ -112,7 +113,7 @@ impl Tracking {
     pub fn leave(&self, client: &Client) {
         if self.is_on() {
             self.stop(client);
-            self.table.lock().redirect_target_gone(client.id);
+            self.table.lock().redirect_targets_gone(|target| target.id() == client.id);
         }
     }
 
@@ -164,6 +165,17 @@ impl Tracking {
         if self.stale.swap(stale, Ordering::SeqCst) != stale && stale {
             self.flush();
         }
+    }
+
+    /// Notices that clients of other nodes have left, to which invalidations are redirected.
+    fn check_targets(&self) {
+        self.table.lock().redirect_targets_gone(|target| match target {
+            Target::Here(_) => false,
+            Target::Elsewhere(id, pubsub) => {
+                pubsub.post.is_ready(Need::Counts)
+                    && pubsub.listeners(Kind::Redirect, &id.to_be_bytes()) == 0
+            }
+        });
     }
 
     /// Applies `tracking-table-max-keys`, which may have been lowered.

@@ -32,6 +32,7 @@ pub async fn watch(tracking: Arc<Tracking>, shard: Arc<Shard>, router: Arc<Route
             continue;
         }
         tracking.shrink();
+        tracking.check_targets();
         let leads = shard.group().leads();
         if !leads {
             tracking.subscribers.end();

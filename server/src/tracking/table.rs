@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use settings::Settings;
 use shard::Change;
 
 use crate::clients::{Client, Message, TrackingFlag};
+use crate::pubsub::{Kind, PubSub, Publication};
 
 /// A client's tracking mode.
 #[derive(Clone, Default)]
@@ -17,7 +17,26 @@ pub struct Mode {
     /// It is not notified of its own changes.
     pub noloop: bool,
     /// The client that receives its invalidations; `None`: itself.
-    pub target: Option<Arc<Client>>,
+    pub target: Option<Target>,
+}
+
+/// A client that receives another one's invalidations.
+#[derive(Clone)]
+pub enum Target {
+    /// One of this node.
+    Here(Arc<Client>),
+    /// One of another node of a single Redis, by its id, and the way there.
+    Elsewhere(u64, Arc<PubSub>),
+}
+
+impl Target {
+    /// Its id.
+    pub fn id(&self) -> u64 {
+        match self {
+            Target::Here(client) => client.id,
+            Target::Elsewhere(id, _) => *id,
+        }
+    }
 }
 
 /// Counts for INFO.
@@ -73,7 +92,7 @@ impl Table {
         settings: &Arc<Settings>,
     ) {
         client.mailbox(settings);
-        if let Some(target) = &mode.target {
+        if let Some(Target::Here(target)) = &mode.target {
             target.mailbox(settings);
         }
         for prefix in prefixes {
@@ -92,15 +111,16 @@ impl Table {
         }
     }
 
-    /// Notifies the clients whose invalidations were redirected to this client that nobody receives
+    /// Notifies the clients whose invalidations were redirected to a client that `is_gone` that nobody receives
     /// them any more. Redis does so with the next invalidation. But earlier ones may already be
     /// lost.
-    pub(super) fn redirect_target_gone(&mut self, gone: u64) {
-        for tracker in self.trackers.values_mut() {
-            if tracker.mode.target.as_ref().is_some_and(|target| target.id == gone) {
-                tracker.client.set_tracking(TrackingFlag::BrokenRedirect, true);
-                if tracker.client.resp.load(Ordering::Relaxed) == 3 {
-                    tracker.client.send(&Message::redirect_broken(gone));
+    pub(super) fn redirect_targets_gone(&mut self, is_gone: impl Fn(&Target) -> bool) {
+        for Tracker { client, mode, .. } in self.trackers.values() {
+            let is_news = !client.tracking(TrackingFlag::BrokenRedirect);
+            if let Some(gone) = mode.target.as_ref().filter(|target| is_news && is_gone(target)) {
+                client.set_tracking(TrackingFlag::BrokenRedirect, true);
+                if client.speaks_resp3() {
+                    client.send(&Message::redirect_broken(gone.id()));
                 }
             }
         }
@@ -230,11 +250,15 @@ impl Table {
 impl Tracker {
     /// Only RESP3 allows messages between replies. A RESP2 client has its invalidations redirected
     /// to another connection, which is subscribed to their channel.
-    fn send(&self, message: &Message) {
-        let to = self.mode.target.as_ref().unwrap_or(&self.client);
-        let speaks_resp3 = to.resp.load(Ordering::Relaxed) == 3;
-        if speaks_resp3 || (self.mode.target.is_some() && to.listens()) {
-            to.send(message);
+    fn send(&self, message: &Message<'_>) {
+        match &self.mode.target {
+            None if self.client.speaks_resp3() => _ = self.client.send(message),
+            Some(Target::Here(to)) if to.takes_redirected() => _ = to.send(message),
+            Some(Target::Elsewhere(id, pubsub)) => {
+                let (name, keys) = (id.to_be_bytes(), message.encoded_keys());
+                pubsub.publish(&Publication::new(Kind::Redirect, &name, &keys), None);
+            }
+            None | Some(Target::Here(_)) => {}
         }
     }
 }

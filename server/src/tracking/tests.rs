@@ -110,7 +110,7 @@ async fn the_table_evicts_keys_beyond_its_limit() {
 async fn a_client_is_notified_when_its_redirect_target_disconnects() {
     let fixture = Fixture::new();
     let target = fixture.client(Mode::default(), &[]).await;
-    let mode = Mode { target: Some(target.client.clone()), ..Mode::default() };
+    let mode = Mode { target: Some(Target::Here(target.client.clone())), ..Mode::default() };
     let one = fixture.client(mode, &[]).await;
     fixture.tracking.remember(one.client.id, b"a");
     fixture.change(&[("a", 0)]);

@@ -504,8 +504,7 @@ fn new_settings(args: &UpArgs) -> Result<toml::Table> {
 
 fn has_single_redis(settings: &toml::Table) -> bool {
     settings.get(SINGLE_REDIS).is_some_and(|value| {
-        value.as_bool() == Some(true)
-            || value.as_str().is_some_and(|word| word.eq_ignore_ascii_case("yes"))
+        value.as_bool() == Some(true) || value.as_str().and_then(settings::parse_bool) == Some(true)
     })
 }
 

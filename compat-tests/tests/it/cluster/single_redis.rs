@@ -146,7 +146,8 @@ fn a_follower_shows_the_commands_of_its_clients_and_passes_their_settings_on() {
     assert!(say(&mut client, "SLOWLOG GET 1").contains("\"LPUSH\", \"s\", \"y\""));
     let pushes = info_field(port, "commandstats", "cmdstat_lpush").expect("it is counted here");
     assert!(pushes.starts_with("calls=1,") && pushes.ends_with("failed_calls=1"), "{pushes}");
-    assert_eq!(info_field(cluster.nodes[leader].port, "commandstats", "cmdstat_lpush"), None);
+    let at_leader = |sections| info_field(cluster.nodes[leader].port, sections, "cmdstat_lpush");
+    assert_eq!((at_leader("node commandstats"), at_leader("commandstats")), (None, Some(pushes)));
     assert_eq!(info_field(port, "errorstats", "errorstat_WRONGTYPE").as_deref(), Some("count=1"));
     assert!(info_field(port, "keyspace", "db0").is_some_and(|db| db.starts_with("keys=1,")));
     let lines = monitor.frames(3).expect("three lines");

@@ -111,7 +111,7 @@ fn a_blocked_client_does_not_keep_a_permission_that_it_has_lost() {
         expect_ok(&mut worker, "AUTH worker pear");
         worker.send(format!("{command}\r\n").as_bytes()).expect("a running node");
         wait::until_true("the worker to block", LIMIT, || {
-            info_field(cluster.nodes[node].port, "clients", "blocked_clients")
+            info_field(cluster.nodes[node].port, "node clients", "blocked_clients")
                 .is_some_and(|count| count == "1")
         });
         worker

@@ -76,6 +76,11 @@ impl PartDraft {
         self.draft.effects_bytes()
     }
 
+    /// Whether they publish something.
+    pub fn has_messages(&self) -> bool {
+        self.draft.has_messages()
+    }
+
     /// Runs a part, and appends its reply for [`decode_replies`]. Fails if it is no valid part.
     pub fn run(&mut self, db: u8, args: Args<'_>, out: &mut Vec<u8>) -> Result<(), &'static str> {
         self.call(db, args, &mut |reply| reply_codec::put(&reply, out))

@@ -92,6 +92,10 @@ impl Flags {
     pub const FORGETS_SCRIPTS: Flags = Flags(1 << 38);
     /// Not in Redis: ends a script or function that runs (SCRIPT KILL, FUNCTION KILL).
     pub const KILLS_SCRIPT: Flags = Flags(1 << 39);
+    /// Not in Redis: subscribes to the commands of other clients (MONITOR).
+    pub const MONITORS: Flags = Flags(1 << 40);
+    /// Not in Redis: may name another client after REDIRECT (CLIENT TRACKING).
+    pub const NAMES_LISTENER: Flags = Flags(1 << 41);
 
     /// The union of both.
     pub const fn and(self, other: Flags) -> Flags {

@@ -66,6 +66,9 @@ pub trait Observer {
 
     /// A keyspace notification, if its class is enabled.
     fn notify(&mut self, _event: Event<'_>) {}
+
+    /// A message of a script or a transaction.
+    fn publish(&mut self, _to_shard: bool, _channel: &[u8], _message: &[u8]) {}
 }
 
 /// For writes that nobody watches.

@@ -124,8 +124,8 @@ pub(crate) struct EngineContext {
     pub(crate) script: Option<ScriptRun>,
     /// The functions that the library being loaded has registered; `None` if none is being loaded.
     pub(crate) registering: Option<Vec<RegisteredFunction>>,
-    /// What to publish once the effects are applied: channel, message, and whether by SPUBLISH.
-    pub(crate) published: Vec<(Vec<u8>, Vec<u8>, bool)>,
+    /// Below feature level 4: what to publish once the effects are applied.
+    pub(crate) published: Vec<crate::Published>,
     /// Size of `published`.
     pub(crate) published_bytes: usize,
     /// What the earlier scripts on this draft wrote and published, in bytes.

@@ -22,18 +22,8 @@ use crate::entry::{Effects, EntriesInFlight, EntryWriter};
 use crate::keyspace::{Call, Clock, Keyspace};
 use crate::number::parse_i64;
 use crate::prefetch::PREFETCH_KEYS_MAX;
+use crate::publish::Published;
 use crate::slot::slot_of;
-
-/// A message that a script published. It is sent once the script's effects are applied.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
-    /// The channel.
-    pub channel: Vec<u8>,
-    /// The message.
-    pub message: Vec<u8>,
-    /// Whether it was sent by SPUBLISH.
-    pub to_shard: bool,
-}
 
 /// How many scripts may stay compiled after the catalog dropped them. To find them, all compiled
 /// scripts would have to be checked, so the whole Lua state is replaced instead.
@@ -258,14 +248,11 @@ impl Engine {
         self.context.borrow().draft.effects_bytes()
     }
 
-    /// Ends the draft. Returns all effects since [`Engine::begin`], and the messages to publish.
+    /// Ends the draft. Returns all effects since [`Engine::begin`], and the messages that are not among them
+    /// because of the feature level.
     pub fn finish(&mut self) -> (Effects, Vec<Published>) {
         let mut context = self.context.borrow_mut();
-        let published = std::mem::take(&mut context.published).into_iter();
-        let published = published
-            .map(|(channel, message, to_shard)| Published { channel, message, to_shard })
-            .collect();
-        (context.draft.finish(), published)
+        (context.draft.finish(), std::mem::take(&mut context.published))
     }
 
     /// Runs an internal command on the draft, which makes it one of the effects.

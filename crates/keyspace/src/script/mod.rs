@@ -26,7 +26,7 @@ pub(crate) use self::catalog::{CATALOG_COMMANDS, Catalog};
 pub(crate) use self::context::CurrentScript;
 pub use self::context::{KillFlag, ScriptHost};
 pub(crate) use self::draft::Draft;
-pub use self::engine::{Engine, Published};
+pub use self::engine::Engine;
 pub use self::eval::evalsha_to_eval;
 use self::flags::ScriptFlags;
 

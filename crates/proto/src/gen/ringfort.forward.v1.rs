@@ -365,7 +365,7 @@ pub struct Leader {
     /// that a tracer can tell the two messages apart.
     #[prost(string, tag = "9")]
     pub availability_zone: ::prost::alloc::string::String,
-    /// The asked node runs in its machine's process, and gets what is published to that. Since 0.4.0.
+    /// The asked node runs in its machine's process, which has its subscribers. Since 0.4.0.
     #[prost(bool, tag = "31")]
     pub is_hosted: bool,
 }
@@ -397,13 +397,6 @@ pub struct PublishRequest {
     /// The channel is a shard's.
     #[prost(bool, tag = "3")]
     pub shard: bool,
-    /// The rest only for a machine: which of its nodes get the message.
-    #[prost(uint32, optional, tag = "30")]
-    pub only_shard: ::core::option::Option<u32>,
-    #[prost(uint32, optional, tag = "31")]
-    pub except_shard: ::core::option::Option<u32>,
-    #[prost(uint64, repeated, tag = "32")]
-    pub except_nodes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishResponse {}
@@ -626,7 +619,7 @@ pub mod forward_client {
                 .insert(GrpcMethod::new("ringfort.forward.v1.Forward", "FollowLeader"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Messages for who listens at the asked node; each delivered at most once.
+        /// Messages for who listens at the asked node, each delivered at most once. Only from or to version 0.3.0.
         pub async fn publish(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::PublishRequest>,
@@ -747,7 +740,7 @@ pub mod forward_server {
             &self,
             request: tonic::Request<super::FollowLeaderRequest>,
         ) -> std::result::Result<tonic::Response<Self::FollowLeaderStream>, tonic::Status>;
-        /// Messages for who listens at the asked node; each delivered at most once.
+        /// Messages for who listens at the asked node, each delivered at most once. Only from or to version 0.3.0.
         async fn publish(
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
@@ -1262,20 +1255,6 @@ pub mod clients_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Each message is delivered at most once.
-        pub async fn publish(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::PublishRequest>,
-        ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/ringfort.forward.v1.Clients/Publish");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("ringfort.forward.v1.Clients", "Publish"));
-            self.inner.client_streaming(req, path, codec).await
-        }
         /// Answers when all its nodes that serve have the users and settings of this epoch.
         pub async fn await_users(
             &mut self,
@@ -1324,11 +1303,6 @@ pub mod clients_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ClientsServer.
     #[async_trait]
     pub trait Clients: std::marker::Send + std::marker::Sync + 'static {
-        /// Each message is delivered at most once.
-        async fn publish(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
-        ) -> std::result::Result<tonic::Response<super::PublishResponse>, tonic::Status>;
         /// Answers when all its nodes that serve have the users and settings of this epoch.
         async fn await_users(
             &self,
@@ -1414,43 +1388,6 @@ pub mod clients_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
-                "/ringfort.forward.v1.Clients/Publish" => {
-                    #[allow(non_camel_case_types)]
-                    struct PublishSvc<T: Clients>(pub Arc<T>);
-                    impl<T: Clients> tonic::server::ClientStreamingService<super::PublishRequest> for PublishSvc<T> {
-                        type Response = super::PublishResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Clients>::publish(&inner, request).await };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PublishSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/ringfort.forward.v1.Clients/AwaitUsers" => {
                     #[allow(non_camel_case_types)]
                     struct AwaitUsersSvc<T: Clients>(pub Arc<T>);

@@ -255,6 +255,9 @@ pub struct Answer {
     /// For Recall.
     #[prost(message, repeated, tag = "17")]
     pub departures: ::prost::alloc::vec::Vec<Departure>,
+    /// The session's effects publish something. Since 0.4.0.
+    #[prost(bool, tag = "18")]
+    pub has_messages: bool,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]

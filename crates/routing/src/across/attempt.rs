@@ -25,6 +25,7 @@ use crate::router::Router;
 #[derive(Default)]
 pub(super) struct Session {
     pub(super) effects_bytes: usize,
+    pub(super) has_messages: bool,
     pub(super) level: Level,
     /// As when the session was opened, so that nothing is refused in the middle of a transaction.
     pub(super) is_full: bool,
@@ -284,6 +285,7 @@ impl<'r> Attempt<'r> {
             session.slots = Some(answer.slots);
         }
         session.effects_bytes = usize::try_from(answer.effects_bytes).unwrap_or(usize::MAX);
+        session.has_messages |= answer.has_messages;
         (session.keeps_no_replies, session.tokens_lost_ms) =
             (answer.keeps_no_replies, answer.tokens_lost_ms);
         self.now_ms = self.now_ms.max(answer.now_ms);

@@ -46,8 +46,10 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
     match verdict {
         transaction::Verdict::Committed => {
             count(&router.metrics.transactions.batches, 1);
-            // Commands that look at a replica, such as INFO, expect an empty database after FLUSHALL.
-            let awaits_finish = places[0].seat.member.reach.is_all;
+            // Commands that look at a replica, such as INFO, expect an empty database after FLUSHALL. And what the
+            // client publishes next must follow the keyspace notifications.
+            let awaits_finish =
+                places[0].seat.member.reach.is_all || router.shard.has_event_subscribers();
             let mut finish = Box::pin(ending.finish());
             let is_finished = futures::poll!(&mut finish).is_ready()
                 || (awaits_finish && timeout(FINISH_WAIT_MAX, &mut finish).await.is_ok());

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use base::level;
+use keyspace::Published;
 use keyspace::across::{KeyId, Reach};
 use keyspace::entry::EntryWriter;
-use keyspace::script::Published;
 use keyspace::slot::slot_of;
 use proto::transaction::Status;
 use resp::Reply;
@@ -89,8 +89,11 @@ impl<'r> Members<'r> {
     }
 
     /// The best home: all members need it, and it has no lock after its Commit. The keys that all write are probably
-    /// where most is written.
+    /// where most is written. Messages have to be home's, so that they are delivered before any key is unlocked.
     pub(super) fn home(&self) -> u32 {
+        if self.attempt.sessions.values().any(|session| session.has_messages) {
+            return self.attempt.home;
+        }
         let is_common =
             |shard: &u32| self.places.iter().all(|place| place.seat.shards.contains(shard));
         let common = self.attempt.sessions.iter().filter(|(shard, _)| is_common(shard));

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use raft::NodeId;
 use tokio::time::Instant;
 
@@ -9,7 +11,7 @@ use super::in_doubt::{self, Trace};
 use crate::router::Router;
 use metrics::report::Report;
 use metrics::stats::count;
-use shard::{Outcome, ReplySink, RunAs, Seen, Segment, lost_segment};
+use shard::{Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, lost_segment};
 
 /// One attempt at the leader of a shard.
 pub(super) async fn forward(
@@ -38,6 +40,9 @@ pub(super) async fn forward(
         (segment.response.outcome, &trace, segment.request.receipt.take())
     {
         Box::pin(in_doubt::settle(router, sink, trace, &mut segment, deadline)).await;
+        if segment.response.outcome == Outcome::Done && router.shard.has_subscribers() {
+            await_messages(router, shard).await;
+        }
     }
     if let (Outcome::Done, Some(Trace::Witnessed(_, lane))) = (segment.response.outcome, &mut trace)
     {
@@ -64,4 +69,14 @@ pub(super) async fn forward(
         }
     }
     segment
+}
+
+/// A leader answers a write when all earlier messages of its log are delivered. So does the next one, if the last has
+/// failed to answer at all.
+fn await_messages(router: &Router, shard: u32) -> BoxFuture<'_, ()> {
+    let mut segment = Box::<Segment>::default();
+    segment.request.write(0, &[b"ringfort.time"], true);
+    let mut deadline = Instant::now() + router.forward_timeout();
+    // Without a leader, only the order of messages is in doubt.
+    async move { drop(router.route(&TaskReplySink, shard, segment, &mut deadline).await) }.boxed()
 }

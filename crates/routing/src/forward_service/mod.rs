@@ -128,7 +128,7 @@ impl Forward for ForwardService {
         router.admit_for_clients(&request)?;
         let clients = router.clients.clone();
         let mut messages = request.into_inner();
-        while let Some(PublishRequest { channel, message, shard, .. }) = messages.message().await? {
+        while let Some(PublishRequest { channel, message, shard }) = messages.message().await? {
             clients.upgrade().ok_or_else(stopping)?.publish(shard, &channel, &message);
         }
         Ok(Response::new(PublishResponse {}))

@@ -1,5 +1,5 @@
-//! Mistakes that a simulation can plant in transactions across shards, to show that it finds them. Without the feature
-//! `sim`, which only tests turn on, none can be planted.
+//! Mistakes that a simulation can plant in transactions across shards and in the delivery of messages, to show that it
+//! finds them. Without the feature `sim`, which only tests turn on, none can be planted.
 
 /// A mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +16,16 @@ pub enum Flaw {
     ExpiryOverlooked,
     /// What a replica has predicted is not compared with the leader's replies.
     PredictionTrusted,
+    /// A leader answers before the entry's messages are delivered.
+    RepliesOvertake,
+    /// A new leader does not send the messages of its predecessor's entries.
+    SuccessorForgets,
+    /// What a new leader repeats is delivered again.
+    RepeatsDelivered,
+    /// Subscribers stay connected after a gap.
+    GapsIgnored,
+    /// SUBSCRIBE is answered before other processes know of it.
+    SubscribedEarly,
 }
 
 #[cfg(feature = "sim")]

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 
 use keyspace::events::Event;
-use keyspace::{CommandStream, Observer};
+use keyspace::{CommandStream, Observer, Published};
 use parking_lot::MutexGuard;
 
 use super::ShardMachine;
 use super::serving::Serving;
 use crate::blocked::Blocked;
-use crate::client_events::{ClientEvents, KeyspaceEvent, TrackingProgress};
+use crate::client_events::{ClientEvents, KeyspaceEvent, Notice, TrackingProgress};
 use crate::watch::{Changed, Watches};
 
 /// Collects an entry's changes for watches, waiters and tracking clients. While the entry has
@@ -61,7 +61,12 @@ impl Observer for Changes<'_> {
     }
 
     fn notify(&mut self, event: Event<'_>) {
-        self.client_events.notices.push(KeyspaceEvent::of(event));
+        self.client_events.notices.push(Notice::Event(KeyspaceEvent::of(event)));
+    }
+
+    fn publish(&mut self, to_shard: bool, channel: &[u8], message: &[u8]) {
+        let (channel, message) = (channel.to_vec(), message.to_vec());
+        self.client_events.notices.push(Notice::Message(Published { channel, message, to_shard }));
     }
 }
 

@@ -139,7 +139,9 @@ mod tests {
         writer.append(&contents.effects);
         let payload = writer.finish(Origin { boot: 99, batch: 0 }, CLOCK);
         let reader = EntryReader::new(&payload).unwrap();
-        Applying::new(machine, &reader, 1, true).apply_drafted(contents.drafted, 7).unwrap();
+        let mut applying = Applying::new(machine, &reader, 1, true);
+        applying.apply_drafted(contents.drafted, 7).unwrap();
+        applying.deliveries.flush();
     }
 
     fn n(machine: &ShardMachine) -> Option<keyspace::Kind> {

@@ -26,14 +26,14 @@ use self::applying::{Applying, Disposition};
 use self::changes::Changes;
 use self::pacing::Pacing;
 pub(crate) use self::skipping::SkippingMachine;
-use crate::across::{Across, LEDGER_UNIT, Stored};
+use crate::across::{Across, LEDGER_UNIT, Queued, Stored};
 use crate::blocked::{Blocked, Listed};
-use crate::client_events::{ClientNotifier, NoClients, TrackingProgress};
+use crate::client_events::{AppliedEntry, ClientNotifier, NoClients, TrackingProgress};
 use crate::consistency::Consistency;
 use crate::propose::{Batcher, InFlight, Parts, Quorum};
 use crate::psync::PsyncFeed;
 use crate::receipts::Receipts;
-use crate::request::{Deliveries, Outcome};
+use crate::request::{Deliveries, Outcome, Segment};
 use crate::scripts::Scripts;
 use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
@@ -143,12 +143,12 @@ impl Machine for ShardMachine {
             self.keyspace.load_pieces(unit, bytes.len, &mut bytes.pieces).map_err(of_unit)?;
         }
         self.slots.restored(restoring)?;
-        // The keys that changed in between are not known.
-        self.notifier.state_replaced();
         Ok(())
     }
 
     fn restored(&self, last: u64) {
+        // The keys that changed in between are not known.
+        self.notifier.state_replaced(last);
         self.consistency.replaced(last);
         self.witness.missed_through(last);
         self.watches.history.add(last, None);
@@ -245,19 +245,7 @@ impl ShardMachine {
                 }
                 for mut segment in plain {
                     let disposition = applying.run_segment(&mut segment, &mut meter)?;
-                    segment.response.index = entry.index;
-                    segment.response.outcome = Outcome::Done;
-                    let blocked = match disposition {
-                        Disposition::Deliver => Err(segment),
-                        Disposition::Block { is_other } => {
-                            // It is logged when the command is served.
-                            segment.response.logged.clear();
-                            self.blocked.block(segment, is_other, entry.term)
-                        }
-                    };
-                    if let Err(segment) = blocked {
-                        applying.deliveries.deliver(segment);
-                    }
+                    self.dispose(segment, disposition, entry, &mut applying.deliveries);
                 }
                 Some((origin.batch, listed))
             }
@@ -271,15 +259,55 @@ impl ShardMachine {
         // Before the replies: a client that sees a write as done may expect other clients to know
         // of it.
         if !applied.client_events.is_empty() {
-            self.notifier.notify(&applied.client_events, is_ours);
+            let (term, index, level) = (entry.term, entry.index, self.keyspace.level());
+            self.notifier
+                .notify(applied.client_events, AppliedEntry { term, index, level, is_ours });
         }
         self.scripts.get().inspect(|scripts| scripts.publish(&published));
         if !reader.across().is_empty() {
             self.across.change(|state| state.participant.entry_applied());
         }
-        records.into_iter().for_each(|queued| queued.answer(Stored::Applied));
-        deliveries.flush();
+        match is_ours {
+            true => self.answer(records, deliveries),
+            false => deliveries.flush(),
+        }
         Ok(())
+    }
+
+    /// Delivers the replies of a segment that has run, or lets it wait.
+    fn dispose(
+        &self,
+        mut segment: Box<Segment>,
+        disposition: Disposition,
+        entry: &Committed<'_>,
+        deliveries: &mut Deliveries,
+    ) {
+        segment.response.index = entry.index;
+        segment.response.outcome = Outcome::Done;
+        let blocked = match disposition {
+            Disposition::Deliver => Err(segment),
+            Disposition::Block { is_other } => {
+                // It is logged when the command is served.
+                segment.response.logged.clear();
+                self.blocked.block(segment, is_other, entry.term)
+            }
+        };
+        if let Err(segment) = blocked {
+            deliveries.deliver(segment);
+        }
+    }
+
+    /// Answers when the messages up to this entry are with their subscribers. Whatever is published because of an
+    /// answer, at any node or shard, then arrives after them.
+    fn answer(&self, records: Vec<Queued>, mut deliveries: Deliveries) {
+        let answer = move || {
+            records.into_iter().for_each(|queued| queued.answer(Stored::Applied));
+            deliveries.flush();
+        };
+        match self.notifier.is_delivering() {
+            true => self.notifier.after_delivery(Box::new(answer)),
+            false => answer(),
+        }
     }
 
     /// Applies a change to the shard's slots. Waiters for keys of slots that are now another

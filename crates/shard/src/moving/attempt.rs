@@ -281,6 +281,8 @@ impl Copying<'_> {
                 Throttled::Go(_) => TimedHold::start(host, &what.slots).await?,
             };
             commit(local, "Freeze", &Step::Freeze { id: what.id }).await?;
+            // The target's messages about these keys must not overtake this shard's.
+            crate::client_events::delivered(&*local.notifier).await;
             Ok(held)
         }));
         self.enter(Stage::Freezing);

@@ -42,6 +42,7 @@ pub use self::host::{MigrationHost, Plan, PlannedMove, ReportError, WriteHold};
 pub(crate) use self::progress::MoveTracker;
 pub use self::progress::{MoveProgress, Stage};
 pub(crate) use self::service::MigrateService;
+use crate::client_events::ClientNotifier;
 use crate::clock::shard_ms;
 use crate::slots::Slots;
 use settings::Settings;
@@ -88,6 +89,8 @@ pub(crate) struct MigrationShard {
     pub keyspace: Arc<Keyspace>,
     /// The node's settings.
     pub settings: Arc<Settings>,
+    /// Delivers the shard's messages.
+    pub notifier: Arc<dyn ClientNotifier>,
 }
 
 impl MigrationShard {

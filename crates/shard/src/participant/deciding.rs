@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use transaction::{Envelope, Proof, Reaction, Request};
 
 use crate::across::{Queued, Stored};
+use crate::client_events::delivered;
 use crate::long_commands::copying;
 use crate::shard::Shard;
 
@@ -42,7 +43,14 @@ impl Shard {
                 Reaction::Answer(_) if self.group.term() != step.term => {
                     return Err(Status::Unavailable);
                 }
-                Reaction::Answer(Status::Done) => return Ok(()),
+                Reaction::Answer(Status::Done) if matches!(request, Request::Release) => {
+                    return Ok(());
+                }
+                Reaction::Answer(Status::Done) => {
+                    // As for a record that is stored now: the other shards are then unlocked.
+                    delivered(&*self.notifier).await;
+                    return Ok(());
+                }
                 Reaction::Answer(status) => return Err(status),
                 Reaction::Prove(needed) => proof = self.prove(needed, step).await?,
             }
@@ -84,8 +92,8 @@ impl Shard {
         let ((sender, mut receiver), Envelope { batch, term, .. }) = (oneshot::channel(), step);
         let queued = Queued { batch, record, term, not_before_ms, stored: Some(sender) };
         let ends_session = queued.ends_session();
-        let may_wait =
-            !(ends_session || self.blocked.any() || self.watches.any() || self.is_tracked());
+        let is_observed = self.is_tracked() || self.has_event_subscribers();
+        let may_wait = !(ends_session || self.blocked.any() || self.watches.any() || is_observed);
         self.across.records.push(queued);
         let mut wake = std::pin::pin!(async {
             if may_wait {

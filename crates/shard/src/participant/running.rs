@@ -167,6 +167,7 @@ impl Shard {
         }
         answer.replies = run_commands(draft, run)?.into();
         answer.effects_bytes = draft.effects_bytes() as u64;
+        answer.has_messages = draft.has_messages();
         Ok(())
     }
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use keyspace::Clock;
+use keyspace::Published;
 use keyspace::entry::{
     Effects, EntriesInFlight, EntryWriter, Execution, Origin, ReceiptWriter, ScriptReplies,
     Trailer, Witnessed,
 };
-use keyspace::script::Published;
 use keyspace::slot::slot_of;
 use raft::ProposeError;
 

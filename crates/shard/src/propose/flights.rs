@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use keyspace::Published;
 use keyspace::entry::Origin;
-use keyspace::script::Published;
 use parking_lot::Mutex;
 use raft::ProposeError;
 use resp::Reply;

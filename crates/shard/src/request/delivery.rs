@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::{Notify, oneshot};
 
 use super::{Hangups, Segment};
@@ -76,33 +77,33 @@ impl Inbox {
 
 /// Collects finished segments, so that each thread is woken only once.
 #[derive(Default)]
-pub(crate) struct Deliveries {
-    /// Inboxes used since the last flush. There are few, so a list is enough.
-    inboxes: Vec<Arc<Inbox>>,
-}
+pub(crate) struct Deliveries(SmallVec<[Box<Segment>; 4]>);
 
 impl Deliveries {
-    /// Returns a segment to its receiver. Connections are woken by [`Deliveries::flush`].
-    pub(crate) fn deliver(&mut self, mut segment: Box<Segment>) {
-        match segment.return_to.take() {
-            Some(SegmentReceiver::Connection { inbox, index }) => {
-                inbox.finished.lock().push((index, segment));
-                if !self.inboxes.iter().any(|known| Arc::ptr_eq(known, &inbox)) {
-                    self.inboxes.push(inbox);
-                }
-            }
-            // An error means that the forwarding node or the task is gone.
-            Some(SegmentReceiver::Request { answer, .. } | SegmentReceiver::Task(answer)) => {
-                drop(answer.send(segment));
-            }
-            None => {}
-        }
+    /// Adds a segment. Its receiver gets it at [`Deliveries::flush`].
+    pub(crate) fn deliver(&mut self, segment: Box<Segment>) {
+        self.0.push(segment);
     }
 
-    /// Wakes the threads that received segments.
+    /// Returns the segments to their receivers.
     pub(crate) fn flush(&mut self) {
-        for inbox in self.inboxes.drain(..) {
-            inbox.arrived.notify_one();
+        // There are few, so a list is enough.
+        let mut inboxes = SmallVec::<[Arc<Inbox>; 4]>::new();
+        for mut segment in self.0.drain(..) {
+            match segment.return_to.take() {
+                Some(SegmentReceiver::Connection { inbox, index }) => {
+                    inbox.finished.lock().push((index, segment));
+                    if !inboxes.iter().any(|known| Arc::ptr_eq(known, &inbox)) {
+                        inboxes.push(inbox);
+                    }
+                }
+                // An error means that the forwarding node or the task is gone.
+                Some(SegmentReceiver::Request { answer, .. } | SegmentReceiver::Task(answer)) => {
+                    drop(answer.send(segment));
+                }
+                None => {}
+            }
         }
+        inboxes.iter().for_each(|inbox| inbox.arrived.notify_one());
     }
 }

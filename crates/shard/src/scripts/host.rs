@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use keyspace::Published;
 use keyspace::across::{Reach, ShardsState};
-use keyspace::script::{Published, ScriptHost};
+use keyspace::script::ScriptHost;
 use keyspace::slot::slot_of;
 use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
 use parking_lot::Mutex;

@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use keyspace::Published;
 use keyspace::entry::{Effects, EntriesInFlight};
-use keyspace::script::{Engine, Published};
+use keyspace::script::Engine;
 use keyspace::{Clock, Keyspace};
 use metrics::Metrics;
 use parking_lot::Mutex;

@@ -5,9 +5,10 @@
 
 use std::sync::{Arc, mpsc};
 
+use keyspace::Published;
 use keyspace::across::{Shards, ShardsState};
 use keyspace::entry::EntryWriter;
-use keyspace::script::{Engine, Published, STACK_BYTES};
+use keyspace::script::{Engine, STACK_BYTES};
 use keyspace::{Clock, DATABASES_MAX, Keyspace};
 use metrics::{Meter, Metrics};
 use parking_lot::Mutex;

@@ -4,6 +4,7 @@ mod caches;
 mod growth;
 mod sizes;
 mod strangers;
+mod subscribers;
 mod watches;
 mod workers;
 
@@ -54,7 +55,7 @@ fn ask(client: &mut Client, line: &str) -> Value {
 
 /// A number of INFO, summed over the nodes that run.
 fn total(cluster: &Cluster, field: &str) -> u64 {
-    let of = |port| wait::until(field, PATIENCE, || info_field(port, "everything", field));
+    let of = |port| wait::until(field, PATIENCE, || info_field(port, "node everything", field));
     cluster.ports().into_iter().map(|port| of(port).parse::<u64>().expect("a number")).sum()
 }
 

@@ -84,6 +84,7 @@ enum Origin {
 struct ChangedKeys {
     keys: Vec<(u8, SharedBytes)>,
     count: u64,
+    has_messages: bool,
 }
 
 impl Observer for ChangedKeys {
@@ -92,6 +93,10 @@ impl Observer for ChangedKeys {
         if self.keys.last().is_none_or(|(last_db, last)| (*last_db, &**last) != (db, key)) {
             self.keys.push((db, key.into()));
         }
+    }
+
+    fn publish(&mut self, _: bool, _: &[u8], _: &[u8]) {
+        self.has_messages = true;
     }
 }
 
@@ -137,7 +142,7 @@ impl Draft {
         self.overlay.begin_draft(clock, room_bytes);
         self.now_ms = clock.now_ms.max(self.overlay.last_now_ms());
         self.effects = Effects::after(after);
-        self.has_flushed_scripts = false;
+        (self.has_flushed_scripts, self.changed.has_messages) = (false, false);
         if let Some(remote) = &mut self.remote {
             (remote.random, remote.has_libraries) = (clock.seed, false);
         }
@@ -205,6 +210,11 @@ impl Draft {
     /// Size of the effects so far.
     pub(crate) fn effects_bytes(&self) -> usize {
         self.shards_state().map_or(self.effects.bytes(), |shards| shards.effects_bytes)
+    }
+
+    /// Whether the effects publish something.
+    pub(crate) fn has_messages(&self) -> bool {
+        self.changed.has_messages
     }
 
     /// The draft's time, which is the same for all its commands.

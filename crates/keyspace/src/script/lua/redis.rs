@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use base::level;
 use bytes::BytesMut;
 use mlua::{Lua, MultiValue, Result, Table, Value};
 use resp::{ArgVec, Protocol, Reply};
@@ -16,6 +17,7 @@ use super::{
 };
 use crate::command::{Flags, Run, lookup};
 use crate::keyspace::Call;
+use crate::publish::Published;
 use crate::script::WRONG_COUNT;
 use crate::script::context::{EngineContext, RegisteredFunction, ScriptRun};
 use crate::script::flags::ScriptFlags;
@@ -126,6 +128,18 @@ type Answer = std::result::Result<(), String>;
 const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
 const TOO_MUCH: &str = "ERR the script writes too much for one log entry. Split it up.";
 
+fn publish(context: &mut EngineContext, published: Published) {
+    if context.draft.overlay().level() >= level::INCARNATIONS {
+        let (command, args) = published.into_command(0);
+        let args: ArgVec<'_> = args.iter().map(Vec::as_slice).collect();
+        context.draft.call(&Call { command, args: &args, db: 0 }, &mut |_| {});
+    } else {
+        context.published_bytes +=
+            published.channel.len() + published.message.len() + size_of::<Published>();
+        context.published.push(published);
+    }
+}
+
 /// Runs one command of a script, after the same checks as Redis, in the same order.
 fn run(
     context: &mut EngineContext,
@@ -133,7 +147,7 @@ fn run(
     answer: &mut dyn FnMut(Reply<'_>) -> Answer,
 ) -> Answer {
     let is_full = context.has_written_too_much();
-    let EngineContext { draft, host, script, published, published_bytes, .. } = context;
+    let EngineContext { draft, host, script, .. } = context;
     let script = script
         .as_mut()
         .ok_or("ERR redis.call/pcall can only be called inside a script invocation")?;
@@ -154,8 +168,9 @@ fn run(
             (b"publish" | b"spublish", 3) if script.reads_only => return Err(READ_ONLY.into()),
             (b"publish" | b"spublish", 3) if is_full => return Err(TOO_MUCH.into()),
             (b"publish" | b"spublish", 3) => {
-                *published_bytes += args[1].len() + args[2].len() + size_of::<(Vec<u8>, Vec<u8>)>();
-                published.push((args[1].to_vec(), args[2].to_vec(), name[0] == b's'));
+                let (channel, message) = (args[1].to_vec(), args[2].to_vec());
+                publish(context, Published { channel, message, to_shard: name[0] == b's' });
+                return context.host.answer(args).map_or(Ok(()), answer);
             }
             _ => {}
         }

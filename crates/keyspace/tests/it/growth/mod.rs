@@ -38,6 +38,7 @@ const WITHOUT_CASE: &[&str] = &[
     "ringfort.flush",
     "ringfort.time",
     "ringfort.draw",
+    "ringfort.publish",
     "ringfort.put",
     "ringfort.restore-part",
     "ringfort.restore-parts",

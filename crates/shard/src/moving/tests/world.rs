@@ -389,7 +389,9 @@ async fn boot(
     batcher.start(&group, &base::Supervisor::default());
     tokio::spawn(blocked.follow_leadership(group.clone(), id));
     let slots = machine.slots.clone();
-    let local = MigrationShard { identity, peers, shard, group, slots, keyspace, settings };
+    let notifier = machine.notifier.clone();
+    let local =
+        MigrationShard { identity, peers, shard, group, slots, keyspace, settings, notifier };
     let routes = raft::service(groups).add_service(MigrateService::server(local.clone()));
     let incoming = TcpListenerStream::new(TcpListener::from_std(listener).unwrap());
     tokio::spawn(raft::peer_server().add_routes(routes).serve_with_incoming(incoming));

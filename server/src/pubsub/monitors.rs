@@ -1,4 +1,4 @@
-//! MONITOR: sends a line for every command of this node's clients.
+//! MONITOR: sends a line for every command of this node's clients, or at a single Redis of all nodes'.
 //!
 //! Without monitors, a command costs one check of a counter. Administrative commands are left out,
 //! and passwords with them.
@@ -12,25 +12,37 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keyspace::Args;
 use parking_lot::Mutex;
 
-use super::{Client, Message};
+use super::{Kind, PubSub, Publication, Ticket};
+use crate::clients::{Client, Message};
 
 /// The clients that monitor.
-#[derive(Default)]
 pub struct Monitors {
+    pubsub: Arc<PubSub>,
+    /// Those that see only this node.
     count: AtomicUsize,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
 }
 
 impl Monitors {
+    /// For the node that has `pubsub`.
+    pub fn new(pubsub: Arc<PubSub>) -> Monitors {
+        Monitors { pubsub, count: AtomicUsize::new(0), clients: Mutex::default() }
+    }
+
     /// Whether there is any.
     #[inline]
     pub fn is_on(&self) -> bool {
-        self.count.load(Ordering::Relaxed) > 0
+        self.count.load(Ordering::Relaxed) > 0 || self.pubsub.post.is_monitored()
     }
 
-    /// MONITOR; the client has a mailbox.
-    pub fn add(&self, client: &Arc<Client>) {
+    /// MONITOR
+    pub fn add(&self, client: &Arc<Client>, ticket: &mut Ticket) {
+        self.remove(client);
         client.monitors.store(true, Ordering::Relaxed);
+        if self.pubsub.is_shared() {
+            return self.pubsub.add(Kind::Monitor, b"", client, ticket);
+        }
+        client.mailbox(&self.pubsub.settings);
         let mut clients = self.clients.lock();
         clients.insert(client.id, client.clone());
         self.count.store(clients.len(), Ordering::Relaxed);
@@ -39,6 +51,7 @@ impl Monitors {
     /// Removes a client that sent RESET or disconnected.
     pub fn remove(&self, client: &Client) {
         if client.monitors.swap(false, Ordering::Relaxed) {
+            self.pubsub.remove(Kind::Monitor, b"", client.id, None);
             let mut clients = self.clients.lock();
             clients.remove(&client.id);
             self.count.store(clients.len(), Ordering::Relaxed);
@@ -46,7 +59,13 @@ impl Monitors {
     }
 
     /// Sends a command to the monitors; `from`: the client's address, or `lua`.
-    pub fn send(&self, db: u8, from: &dyn std::fmt::Display, args: Args<'_>) {
+    pub fn send(
+        &self,
+        db: u8,
+        from: &dyn std::fmt::Display,
+        args: Args<'_>,
+        ticket: Option<&mut Ticket>,
+    ) {
         // A clock before 1970 reads as 1970.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut line = format!("{}.{:06} [{db} {from}]", now.as_secs(), now.subsec_micros());
@@ -54,8 +73,11 @@ impl Monitors {
             line.push(' ');
             quote(arg, &mut line);
         }
-        let message = Message::line(line);
-        self.clients.lock().values().for_each(|client| client.send(&message));
+        if self.pubsub.post.is_monitored() {
+            self.pubsub.publish(&Publication::new(Kind::Monitor, b"", line.as_bytes()), ticket);
+        }
+        let message = Message::line(line.into());
+        self.clients.lock().values().for_each(|client| _ = client.send(&message));
     }
 }
 

@@ -1,0 +1,402 @@
+//! What this process has for another one, and knows of it. Without I/O, which is in `sending`.
+//!
+//! Invariant: a letter that the other may want is queued until that acknowledges it, or else counted as dropped. Then a
+//! letter that says so precedes all later ones.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use base::random::random_u64;
+use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
+use prost::Message as _;
+use proto::post::{Gap, Kind, Letter, Parcel, Receipt};
+use tokio::sync::{Notify, watch};
+
+use super::roster::Peer;
+use crate::pubsub::letter::Publication;
+use crate::pubsub::names::Names;
+
+/// What may wait of publishers that do not wait themselves: invalidations, and the lines of scripts for MONITOR.
+const UNAWAITED_BYTES_MAX: u64 = 64 << 20;
+
+/// The letters of one parcel. Its receipt shows that the other process is alive, also during a long message.
+const PARCEL_BYTES_MAX: usize = 128 << 10;
+
+/// A process that is silent for so many ticks is given up.
+pub(super) const SILENT_TICKS_MAX: u32 = 8;
+
+/// Whether letters reach the other process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Not known yet. They wait.
+    #[default]
+    Trying,
+    Up,
+    /// It is of version 0.3.0, which gets every message, and acknowledges none.
+    Older,
+    /// It does not answer. They are dropped.
+    Silent,
+    /// The same, but its port is closed, so it has probably stopped.
+    Stopped,
+    /// Another link reaches its subscribers.
+    Needless,
+}
+
+/// See the module's documentation.
+pub(super) struct Link {
+    pub(super) peer: Peer,
+    pub(super) id: u64,
+    pub(super) state: Mutex<State>,
+    /// The bytes before this one are acknowledged, or dropped.
+    pub(super) done: watch::Sender<u64>,
+    /// Ends the present attempt to connect.
+    pub(super) is_overdue: Notify,
+    /// It has not answered the last question in time.
+    pub(super) is_slow: AtomicBool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) reach: Reach,
+    /// It counts for a majority.
+    pub(super) is_voter: bool,
+    pub(super) boot: u64,
+    /// Wakes the present stream.
+    stream: Option<Arc<Notify>>,
+    unacknowledged: VecDeque<Bytes>,
+    unsent: BytesMut,
+    /// The numbers of the first bytes of those two.
+    acknowledged: u64,
+    sent: u64,
+    wants_report: bool,
+    silent_ticks: u32,
+    /// Its subscribers: how many, as of which version, and until when that holds.
+    pub(super) subscribed: Names<u64>,
+    version: u64,
+    told_version: u64,
+    lease_until: Duration,
+    /// Whether it sends to this process; for how many ticks it has not.
+    pub(super) is_linked: bool,
+    unlinked_ticks: u32,
+    /// Letters that were dropped; how many of them it was told of, and the others.
+    dropped: u64,
+    told_dropped: u64,
+    pub(super) relayed_dropped: u64,
+    /// The end of the letter that told it.
+    gap_end: u64,
+    /// The others have acknowledged that it is given up.
+    pub(super) is_witnessed: bool,
+}
+
+impl Link {
+    pub(super) fn new(peer: Peer) -> Link {
+        let (state, done, is_overdue, is_slow) = Default::default();
+        Link { peer, id: random_u64(), state, done, is_overdue, is_slow }
+    }
+
+    /// Queues a message if the other process may want it. Returns how many subscriptions it reaches there, and what to
+    /// wait for: the end of its letter, or 0 if that was dropped.
+    pub(super) fn send(
+        &self,
+        publication: &Publication<'_>,
+        is_awaited: bool,
+        now: Duration,
+    ) -> (u64, Option<u64>) {
+        let state = &mut *self.state.lock();
+        let reached = state.subscribed.reached_by(publication.kind, publication.channel);
+        let receivers = reached.map(|(_, clients)| clients).sum();
+        if state.reach == Reach::Needless || (receivers == 0 && state.has_lease(now)) {
+            return (0, None);
+        } else if state.is_given_up() {
+            state.dropped += 1;
+            return (0, Some(0));
+        } else if !is_awaited && state.end() - state.acknowledged > UNAWAITED_BYTES_MAX {
+            state.dropped += 1;
+            return (receivers, None);
+        }
+        self.tell_gap(state);
+        state.wake_if_idle();
+        publication.encode(&mut state.unsent);
+        (receivers, Some(state.end()))
+    }
+
+    /// What it has missed, if anything.
+    pub(super) fn gap(&self, state: &State) -> Option<Gap> {
+        let dropped = state.dropped;
+        (dropped > 0).then(|| Gap { at: self.peer.to_string(), by: self.id, dropped })
+    }
+
+    fn tell_gap(&self, state: &mut State) {
+        if state.told_dropped < state.dropped {
+            state.told_dropped = state.dropped;
+            state.gap_end = self.gap(state).map_or(0, |gap| state.send_gap(gap));
+        }
+    }
+
+    /// Takes in a receipt. Returns whether somebody may wait for what it has changed, apart from `done`.
+    pub(super) fn received(&self, receipt: &Receipt, now: Duration) -> bool {
+        let state = &mut *self.state.lock();
+        let before = (state.has_lease(now), state.is_linked);
+        if receipt.boot != 0 {
+            if ![0, receipt.boot].contains(&state.boot) {
+                // They were for the subscribers of its last run.
+                state.drop_letters();
+            }
+            state.resend();
+            (state.boot, state.reach, state.is_witnessed) = (receipt.boot, Reach::Up, false);
+            (state.subscribed, state.version, state.told_version) = Default::default();
+            self.tell_gap(state);
+        }
+        state.acknowledge(receipt.offset);
+        for it in &receipt.subscribed {
+            let Ok(kind) = Kind::try_from(it.kind) else { continue };
+            match it.clients {
+                0 => state.subscribed.of_mut(kind).remove(&it.name[..]),
+                clients => state.subscribed.of_mut(kind).insert(it.name.to_vec(), clients),
+            };
+        }
+        if receipt.version != 0 {
+            let lease = Duration::from_millis(receipt.lease_ms.into());
+            state.lease_until = Duration::from_micros(receipt.sent_at) + lease;
+            state.version = receipt.version;
+        }
+        if let Some(report) = &receipt.report {
+            state.is_linked = report.is_linked;
+        }
+        if state.version != state.told_version || receipt.boot != 0 {
+            state.wake();
+        }
+        self.announce(state);
+        before != (state.has_lease(now), state.is_linked)
+    }
+
+    /// Notes that no stream goes there now, and what follows from the way that the last one ended.
+    pub(super) fn lost(&self, reach: Reach) {
+        let state = &mut *self.state.lock();
+        state.wake();
+        (state.stream, state.lease_until, state.is_linked) = (None, Duration::ZERO, false);
+        if reach == Reach::Trying && (state.is_given_up() || state.reach == Reach::Needless) {
+            return;
+        }
+        state.reach = reach;
+        if !matches!(reach, Reach::Trying | Reach::Older) {
+            (state.subscribed, state.silent_ticks) = Default::default();
+            state.drop_letters();
+            self.announce(state);
+        }
+    }
+
+    /// Counts time, which therefore passes only while this process runs.
+    pub(super) fn tick(&self, wants_report: bool, has_listeners: bool) {
+        let state = &mut *self.state.lock();
+        let is_idle = state.reach == Reach::Older && state.acknowledged == state.end();
+        state.silent_ticks = if is_idle { 0 } else { state.silent_ticks + 1 };
+        let is_unlinked = has_listeners && state.reach == Reach::Up && !state.is_linked;
+        state.unlinked_ticks = if is_unlinked { state.unlinked_ticks + 1 } else { 0 };
+        if state.silent_ticks >= SILENT_TICKS_MAX {
+            self.is_overdue.notify_waiters();
+        } else if state.reach == Reach::Up && wants_report {
+            self.tell_gap(state);
+            state.ask_for_report();
+        }
+    }
+
+    /// For a process that acknowledges nothing: what was sent counts as delivered.
+    pub(super) fn assume_delivered(&self) {
+        let state = &mut *self.state.lock();
+        state.acknowledge(state.sent);
+        self.announce(state);
+    }
+
+    fn announce(&self, state: &State) {
+        let done = state.acknowledged;
+        self.done.send_if_modified(|known| std::mem::replace(known, done) != done);
+    }
+}
+
+impl State {
+    pub(super) fn has_lease(&self, now: Duration) -> bool {
+        self.reach == Reach::Up && now < self.lease_until
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        matches!(self.reach, Reach::Silent | Reach::Stopped)
+    }
+
+    /// Whether its present subscribers get what is published from now on.
+    pub(super) fn is_serving(&self) -> bool {
+        self.reach == Reach::Up && self.acknowledged >= self.gap_end
+    }
+
+    /// Whether it answers, but has not sent to this process for long.
+    pub(super) fn is_ignoring(&self) -> bool {
+        self.unlinked_ticks > SILENT_TICKS_MAX
+    }
+
+    pub(super) fn has_letters(&self) -> bool {
+        self.acknowledged < self.end()
+    }
+
+    /// Queues a letter about a gap, and returns its end.
+    pub(super) fn send_gap(&mut self, gap: Gap) -> u64 {
+        self.wake_if_idle();
+        let letter = Letter { gap: Some(gap), ..Letter::default() };
+        self.unsent.extend_from_slice(&letter.encode_length_delimited_to_vec());
+        self.end()
+    }
+
+    pub(super) fn ask_for_report(&mut self) {
+        self.wants_report = true;
+        self.wake();
+    }
+
+    /// Begins a stream, which the result wakes.
+    pub(super) fn begin_stream(&mut self) -> Arc<Notify> {
+        self.stream.insert(Arc::default()).clone()
+    }
+
+    pub(super) fn has_stream(&self, stream: &Arc<Notify>) -> bool {
+        self.stream.as_ref().is_some_and(|present| Arc::ptr_eq(present, stream))
+    }
+
+    /// The next parcel, if there is a reason for one.
+    pub(super) fn next_parcel(&mut self) -> Option<Parcel> {
+        let has_news = self.wants_report || self.version != self.told_version;
+        if !matches!(self.reach, Reach::Up | Reach::Older) || (self.unsent.is_empty() && !has_news)
+        {
+            return None;
+        }
+        let letters = self.unsent.split_to(self.unsent.len().min(PARCEL_BYTES_MAX)).freeze();
+        let offset = self.sent;
+        self.sent += letters.len() as u64;
+        if !letters.is_empty() {
+            self.unacknowledged.push_back(letters.clone());
+        } else if self.unsent.is_empty() {
+            // Frees the memory of a burst.
+            self.unsent = BytesMut::new();
+        }
+        self.told_version = self.version;
+        let (version, wants_report) = (self.version, std::mem::take(&mut self.wants_report));
+        Some(Parcel { offset, letters, version, wants_report, ..Parcel::default() })
+    }
+
+    fn end(&self) -> u64 {
+        self.sent + self.unsent.len() as u64
+    }
+
+    fn wake(&self) {
+        self.stream.iter().for_each(|stream| stream.notify_one());
+    }
+
+    fn wake_if_idle(&self) {
+        if self.unsent.is_empty() {
+            self.wake();
+        }
+    }
+
+    fn resend(&mut self) {
+        let mut all = BytesMut::new();
+        self.unacknowledged.drain(..).for_each(|piece| all.extend_from_slice(&piece));
+        all.unsplit(std::mem::take(&mut self.unsent));
+        (self.unsent, self.sent) = (all, self.acknowledged);
+    }
+
+    fn acknowledge(&mut self, offset: u64) {
+        self.silent_ticks = 0;
+        while self.acknowledged < offset.min(self.end()) {
+            let left = usize::try_from(offset - self.acknowledged).unwrap_or(usize::MAX);
+            let bytes = match self.unacknowledged.front_mut() {
+                Some(piece) => left.min(piece.len()),
+                // An earlier stream has brought them.
+                None => left.min(self.unsent.len()),
+            };
+            match self.unacknowledged.front_mut() {
+                Some(piece) => piece.advance(bytes),
+                None => (_, self.sent) = (self.unsent.advance(bytes), self.sent + bytes as u64),
+            }
+            self.unacknowledged.pop_front_if(|piece| piece.is_empty());
+            self.acknowledged += bytes as u64;
+        }
+    }
+
+    fn drop_letters(&mut self) {
+        self.dropped += u64::from(self.has_letters());
+        (self.acknowledged, self.sent) = (self.end(), self.end());
+        (self.unacknowledged, self.unsent) = Default::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::post::Subscribed;
+
+    use super::*;
+    use crate::pubsub::letter::Letters;
+
+    const NOW: Duration = Duration::from_secs(1);
+
+    /// The first receipt of a stream from a process that has two subscribers of `news`.
+    fn greeting(offset: u64) -> Receipt {
+        let subscribed = vec![Subscribed { kind: 0, name: "news".into(), clients: 2 }];
+        let (sent_at, lease_ms) = (1_000_000, 900);
+        Receipt { offset, boot: 7, version: 1, sent_at, lease_ms, subscribed, report: None }
+    }
+
+    fn send(link: &Link, channel: &str, message: &str, now: Duration) -> (u64, Option<u64>) {
+        link.send(
+            &Publication::new(Kind::Channel, channel.as_bytes(), message.as_bytes()),
+            true,
+            now,
+        )
+    }
+
+    fn sent(link: &Link) -> Vec<String> {
+        let (mut letters, mut found) = (Letters::default(), Vec::new());
+        while let Some(parcel) = link.state.lock().next_parcel() {
+            letters.push(parcel.letters);
+            while let Some((letter, _)) = letters.next().unwrap() {
+                let message = String::from_utf8_lossy(&letter.message).into();
+                found.push(letter.gap.map_or(message, |gap| format!("gap {}", gap.dropped)));
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn only_a_lease_keeps_a_message_back() {
+        let link = Link::new(Peer::Node(2));
+        link.received(&greeting(0), NOW);
+        assert_eq!(send(&link, "other", "a", NOW), (0, None));
+        assert_eq!(send(&link, "news", "b", NOW).0, 2);
+        send(&link, "other", "c", NOW * 2);
+        assert_eq!(sent(&link), ["b", "c"]);
+    }
+
+    #[test]
+    fn a_new_stream_goes_on_after_what_has_arrived() {
+        let link = Link::new(Peer::Node(2));
+        link.received(&greeting(0), NOW);
+        let ends = ["a", "b"].map(|message| send(&link, "news", message, NOW).1.unwrap());
+        assert_eq!(sent(&link), ["a", "b"]);
+        link.lost(Reach::Trying);
+        send(&link, "news", "c", NOW);
+        link.received(&greeting(ends[0]), NOW);
+        assert_eq!((sent(&link), *link.done.borrow()), (vec!["b".into(), "c".into()], ends[0]));
+    }
+
+    #[test]
+    fn a_process_that_was_given_up_learns_of_that_before_any_message() {
+        let link = Link::new(Peer::Node(2));
+        let end = send(&link, "news", "a", NOW).1;
+        link.lost(Reach::Silent);
+        assert_eq!(Some(*link.done.borrow()), end, "its publisher goes on");
+        assert_eq!(send(&link, "news", "b", NOW), (0, Some(0)));
+        link.received(&greeting(0), NOW);
+        assert!(!link.state.lock().is_serving());
+        send(&link, "news", "c", NOW);
+        assert_eq!(sent(&link), ["gap 2", "c"]);
+    }
+}
