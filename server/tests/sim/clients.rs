@@ -452,18 +452,27 @@ impl Connection {
         self.stream.write_all(&output).await.map_err(lost)?;
         let mut replies = Vec::new();
         while replies.len() < requests.len() {
-            if let Some(reply) =
-                self.decoder.decode(&mut self.input).map_err(|_| SendError::Unanswered)?
-            {
-                replies.push(reply);
-                continue;
-            }
-            let read = timeout_at(deadline, self.stream.read_buf(&mut self.input)).await;
-            if read.map_err(|_| SendError::Unanswered)?.map_err(lost)? == 0 {
-                return Err(SendError::Unanswered);
-            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            replies.push(self.next(left).await?.ok_or(SendError::Unanswered)?);
         }
         Ok(replies)
+    }
+
+    /// The next reply or message; `None`: there is none in time.
+    pub async fn next(&mut self, wait_max: Duration) -> Result<Option<Value>, SendError> {
+        let deadline = Instant::now() + wait_max;
+        loop {
+            let decoded =
+                self.decoder.decode(&mut self.input).map_err(|_| SendError::Unanswered)?;
+            if decoded.is_some() {
+                return Ok(decoded);
+            }
+            match timeout_at(deadline, self.stream.read_buf(&mut self.input)).await {
+                Ok(Ok(1..)) => {}
+                Ok(_) => return Err(SendError::Unanswered),
+                Err(_) => return Ok(None),
+            }
+        }
     }
 }
 

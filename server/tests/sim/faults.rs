@@ -413,7 +413,8 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         Planted::UnknownIsCalledFailure
         | Planted::UnknownIsRepeated
         | Planted::TokenForgotten
-        | Planted::Across(_) => {
+        | Planted::Across(_)
+        | Planted::Messages(_) => {
             vec![Kind::Kill, Kind::Isolate]
         }
         Planted::RepliesCross

@@ -41,6 +41,7 @@ mod pipelines;
 mod planted;
 mod runs;
 mod stories;
+mod subscribers;
 mod threads;
 mod trace;
 mod transaction_limits;
@@ -138,7 +139,7 @@ fn set_now(now_ns: u64) {
 /// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
 fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     os::begin(options.seed);
-    if let Some(Planted::Across(flaw)) = options.planted {
+    if let Some(Planted::Across(flaw) | Planted::Messages(flaw)) = options.planted {
         flaw.plant();
     }
     trace::begin(options.is_traced, || {
@@ -238,8 +239,10 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         first_ns += world.now_ns;
         world.faults.begin(if options.has_transactions { u64::MAX } else { first_ns });
     }
+    let mut messages = None;
     if options.has_transactions {
         transactions::start(world, random)?;
+        messages = has_subscribers(options).then(|| subscribers::start(world, random));
         first_ns = world.now_ns;
         world.faults.begin(first_ns);
     }
@@ -266,6 +269,7 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
         transactions::check(&world.clients)?;
         transactions::expect_enough(world, options.seconds)?;
     }
+    messages.map_or(Ok(()), |messages| messages.check(world))?;
     read_and_converge(world, random)?;
     // With a replica gone for good, the next accident is one too many.
     let is_whole = !world.nodes.iter().any(|node| node.is_damaged);
@@ -284,6 +288,11 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
     world.invariants.judge_comparisons()?;
     invariants::judge(&world.clients.history.borrow())?;
     expect_enough(options, world)
+}
+
+/// Whether a run with transactions has publishers and subscribers too.
+fn has_subscribers(options: &RunOptions) -> bool {
+    options.planted.map_or(options.seed.is_multiple_of(2), |it| matches!(it, Planted::Messages(_)))
 }
 
 /// Reads every key, and waits until the replicas are equal.

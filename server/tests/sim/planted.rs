@@ -2,7 +2,7 @@
 //! and the simulation has to find it.
 //!
 //! They are in the simulated settings, disks, clocks and clients, so that the server's own code does not
-//! change. Only those of transactions across shards are in the server, as a [`Flaw`].
+//! change. Only those of transactions across shards and of messages are in the server, as a [`Flaw`].
 
 use shard::Flaw;
 
@@ -51,11 +51,13 @@ pub enum Planted {
     TokenForgotten,
     /// A mistake in transactions across shards.
     Across(Flaw),
+    /// A mistake in the delivery of messages.
+    Messages(Flaw),
 }
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 26] = [
+pub const ALL: [(&str, Planted, &[&str]); 31] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -86,6 +88,11 @@ pub const ALL: [(&str, Planted, &[&str]); 26] = [
     ("expiry-overlooked", Planted::Across(Flaw::ExpiryOverlooked), &["expiry: lease"]),
     ("prediction-trusted", Planted::Across(Flaw::PredictionTrusted), &["transactions: "]),
     ("decision-forgotten", Planted::Across(Flaw::DecisionForgotten), &["transactions: "]),
+    ("replies-overtake", Planted::Messages(Flaw::RepliesOvertake), &["has arrived after"]),
+    ("successor-forgets", Planted::Messages(Flaw::SuccessorForgets), &["is missing on an open"]),
+    ("repeats-delivered", Planted::Messages(Flaw::RepeatsDelivered), &["has arrived twice"]),
+    ("gaps-ignored", Planted::Messages(Flaw::GapsIgnored), &["is missing on an open"]),
+    ("subscribed-early", Planted::Messages(Flaw::SubscribedEarly), &["is missing on an open"]),
 ];
 
 /// A replica lacks entries that it had acknowledged. That shows in the logs, or the replica cannot continue, or

@@ -147,8 +147,8 @@ fn one_seed() {
         return assert_eq!(report.violation, None);
     };
     let is_traced = env::var_os("SIM_TRACE").is_some();
-    let has_transactions =
-        env::var_os("SIM_TRANSACTIONS").is_some() || matches!(planted, Some(Planted::Across(_)));
+    let has_transactions = env::var_os("SIM_TRANSACTIONS").is_some()
+        || matches!(planted, Some(Planted::Across(_) | Planted::Messages(_)));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
     // Only a machine has replicas of other shards to predict with.
     let has_machines = env::var_os("SIM_FLEET").is_some()

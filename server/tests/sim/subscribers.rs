@@ -1,0 +1,170 @@
+//! Publishers and subscribers at any node, and the check of what these have got: no repeat, no wrong order, and no gap
+//! on a connection that is still open after the faults.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use resp::Value;
+use test_support::Random;
+use test_transactions::Reply;
+use tokio::time::sleep;
+
+use super::clients::{ANSWER_TIMEOUT, Clients, Connection};
+use super::transactions::Client;
+use super::world::World;
+use super::{FINISH_NS, trace, wait_until};
+
+const PUBLISHERS: usize = 3;
+const SUBSCRIBERS: usize = 3;
+const PAUSE_MS: (u64, u64) = (1, 30);
+/// After the last fault: time for a node to learn of a gap.
+const CALM_MS: u64 = 4_000;
+/// How often a subscriber looks whether the run is over.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Adds the counter's new value to the message, and writes another key too.
+const COUNT_AND_PUBLISH: &str = "redis.call('incr',KEYS[2])return(redis.call('publish','news',ARGV[1]..'/'..redis.call('incr',KEYS[1])))";
+
+/// What has happened.
+#[derive(Default)]
+pub struct Messages {
+    /// By their numbers, which are in the order of sending: the publisher, and whether it was answered.
+    sent: RefCell<Vec<(usize, bool)>>,
+    subscriptions: RefCell<Vec<Subscription>>,
+    listening: Cell<usize>,
+    is_over: Cell<bool>,
+}
+
+struct Subscription {
+    /// The number of the first message that was sent after its reply.
+    first: usize,
+    /// Each number, with the counter's value if it has one.
+    got: Vec<(usize, Option<u64>)>,
+    is_open: bool,
+}
+
+/// Starts the clients.
+pub fn start(world: &mut World, random: &mut Random) -> Rc<Messages> {
+    let messages = Rc::<Messages>::default();
+    for name in 0..PUBLISHERS {
+        let client = Client::new(&world.clients, 100 + name, random.branch());
+        world.add_client(messages.clone().publish(name, client, random.branch()));
+    }
+    for _ in 0..SUBSCRIBERS {
+        messages.listening.update(|count| count + 1);
+        world.add_client(messages.clone().listen(world.clients.clone(), random.branch()));
+    }
+    messages
+}
+
+impl Messages {
+    async fn publish(self: Rc<Messages>, name: usize, mut client: Client, mut random: Random) {
+        while !client.all.over.get() {
+            client.pause(PAUSE_MS).await;
+            let (number, other) = (self.sent.borrow().len(), format!("news-{}", random.below(4)));
+            self.sent.borrow_mut().push((name, false));
+            let publish = format!("PUBLISH news {number}");
+            let lines = match random.below(3) {
+                0 => vec![publish],
+                1 => vec![format!("EVAL {COUNT_AND_PUBLISH} 2 news-count {other} {number}")],
+                _ => vec!["MULTI".into(), format!("INCR {other}"), publish, "EXEC".into()],
+            };
+            let is_answered =
+                matches!(client.say(&lines).await, Some(Reply::Text(_) | Reply::Array(_)));
+            self.sent.borrow_mut()[number].1 = is_answered;
+        }
+    }
+
+    async fn listen(self: Rc<Messages>, clients: Rc<Clients>, mut random: Random) {
+        while !self.is_over.get() {
+            sleep(Duration::from_millis(random.between(1, 200))).await;
+            let host = random.below(clients.servers as u64) as usize;
+            let Ok(mut connection) = Connection::open(host).await else { continue };
+            let request = [vec!["SUBSCRIBE".into(), "news".into()]];
+            if let Ok([Value::Array(_)]) =
+                connection.exchange(&request, ANSWER_TIMEOUT).await.as_deref()
+            {
+                let subscription = self.receive(connection, host).await;
+                self.subscriptions.borrow_mut().push(subscription);
+            }
+        }
+        self.listening.update(|count| count - 1);
+    }
+
+    async fn receive(&self, mut connection: Connection, host: usize) -> Subscription {
+        let (first, mut has_pinged) = (self.sent.borrow().len(), false);
+        let mut subscription = Subscription { first, got: Vec::new(), is_open: false };
+        trace::note(&format!(
+            "a subscriber at node {} expects the messages from {first} on",
+            host + 1
+        ));
+        loop {
+            // A machine without power closes nothing, so only an answer shows that the connection is open.
+            let pings = self.is_over.get() && !std::mem::replace(&mut has_pinged, true);
+            let next = match pings {
+                true => {
+                    connection.exchange(&[vec!["PING".into()]], POLL).await.map(|mut it| it.pop())
+                }
+                false => connection.next(POLL).await,
+            };
+            match &next {
+                Ok(Some(Value::Array(parts))) if let [_, _, Value::Bulk(text)] = &parts[..] => {
+                    let text = String::from_utf8_lossy(text);
+                    trace::note(&format!("a subscriber at node {} gets {text}", host + 1));
+                    let mut numbers =
+                        text.split('/').map(|it| it.parse::<u64>().expect("a number"));
+                    subscription
+                        .got
+                        .push((numbers.next().expect("its number") as usize, numbers.next()));
+                }
+                Ok(None) if !has_pinged => {}
+                last => {
+                    return Subscription { is_open: matches!(last, Ok(Some(_))), ..subscription };
+                }
+            }
+        }
+    }
+
+    /// Call it when the faults have ceased, and the publishers have finished.
+    pub fn check(&self, world: &mut World) -> Result<(), String> {
+        world.run_for(CALM_MS)?;
+        self.is_over.set(true);
+        let error = "messages: subscribers do not finish";
+        wait_until(world, FINISH_NS, error, |_| (self.listening.get() == 0).then_some(()))?;
+        let subscriptions = self.subscriptions.borrow();
+        if !subscriptions.iter().any(|it| it.is_open) {
+            return Err("messages: without faults, nobody can subscribe".into());
+        }
+        let sent = self.sent.borrow();
+        subscriptions
+            .iter()
+            .try_for_each(|it| it.check(&sent))
+            .map_err(|why| format!("messages: {why}"))
+    }
+}
+
+impl Subscription {
+    fn check(&self, sent: &[(usize, bool)]) -> Result<(), String> {
+        let (mut seen, mut latest, mut last_count) = (BTreeSet::new(), BTreeMap::new(), None);
+        for &(number, count) in &self.got {
+            let (publisher, is_answered) = sent[number];
+            let later = latest.entry(publisher).or_insert(number);
+            if !seen.insert(number) {
+                return Err(format!("{number} has arrived twice"));
+            } else if number < self.first {
+                // A node that was silent catches up, from one sender after the other.
+                continue;
+            } else if is_answered && *later > number {
+                return Err(format!("{number} has arrived after {later}"));
+            } else if count.is_some() && count < last_count {
+                return Err(format!("{number} has arrived after that of a later write"));
+            }
+            (*later, last_count) = (number.max(*later), count.or(last_count));
+        }
+        let is_missing = |number: &usize| self.is_open && sent[*number].1 && !seen.contains(number);
+        let missing = (self.first..sent.len()).find(is_missing);
+        missing.map_or(Ok(()), |number| Err(format!("{number} is missing on an open connection")))
+    }
+}
