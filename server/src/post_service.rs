@@ -70,7 +70,7 @@ impl Post for Service {
                 answer.replies = each.filter_map(|node| commands::run_for_peer(node, &it)).collect()
             }
             About::Figures(with_commands) => {
-                answer.figures = each.map(|node| figures::of(node, with_commands)).collect()
+                answer.figures = figures::of_process(&nodes, with_commands)
             }
             About::Replication(_) => {
                 answer.replication = each.filter_map(commands::of_leader).collect()

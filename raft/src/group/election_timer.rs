@@ -58,13 +58,20 @@ pub(super) struct ElectionTimer {
     no_candidacy_until: Instant,
     /// When it last heard from a leader; `None`: not since it started.
     pub(super) leader_heard_at: Option<Instant>,
+    /// Its own term then, which may not have been raised yet to the leader's.
+    pub(super) leader_heard_in: u64,
     leader_silence: LeaderSilence,
 }
 
 impl ElectionTimer {
     pub(super) fn new(no_candidacy_until: Instant) -> ElectionTimer {
         let leader_silence = LeaderSilence::new(Instant::now());
-        ElectionTimer { no_candidacy_until, leader_heard_at: None, leader_silence }
+        ElectionTimer {
+            no_candidacy_until,
+            leader_heard_at: None,
+            leader_heard_in: 0,
+            leader_silence,
+        }
     }
 }
 
@@ -73,9 +80,10 @@ impl Inner {
     pub(super) fn heard_leader(&self) {
         let mut timer = self.election_timer.lock();
         let (now, vote_lease) = (Instant::now(), self.options.timing.vote_lease());
-        let silence_max = timer.leader_silence.heard(now, self.term.load(Ordering::Relaxed));
+        let term = self.term.load(Ordering::Relaxed);
+        let silence_max = timer.leader_silence.heard(now, term);
         let wait = silence_max.clamp(vote_lease, vote_lease * LEADER_WAIT_MAX);
-        timer.leader_heard_at = Some(now);
+        (timer.leader_heard_at, timer.leader_heard_in) = (Some(now), term);
         timer.no_candidacy_until = now + wait + LEASE_EXPIRY_SPREAD_MAX;
     }
 

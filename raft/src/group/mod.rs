@@ -436,6 +436,16 @@ impl Group {
         self.inner.election_timer.lock().leader_heard_at.map(|heard| heard.elapsed())
     }
 
+    /// For how long this replica has had its entries of a term, at least; `None`: they may be from before its start.
+    pub fn has_had_entries_for(&self, term: u64) -> Option<Duration> {
+        let timer = self.inner.election_timer.lock();
+        match timer.leader_heard_at {
+            Some(heard) if term <= timer.leader_heard_in => Some(heard.elapsed()),
+            None if term < self.term() => None,
+            _ => Some(Duration::ZERO),
+        }
+    }
+
     /// A node that was heard from within this time counts as reachable.
     fn recent_max(&self) -> Duration {
         self.inner.options.timing.vote_lease() * 4

@@ -16,7 +16,8 @@ use proto::post::{Figure, Figures};
 use super::registry;
 use crate::acl::Reason;
 use crate::node::Node;
-use crate::pubsub::Patience;
+use crate::process::usage::{main_thread_seconds, process_seconds};
+use crate::pubsub::{Patience, Unanswered};
 
 /// Below the second that health checks allow.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(350);
@@ -24,8 +25,25 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(350);
 /// Of each command, after `cmdstat_` and its name.
 pub(super) const OF_COMMAND: [&str; 4] = [" calls", " ns", " rejected", " failed"];
 
-/// The figures of one node.
-pub fn of(node: &Node, with_commands: bool) -> Figures {
+/// The figures of a process with these nodes.
+pub fn of_process(nodes: &[Arc<Node>], with_commands: bool) -> Vec<Figures> {
+    let own = Figures { shard: GATEWAY_SHARD, counters: processor_times(), ..Figures::default() };
+    nodes.iter().map(|node| of(node, with_commands)).chain([own]).collect()
+}
+
+/// In microseconds.
+fn processor_times() -> Vec<Figure> {
+    let ([user, sys], [main_user, main_sys]) = (process_seconds(), main_thread_seconds());
+    let seconds = [
+        ("used_cpu_sys", sys),
+        ("used_cpu_user", user),
+        ("used_cpu_sys_main_thread", main_sys),
+        ("used_cpu_user_main_thread", main_user),
+    ];
+    named(seconds.map(|(name, seconds)| (name, (seconds * 1e6).round() as u64)))
+}
+
+fn of(node: &Node, with_commands: bool) -> Figures {
     let (stats, keyspace) = (&node.metrics.stats, node.shard.keyspace());
     let of_shard = named([
         ("used_memory", keyspace.memory_bytes() as u64),
@@ -106,9 +124,10 @@ pub(super) async fn fetch(node: &Node, with_commands: bool) {
     let mut known = node.host.figures.lock();
     let mut before = std::mem::take(&mut *known);
     for (peer, answer) in answers {
-        let mut last = before.remove(&peer).unwrap_or_default();
+        let (mut last, _) = before.remove(&peer).unwrap_or_default();
         last.iter_mut().for_each(|it| (it.gauges, it.leads) = (Vec::new(), false));
-        known.insert(peer, answer.map_or(last, |answer| answer.figures));
+        let is_silent = answer == Err(Unanswered::Silent);
+        known.insert(peer, (answer.map_or(last, |answer| answer.figures), is_silent));
     }
 }
 
@@ -123,13 +142,18 @@ impl Totals {
         totals
     }
 
+    pub(super) fn of_processor() -> Totals {
+        let mut totals = Totals::default();
+        totals.add(&processor_times());
+        totals
+    }
+
     /// Those of this process now, and the last ones of the others.
     pub(super) fn of_cluster(node: &Arc<Node>, with_commands: bool) -> Totals {
-        let here: Vec<Figures> =
-            node.with_siblings().iter().map(|it| of(it, with_commands)).collect();
+        let here = of_process(&node.with_siblings(), with_commands);
         let (elsewhere, topology) = (node.host.figures.lock(), node.router.topology());
         let (mut totals, mut shards) = (Totals::default(), BTreeMap::<u32, &Figures>::new());
-        for figures in here.iter().chain(elsewhere.values().flatten()) {
+        for figures in here.iter().chain(elsewhere.values().flat_map(|(all, _)| all)) {
             totals.add(&figures.counters);
             totals.add(&figures.gauges);
             if figures.shard != GATEWAY_SHARD && topology.shard(figures.shard).is_some() {
@@ -138,6 +162,8 @@ impl Totals {
             }
         }
         shards.values().for_each(|figures| totals.add(&figures.of_shard));
+        let silent = elsewhere.values().filter(|(_, is_silent)| *is_silent).count();
+        totals.add(&named([("silent_peers", silent as u64)]));
         totals
     }
 

@@ -18,7 +18,7 @@ use super::figures::Totals;
 use super::{info_commands, info_keys, replication};
 use crate::node::Node;
 use crate::process::systemd;
-use crate::process::usage::{Process, main_thread_seconds, os, process_seconds};
+use crate::process::usage::{Process, os};
 use crate::pubsub::Kind;
 
 /// A section: its title, when it is shown, and the function that writes its lines. The order is
@@ -54,7 +54,7 @@ const SECTIONS: &[Section] = &[
 const OWN_NODE: &str = "node";
 
 /// The sections with figures that a single Redis adds up, besides `Commandstats`.
-const ADDED_UP: [&str; 4] = ["Clients", "Memory", "Stats", "Errorstats"];
+const ADDED_UP: [&str; 5] = ["Clients", "Memory", "Stats", "CPU", "Errorstats"];
 
 /// What the sections show besides the node's own state.
 pub(super) struct View {
@@ -177,6 +177,9 @@ fn clients(node: &Node, view: &View, lines: &mut String) {
     view.show(lines, "connected_clients");
     field(lines, "maxclients", node.config.settings.maxclients());
     view.show(lines, "blocked_clients tracking_clients pubsub_clients watching_clients");
+    if view.is_shared {
+        view.show(lines, "silent_peers");
+    }
 }
 
 fn memory(node: &Node, view: &View, lines: &mut String) {
@@ -274,8 +277,7 @@ fn stats(node: &Node, view: &View, lines: &mut String) {
         ("pubsub_patterns", Kind::Pattern),
         ("pubsubshard_channels", Kind::Shard),
     ] {
-        let shared = view.is_shared.then(|| node.pubsub.names(kind, None).len());
-        field(lines, name, shared.unwrap_or_else(|| node.pubsub.own_names(kind)));
+        field(lines, name, node.pubsub.count_names(kind, view.is_shared));
     }
     // Checkpoints are written without forking.
     field(lines, "latest_fork_usec", 0);
@@ -285,15 +287,14 @@ fn stats(node: &Node, view: &View, lines: &mut String) {
     view.show(lines, "acl_access_denied_key acl_access_denied_channel");
 }
 
-fn cpu(_: &Node, _: &View, lines: &mut String) {
-    let [user_seconds, system_seconds] = process_seconds();
-    field(lines, "used_cpu_sys", format_args!("{system_seconds:.6}"));
-    field(lines, "used_cpu_user", format_args!("{user_seconds:.6}"));
-    field(lines, "used_cpu_sys_children", "0.000000");
-    field(lines, "used_cpu_user_children", "0.000000");
-    let [user_seconds, system_seconds] = main_thread_seconds();
-    field(lines, "used_cpu_sys_main_thread", format_args!("{system_seconds:.6}"));
-    field(lines, "used_cpu_user_main_thread", format_args!("{user_seconds:.6}"));
+fn cpu(_: &Node, view: &View, lines: &mut String) {
+    let own = (!view.is_shared).then(Totals::of_processor);
+    let totals = own.as_ref().unwrap_or(&view.totals);
+    for whose in ["", "_children", "_main_thread"] {
+        for name in ["sys", "user"].map(|mode| format!("used_cpu_{mode}{whose}")) {
+            field(lines, &name, format_args!("{:.6}", totals.get(&name) as f64 / 1e6));
+        }
+    }
 }
 
 /// First the progress of the whole migration, as every node knows it. Then the slots that this node

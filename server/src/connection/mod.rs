@@ -345,6 +345,8 @@ impl Connection {
                 Ok(true) => {
                     if self.request(&args).await? == StopReason::Blocking {
                         return Ok(StopReason::Blocking);
+                    } else if self.dispatch.session.unconfirmed.needs_rest() {
+                        self.share_time().await;
                     }
                 }
                 Ok(false) => break,

@@ -1,5 +1,7 @@
 //! Where a connection waits for the other processes: before it publishes or subscribes, and before it says that it has.
 
+use std::time::Duration;
+
 use resp::Reply;
 
 use super::Connection;
@@ -14,7 +16,7 @@ impl Connection {
     pub(super) async fn await_post(&mut self, need: Need) -> Result<bool, End> {
         self.dispatch.pause_meter();
         let node = self.dispatch.node.clone();
-        let wait_max = std::time::Duration::from_millis(node.config.settings.forward_timeout_ms());
+        let wait_max = Duration::from_millis(node.config.settings.forward_timeout_ms());
         let is_ready = tokio::select! {
             ready = node.pubsub.post.ready(need, wait_max) => ready.is_ok(),
             // A client that has closed only its sending side still gets its reply, unless that takes long.
@@ -32,11 +34,19 @@ impl Connection {
         Ok(is_ready)
     }
 
+    /// Lets the subscribers write, during a pipeline of PUBLISH that reaches very many.
+    pub(super) async fn share_time(&mut self) {
+        self.dispatch.pause_meter();
+        Box::pin(self.dispatch.session.unconfirmed.rest()).await;
+        self.dispatch.refresh(base::unix_ms());
+    }
+
     /// Waits until the client's messages have arrived, and all know its subscriptions.
     #[inline]
     pub(super) async fn confirm(&mut self) -> Result<(), End> {
         let unconfirmed = &mut self.dispatch.session.unconfirmed;
         if unconfirmed.is_empty() {
+            unconfirmed.deliveries = 0;
             return Ok(());
         }
         let confirmed = self.dispatch.node.pubsub.post.confirm(std::mem::take(unconfirmed));

@@ -26,8 +26,8 @@ pub struct Host {
     pub(crate) siblings: Siblings,
     pub(crate) threads: ClientThreads,
     pub(crate) post: Arc<Post>,
-    /// What the other processes of a single Redis have last answered for INFO.
-    pub(crate) figures: Mutex<BTreeMap<Peer, Vec<Figures>>>,
+    /// What the other processes of a single Redis have last answered for INFO, and whether they are silent now.
+    pub(crate) figures: Mutex<BTreeMap<Peer, (Vec<Figures>, bool)>>,
     /// The last id of a client.
     pub(crate) client_ids: Arc<AtomicU64>,
     /// If there is one, the whole process runs on one thread.

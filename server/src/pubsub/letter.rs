@@ -1,5 +1,7 @@
 //! A message on its way, and its form between processes.
 
+use std::time::Duration;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint};
 use prost::{DecodeError, Message as _};
@@ -33,6 +35,16 @@ pub struct Origin {
     pub position: Position,
     /// An earlier leader may have sent it.
     pub is_repeated: bool,
+    /// How long ago the command of such a one was sent, at least; `None`: that is not known.
+    pub age_ms: Option<u32>,
+}
+
+impl Origin {
+    /// Whether it may have been published within this time before now.
+    pub(super) fn is_within(&self, time: Duration) -> bool {
+        // The sender's clock may run faster.
+        time >= Duration::from_millis(self.age_ms.unwrap_or(0).into()) * 7 / 8
+    }
 }
 
 impl<'a> Publication<'a> {
@@ -42,9 +54,10 @@ impl<'a> Publication<'a> {
     }
 
     pub(super) fn of_letter(letter: &'a Letter) -> Publication<'a> {
-        let &Letter { except_shard, is_repeated, .. } = letter;
+        let &Letter { except_shard, is_repeated, age_ms, .. } = letter;
         let origin = letter.source.zip(letter.position);
-        let origin = origin.map(|(source, position)| Origin { source, position, is_repeated });
+        let origin =
+            origin.map(|(source, position)| Origin { source, position, is_repeated, age_ms });
         let plain = Publication::new(letter.kind(), &letter.channel, &letter.message);
         Publication { except_shard, origin, ..plain }
     }
@@ -57,6 +70,7 @@ impl<'a> Publication<'a> {
             source: self.origin.map(|origin| origin.source),
             position: self.origin.map(|origin| origin.position),
             is_repeated: self.origin.is_some_and(|origin| origin.is_repeated),
+            age_ms: self.origin.and_then(|origin| origin.age_ms),
             ..Letter::default()
         };
         let field_bytes = |bytes: &[u8]| 1 + encoded_len_varint(bytes.len() as u64) + bytes.len();
@@ -131,7 +145,7 @@ mod tests {
     fn letters_are_found_wherever_their_sequence_is_cut() {
         let source = Source { shard: 2, founding: 7, ..Source::default() };
         let position = Position { term: 1, index: 9, ordinal: 3 };
-        let origin = Some(Origin { source, position, is_repeated: true });
+        let origin = Some(Origin { source, position, is_repeated: true, age_ms: Some(40) });
         let sent = [
             Publication::new(Kind::Channel, b"", b""),
             Publication::new(Kind::Shard, b"news", &[b'x'; 300]),

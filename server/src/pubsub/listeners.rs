@@ -1,7 +1,8 @@
 //! The subscribers of one process, whichever of its nodes has them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use proto::post::Kind;
 use raft::NodeId;
@@ -21,7 +22,11 @@ pub(super) struct Home {
 pub(super) struct Listener {
     pub(super) client: Arc<Client>,
     pub(super) home: Home,
+    pub(super) since: Answered,
 }
+
+/// The [`raft::uptime`] at which a SUBSCRIBE was answered, once it was.
+pub(super) type Answered = Arc<OnceLock<Duration>>;
 
 /// For each name, by client id.
 pub(super) type Listeners = Names<BTreeMap<u64, Listener>>;
@@ -55,7 +60,7 @@ impl Listeners {
                 (Kind::Redirect, _) => Message::of_encoded_keys(message),
                 _ => Message::to_channel(kind == Kind::Shard, channel, message),
             };
-            for listener @ Listener { client, home } in listeners.values() {
+            for listener @ Listener { client, home, .. } in listeners.values() {
                 let is_meant = except_shard != Some(home.shard)
                     && (kind != Kind::Redirect || client.takes_redirected());
                 if is_meant && chosen(listener) && client.send(&message) {

@@ -8,6 +8,7 @@
 //! | `subscriptions`, `listeners` | those of one client, and those of the process |
 //! | `notifications`, `outbox` | the messages that come from a shard's log |
 //! | `post` | the way to other processes |
+//! | `turn` | when a long delivery lets other tasks run |
 //! | `monitors` | MONITOR, whose lines take the same way |
 //!
 //! Invariant: a client is registered for a channel exactly while its [`Subscriptions`] contain the
@@ -21,6 +22,7 @@ mod notifications;
 mod outbox;
 mod post;
 mod subscriptions;
+mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,8 +67,9 @@ impl PubSub {
     /// Subscribes a client.
     pub fn add(&self, kind: Kind, name: &[u8], client: &Arc<Client>, ticket: &mut Ticket) {
         client.mailbox(&self.settings);
+        let since = ticket.answered();
         self.post.change((kind, name), Some(ticket), |listeners| {
-            listeners.add(kind, name, Listener { client: client.clone(), home: self.home });
+            listeners.add(kind, name, Listener { client: client.clone(), home: self.home, since });
             true
         });
     }
@@ -108,7 +111,7 @@ impl PubSub {
     ) {
         let listeners = self.post.listeners.read();
         for (kind, name, listeners) in listeners.iter().filter(|(kind, ..)| NAMED.contains(kind)) {
-            for Listener { client, home } in listeners.values() {
+            for Listener { client, home, .. } in listeners.values() {
                 if *home == self.home && matches(client, kind, name) {
                     found(client);
                 }
@@ -147,10 +150,21 @@ impl PubSub {
         found
     }
 
-    /// Number of names that clients of this node are subscribed to.
-    pub fn own_names(&self, kind: Kind) -> usize {
+    /// Number of names with subscribers: of the cluster, or else of this node. Where that would take long, it adds up
+    /// those of whole processes.
+    pub fn count_names(&self, kind: Kind, of_cluster: bool) -> usize {
+        /// They take a few milliseconds.
+        const EXACT_NAMES_MAX: usize = 20_000;
+        let mut at_most = self.post.listeners.read().of(kind).len();
+        if of_cluster {
+            self.each_other(|names| at_most += names.of(kind).len());
+        }
         let is_own = |all: &&BTreeMap<u64, Listener>| all.values().any(|it| it.home == self.home);
-        self.post.listeners.read().of(kind).values().filter(is_own).count()
+        match of_cluster {
+            _ if at_most > EXACT_NAMES_MAX => at_most,
+            true => self.names(kind, None).len(),
+            false => self.post.listeners.read().of(kind).values().filter(is_own).count(),
+        }
     }
 
     fn count(&self, listeners: &BTreeMap<u64, Listener>) -> u64 {

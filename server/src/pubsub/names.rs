@@ -1,11 +1,19 @@
 //! Something for each channel and pattern that is subscribed to.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 
 use keyspace::glob;
 use proto::post::Kind;
 
 const KINDS: [Kind; 5] = [Kind::Channel, Kind::Pattern, Kind::Shard, Kind::Monitor, Kind::Redirect];
+
+/// So many patterns are tried faster than they are searched.
+const TRIED_PATTERNS_MAX: usize = 64;
+/// The bytes of a channel by which patterns are searched.
+const SEARCHED_BYTES_MAX: usize = 64;
+/// What ends the beginning of a pattern that matches only itself.
+const SPECIAL: &[u8] = b"*?[\\";
 
 /// See the module's documentation.
 pub(super) struct Names<T>([BTreeMap<Vec<u8>, T>; KINDS.len()]);
@@ -40,10 +48,63 @@ impl<T> Names<T> {
         kind: Kind,
         channel: &[u8],
     ) -> impl Iterator<Item = (Option<&'n [u8]>, &'n T)> {
-        let patterns =
-            (kind == Kind::Channel).then(|| self.of(Kind::Pattern)).into_iter().flatten();
-        let matching = patterns.filter(move |(pattern, _)| glob::matches(pattern, channel));
+        let patterns = self.of(Kind::Pattern);
+        let (all, found) = match kind {
+            Kind::Channel if patterns.len() <= TRIED_PATTERNS_MAX => (Some(patterns), Vec::new()),
+            Kind::Channel => (None, candidates(patterns, channel)),
+            _ => (None, Vec::new()),
+        };
+        let tried = all.into_iter().flatten().chain(found);
+        let matching = tried.filter(move |(pattern, _)| glob::matches(pattern, channel));
         let own = self.of(kind).get(channel).map(|it| (None, it));
         own.into_iter().chain(matching.map(|(pattern, it)| (Some(&pattern[..]), it)))
+    }
+}
+
+/// The patterns whose plain beginning is one of the channel.
+fn candidates<'n, T>(
+    patterns: &'n BTreeMap<Vec<u8>, T>,
+    channel: &[u8],
+) -> Vec<(&'n Vec<u8>, &'n T)> {
+    let beginning_with = |start: Vec<u8>| {
+        let from = patterns.range::<[u8], _>((Included(&start[..]), Unbounded));
+        from.take_while(move |(pattern, _)| pattern.starts_with(&start))
+    };
+    let plain =
+        channel.iter().take(SEARCHED_BYTES_MAX).take_while(|it| !SPECIAL.contains(it)).count();
+    let mut found = Vec::new();
+    for start in (0..plain).map(|length| &channel[..length]) {
+        if beginning_with(start.to_vec()).next().is_none() {
+            return found;
+        }
+        found.extend(SPECIAL.iter().flat_map(|it| beginning_with([start, &[*it]].concat())));
+    }
+    found.extend(beginning_with(channel[..plain].to_vec()));
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_among_many_patterns_finds_those_that_match_and_few_others() {
+        let longer = |all: Vec<Vec<u8>>| {
+            let extended =
+                all.iter().flat_map(|it| b"ab*?[]\\".map(|last| [it, &[last][..]].concat()));
+            extended.chain([Vec::new()]).collect::<Vec<_>>()
+        };
+        let (channels, mut names) = (longer(longer(longer(Vec::new()))), Names::default());
+        let patterns = longer(longer(channels.clone()));
+        names.of_mut(Kind::Pattern).extend(patterns.into_iter().map(|it| (it, ())));
+        for channel in &channels {
+            let mut found: Vec<_> =
+                names.reached_by(Kind::Channel, channel).filter_map(|it| it.0).collect();
+            found.sort_unstable();
+            let all = names.of(Kind::Pattern).keys().filter(|it| glob::matches(it, channel));
+            assert_eq!(found, all.collect::<Vec<_>>(), "{}", channel.escape_ascii());
+        }
+        let rooms = (0..1000).map(|room| (format!("room:{room}:*").into_bytes(), ())).collect();
+        assert_eq!(candidates(&rooms, b"room:5:news").len(), 1);
     }
 }

@@ -15,11 +15,11 @@ use proto::post::{Position, Source};
 use raft::{Group, uptime};
 use shard::{AppliedEntry, Flaw, Notice};
 use tokio::sync::Notify;
-use tokio::task::yield_now;
 
 use super::letter::{Origin, Publication};
 use super::notifications::{PUBLICATIONS_MAX, each_publication};
 use super::post::{Post, Ticket};
+use super::turn::Turn;
 
 /// What a follower keeps: a second of notifications at the highest rate. Its successor needs a quarter of that.
 const KEPT_BYTES_MAX: usize = 32 << 20;
@@ -29,9 +29,6 @@ const KEPT_SILENCES: u32 = 4;
 
 /// What may wait at a leader. Its clients wait too, so only expiry can add that much.
 const WAITING_BYTES_MAX: usize = 1 << 30;
-
-/// Deliveries after which other tasks get a turn: about a millisecond.
-const TURN_DELIVERIES: u64 = 8192;
 
 /// The notices of one entry.
 pub(super) struct Entry {
@@ -161,8 +158,7 @@ impl Outbox {
         let mut leadership = group.watch_leader();
         loop {
             if let Some((entries, lost_index)) = self.take(group.leads()) {
-                let (shard, founding) = (group.id(), group.founding());
-                send(&post, Source { shard, founding, lost_index, settled: None }, entries).await;
+                send(&post, &group, lost_index, entries).await;
                 self.finish().into_iter().for_each(|then| then());
                 continue;
             }
@@ -214,25 +210,30 @@ impl Outbox {
     }
 }
 
-async fn send(post: &Arc<Post>, source: Source, entries: VecDeque<Entry>) {
-    let (mut ticket, mut deliveries) = (Ticket::default(), 0);
-    for Entry { applied, notices, classes, has_notified_shard, .. } in entries {
+async fn send(post: &Arc<Post>, group: &Group, lost_index: u64, entries: VecDeque<Entry>) {
+    let source =
+        Source { shard: group.id(), founding: group.founding(), lost_index, settled: None };
+    let (mut ticket, mut turn) = (Ticket::default(), Turn::begin());
+    for Entry { applied, applied_at, notices, classes, has_notified_shard, .. } in entries {
         let AppliedEntry { term, index, is_ours, .. } = applied;
         if !is_ours && Flaw::SuccessorForgets.is_planted() {
             continue;
         }
+        let age = if is_ours { None } else { group.has_had_entries_for(term) };
+        let age = age.map(|age| age.max(uptime().saturating_sub(applied_at)));
+        let age_ms = age.map(|age| u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
         for (number, notice) in (0..).zip(&notices) {
             let is_event = matches!(notice, Notice::Event(_));
             let except_shard = (is_event && has_notified_shard).then_some(source.shard);
             each_publication(notice, classes, |part, publication| {
                 let position = Position { term, index, ordinal: number * PUBLICATIONS_MAX + part };
-                let origin = Some(Origin { source, position, is_repeated: !is_ours });
+                let origin = Some(Origin { source, position, is_repeated: !is_ours, age_ms });
                 let publication = Publication { except_shard, origin, ..publication };
-                deliveries += 1 + post.publish(&publication, Some(&mut ticket), None).here;
+                turn.count(post.publish(&publication, Some(&mut ticket), None).here);
             });
-            if deliveries > TURN_DELIVERIES {
-                deliveries = 0;
-                yield_now().await;
+            if turn.is_over() {
+                turn.end().await;
+                turn = Turn::begin();
             }
         }
     }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::listeners::Listener;
 use super::{Kind, NAMED, PubSub, Ticket};
 use crate::clients::Client;
 
@@ -45,7 +44,10 @@ impl Subscriptions {
             client.close_after_replies();
         }
         for (kind, name) in self.all() {
-            listeners.add(kind, name, Listener { client: client.clone(), home: pubsub.home });
+            let all = listeners.of_mut(kind).get_mut(name);
+            if let Some(listener) = all.and_then(|all| all.get_mut(&client.id)) {
+                (listener.client, listener.home) = (client.clone(), pubsub.home);
+            }
         }
         drop(listeners);
         (self.pubsub, self.client) = (pubsub, client);

@@ -38,7 +38,6 @@ use self::subscribers::Subscribers;
 use self::table::Table;
 pub use self::table::{Counts, Mode, Target};
 use crate::clients::Client;
-use crate::pubsub::{Kind, Need};
 
 /// See the module's documentation.
 pub struct Tracking {
@@ -169,13 +168,7 @@ impl Tracking {
 
     /// Notices that clients of other nodes have left, to which invalidations are redirected.
     fn check_targets(&self) {
-        self.table.lock().redirect_targets_gone(|target| match target {
-            Target::Here(_) => false,
-            Target::Elsewhere(id, pubsub) => {
-                pubsub.post.is_ready(Need::Counts)
-                    && pubsub.listeners(Kind::Redirect, &id.to_be_bytes()) == 0
-            }
-        });
+        self.table.lock().redirect_targets_gone(Target::has_left_other_node);
     }
 
     /// Applies `tracking-table-max-keys`, which may have been lowered.

@@ -7,7 +7,7 @@ use settings::Settings;
 use shard::Change;
 
 use crate::clients::{Client, Message, TrackingFlag};
-use crate::pubsub::{Kind, PubSub, Publication};
+use crate::pubsub::{Kind, Need, PubSub, Publication};
 
 /// A client's tracking mode.
 #[derive(Clone, Default)]
@@ -36,6 +36,13 @@ impl Target {
             Target::Here(client) => client.id,
             Target::Elsewhere(id, _) => *id,
         }
+    }
+
+    /// Whether it is a client of another node that has disconnected.
+    pub(super) fn has_left_other_node(&self) -> bool {
+        let Target::Elsewhere(id, pubsub) = self else { return false };
+        pubsub.post.is_ready(Need::Counts)
+            && pubsub.listeners(Kind::Redirect, &id.to_be_bytes()) == 0
     }
 }
 
@@ -115,14 +122,8 @@ impl Table {
     /// them any more. Redis does so with the next invalidation. But earlier ones may already be
     /// lost.
     pub(super) fn redirect_targets_gone(&mut self, is_gone: impl Fn(&Target) -> bool) {
-        for Tracker { client, mode, .. } in self.trackers.values() {
-            let is_news = !client.tracking(TrackingFlag::BrokenRedirect);
-            if let Some(gone) = mode.target.as_ref().filter(|target| is_news && is_gone(target)) {
-                client.set_tracking(TrackingFlag::BrokenRedirect, true);
-                if client.speaks_resp3() {
-                    client.send(&Message::redirect_broken(gone.id()));
-                }
-            }
+        for tracker in self.trackers.values() {
+            tracker.check_target(&is_gone);
         }
     }
 
@@ -248,6 +249,18 @@ impl Table {
 }
 
 impl Tracker {
+    /// Tells the client, once, if its invalidations are redirected to one that is gone.
+    fn check_target(&self, is_gone: impl Fn(&Target) -> bool) {
+        let Tracker { client, mode, .. } = self;
+        let is_news = !client.tracking(TrackingFlag::BrokenRedirect);
+        if let Some(gone) = mode.target.as_ref().filter(|target| is_news && is_gone(target)) {
+            client.set_tracking(TrackingFlag::BrokenRedirect, true);
+            if client.speaks_resp3() {
+                client.send(&Message::redirect_broken(gone.id()));
+            }
+        }
+    }
+
     /// Only RESP3 allows messages between replies. A RESP2 client has its invalidations redirected
     /// to another connection, which is subscribed to their channel.
     fn send(&self, message: &Message<'_>) {
@@ -256,7 +269,9 @@ impl Tracker {
             Some(Target::Here(to)) if to.takes_redirected() => _ = to.send(message),
             Some(Target::Elsewhere(id, pubsub)) => {
                 let (name, keys) = (id.to_be_bytes(), message.encoded_keys());
-                pubsub.publish(&Publication::new(Kind::Redirect, &name, &keys), None);
+                if pubsub.publish(&Publication::new(Kind::Redirect, &name, &keys), None) == 0 {
+                    self.check_target(Target::has_left_other_node);
+                }
             }
             None | Some(Target::Here(_)) => {}
         }

@@ -186,7 +186,7 @@ fn plan(options: &RunOptions, dir: &std::path::Path, random: &mut Random) -> Pla
         ("forward-timeout-ms", "1500".to_owned()),
         ("shutdown-timeout", "1".to_owned()),
     ];
-    if options.has_transactions && options.seed % 4 < 2 {
+    if is_single_redis(options) {
         settings.push(("single-redis", "yes".to_owned()));
     }
     if options.planted == Some(Planted::AnswerBeforeFsync) {
@@ -223,7 +223,12 @@ fn is_upgraded(options: &RunOptions) -> bool {
     options.seed % UPGRADE_EVERY == 2 && options.planted.is_none() && !options.has_transactions
 }
 
+fn is_single_redis(options: &RunOptions) -> bool {
+    options.has_transactions && options.seed % 4 < 2
+}
+
 fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Result<(), String> {
+    world.clients.pops.set(!is_single_redis(options));
     let is_upgraded = is_upgraded(options);
     if is_upgraded {
         upgrade::begin(world)?;

@@ -20,7 +20,7 @@ const PUBLISHERS: usize = 3;
 const SUBSCRIBERS: usize = 3;
 const PAUSE_MS: (u64, u64) = (1, 30);
 /// After the last fault: time for a node to learn of a gap.
-const CALM_MS: u64 = 4_000;
+const CALM_MS: u64 = 2_500;
 /// How often a subscriber looks whether the run is over.
 const POLL: Duration = Duration::from_millis(500);
 
@@ -34,6 +34,10 @@ pub struct Messages {
     sent: RefCell<Vec<(usize, bool)>>,
     subscriptions: RefCell<Vec<Subscription>>,
     listening: Cell<usize>,
+    /// A channel whose only message has not reached its new subscriber.
+    missed: Cell<Option<u64>>,
+    /// The publishers have finished, and a node has had time to learn of a gap.
+    is_calm: Cell<bool>,
     is_over: Cell<bool>,
 }
 
@@ -56,6 +60,8 @@ pub fn start(world: &mut World, random: &mut Random) -> Rc<Messages> {
         messages.listening.update(|count| count + 1);
         world.add_client(messages.clone().listen(world.clients.clone(), random.branch()));
     }
+    messages.listening.update(|count| count + 1);
+    world.add_client(messages.clone().greet(world.clients.clone(), random.branch()));
     messages
 }
 
@@ -93,8 +99,41 @@ impl Messages {
         self.listening.update(|count| count - 1);
     }
 
+    /// Subscribes to one new channel after the other, and publishes to it at once at another node.
+    async fn greet(self: Rc<Messages>, clients: Rc<Clients>, mut random: Random) {
+        for channel in (0..).take_while(|_| !clients.over.get()) {
+            sleep(Duration::from_millis(random.between(5, 50))).await;
+            let hosts = [(); 2].map(|()| random.below(clients.servers as u64) as usize);
+            if self.is_missed(hosts, channel).await == Some(true) {
+                self.missed.set(Some(channel));
+            }
+        }
+        self.listening.update(|count| count - 1);
+    }
+
+    /// `None`: a connection has ended, or a command has failed.
+    async fn is_missed(&self, hosts: [usize; 2], channel: u64) -> Option<bool> {
+        let mut subscriber = Connection::open(hosts[0]).await.ok()?;
+        let mut publisher = Connection::open(hosts[1]).await.ok()?;
+        let call = async |connection: &mut Connection, line: String| {
+            let request = [line.split(' ').map(String::from).collect()];
+            let reply = connection.exchange(&request, ANSWER_TIMEOUT).await.ok()?.pop()?;
+            (!matches!(reply, Value::Error(_))).then_some(reply)
+        };
+        call(&mut subscriber, format!("SUBSCRIBE {channel}")).await?;
+        call(&mut publisher, format!("PUBLISH {channel} hello")).await?;
+        while !self.is_over.get() {
+            if subscriber.next(POLL).await.ok()?.is_some() {
+                return Some(false);
+            }
+        }
+        let next = call(&mut subscriber, "PING".into()).await?;
+        Some(matches!(next, Value::Array(pong) if pong.len() == 2))
+    }
+
     async fn receive(&self, mut connection: Connection, host: usize) -> Subscription {
         let (first, mut has_pinged) = (self.sent.borrow().len(), false);
+        let mut was_calm = self.is_calm.get();
         let mut subscription = Subscription { first, got: Vec::new(), is_open: false };
         trace::note(&format!(
             "a subscriber at node {} expects the messages from {first} on",
@@ -103,7 +142,8 @@ impl Messages {
         loop {
             // A machine without power closes nothing, so only an answer shows that the connection is open.
             let pings = self.is_over.get() && !std::mem::replace(&mut has_pinged, true);
-            let next = match pings {
+            let probes = self.is_calm.get() && !std::mem::replace(&mut was_calm, true);
+            let next = match pings || probes {
                 true => {
                     connection.exchange(&[vec!["PING".into()]], POLL).await.map(|mut it| it.pop())
                 }
@@ -119,7 +159,7 @@ impl Messages {
                         .got
                         .push((numbers.next().expect("its number") as usize, numbers.next()));
                 }
-                Ok(None) if !has_pinged => {}
+                Ok(_) if !has_pinged => {}
                 last => {
                     return Subscription { is_open: matches!(last, Ok(Some(_))), ..subscription };
                 }
@@ -130,9 +170,17 @@ impl Messages {
     /// Call it when the faults have ceased, and the publishers have finished.
     pub fn check(&self, world: &mut World) -> Result<(), String> {
         world.run_for(CALM_MS)?;
+        // Those who were at a machine that has lost its power go to another one.
+        self.is_calm.set(true);
+        world.run_for(CALM_MS)?;
         self.is_over.set(true);
         let error = "messages: subscribers do not finish";
         wait_until(world, FINISH_NS, error, |_| (self.listening.get() == 0).then_some(()))?;
+        if let Some(channel) = self.missed.get() {
+            return Err(format!(
+                "messages: that of channel {channel} is missing on an open connection"
+            ));
+        }
         let subscriptions = self.subscriptions.borrow();
         if !subscriptions.iter().any(|it| it.is_open) {
             return Err("messages: without faults, nobody can subscribe".into());
@@ -153,9 +201,6 @@ impl Subscription {
             let later = latest.entry(publisher).or_insert(number);
             if !seen.insert(number) {
                 return Err(format!("{number} has arrived twice"));
-            } else if number < self.first {
-                // A node that was silent catches up, from one sender after the other.
-                continue;
             } else if is_answered && *later > number {
                 return Err(format!("{number} has arrived after {later}"));
             } else if count.is_some() && count < last_count {

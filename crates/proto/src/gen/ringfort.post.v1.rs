@@ -37,6 +37,9 @@ pub struct Sender {
     /// A random number for the sequence of its letters.
     #[prost(fixed64, tag = "3")]
     pub link: u64,
+    /// It gives the asked process up no sooner than this after a receipt, and sends parcels more often.
+    #[prost(uint32, tag = "4")]
+    pub patience_ms: u32,
 }
 /// A message, or else a gap.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -59,6 +62,9 @@ pub struct Letter {
     pub is_repeated: bool,
     #[prost(message, optional, tag = "8")]
     pub gap: ::core::option::Option<Gap>,
+    /// How long ago the command of a repeated one was sent, at least. Absent: that is not known.
+    #[prost(uint32, optional, tag = "9")]
+    pub age_ms: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {

@@ -19,7 +19,7 @@ pub(super) enum Verdict {
     New,
     /// It has been delivered.
     Repeated,
-    /// It cannot be told which of the two.
+    /// It cannot be told which of the two, or whether it is older than the subscriptions.
     Unknown,
 }
 
@@ -87,6 +87,7 @@ impl Gaps {
             return Verdict::Unknown;
         }
         match self.advance(log, origin.position) || Flaw::RepeatsDelivered.is_planted() {
+            true if origin.is_repeated && origin.age_ms.is_none() => Verdict::Unknown,
             true => Verdict::New,
             false => Verdict::Repeated,
         }
@@ -124,7 +125,7 @@ mod tests {
         let mut gaps = Gaps::default();
         let mut judge = |(term, index, ordinal), is_repeated| {
             let position = Position { term, index, ordinal };
-            gaps.judge(&Origin { source: source(0, None), position, is_repeated })
+            gaps.judge(&Origin { source: source(0, None), position, is_repeated, age_ms: Some(0) })
         };
         assert_eq!(judge((1, 7, 0), true), Verdict::Unknown);
         assert_eq!(judge((1, 8, 0), false), Verdict::New);

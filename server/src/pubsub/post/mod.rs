@@ -43,7 +43,7 @@ use self::receiving::Senders;
 pub use self::roster::Peer;
 use self::upkeep::Links;
 use super::letter::Publication;
-use super::listeners::Listeners;
+use super::listeners::{Answered, Listener, Listeners};
 use super::outbox::Outbox;
 
 /// [`Post::silence_max`] until a node has started.
@@ -77,13 +77,35 @@ pub struct Ticket {
     ends: Vec<(Arc<Link>, u64)>,
     /// The version that has its subscriptions; 0: they have not changed.
     version: u64,
+    /// Shared with its new subscriptions.
+    answered: Option<Answered>,
+    /// Its messages to subscribers of this process, since it last waited.
+    pub deliveries: u64,
 }
 
 impl Ticket {
     /// Whether there is nothing to wait for.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.ends.is_empty() && self.version == 0
+        self.ends.is_empty() && self.version == 0 && self.answered.is_none()
+    }
+
+    /// Whether its client has kept the process busy for about as long as [`Ticket::rest`] takes.
+    #[inline]
+    pub fn needs_rest(&self) -> bool {
+        const DELIVERIES_MAX: u64 = 200_000;
+        self.deliveries > DELIVERIES_MAX
+    }
+
+    /// Gives the subscribers as much time.
+    pub async fn rest(&mut self) {
+        const PAUSE: Duration = Duration::from_millis(5);
+        self.deliveries = 0;
+        tokio::time::sleep(PAUSE).await;
+    }
+
+    pub(super) fn answered(&mut self) -> Answered {
+        self.answered.get_or_insert_default().clone()
     }
 
     fn add(&mut self, link: &Arc<Link>, end: u64) {
@@ -163,7 +185,11 @@ impl Post {
                 .into_iter()
                 .for_each(|(ticket, end)| ticket.add(link, end));
         }
-        Receivers { elsewhere, ..self.deliver(publication, node) }
+        let receivers = Receivers { elsewhere, ..self.deliver(publication, node) };
+        if let Some(ticket) = ticket {
+            ticket.deliveries += receivers.here;
+        }
+        receivers
     }
 
     /// Gives a message to the subscribers of this process, unless they have had it.
@@ -172,10 +198,19 @@ impl Post {
         // Held meanwhile, since two leaders may send the same log.
         let mut gaps = publication.origin.map(|origin| (origin, self.gaps.lock()));
         let listeners = self.listeners.read();
+        let repeated = publication.origin.filter(|it| it.is_repeated).map(|it| (it, uptime()));
+        let is_meant = |it: &Listener| {
+            // Otherwise it could follow messages that its publisher has sent later.
+            repeated.is_none_or(|(origin, now)| {
+                it.since.get().is_some_and(|since| origin.is_within(now.saturating_sub(*since)))
+            })
+        };
         if let Some((origin, gaps)) = &mut gaps {
             let (has_missed, verdict) = (gaps.has_missed(&origin.source), gaps.judge(origin));
-            let is_wanted =
-                || listeners.reached_by(publication.kind, publication.channel).next().is_some();
+            let is_wanted = || {
+                let mut reached = listeners.reached_by(publication.kind, publication.channel);
+                reached.any(|(_, all)| all.values().any(is_meant))
+            };
             if has_missed || (verdict == Verdict::Unknown && is_wanted()) {
                 listeners.close_all(&no_successor(&origin.source));
             }
@@ -183,14 +218,10 @@ impl Post {
                 return receivers;
             }
         }
-        listeners.deliver(
-            publication,
-            |_| true,
-            |home| {
-                receivers.here += 1;
-                receivers.at_node += u64::from(Some(home.node) == node);
-            },
-        );
+        listeners.deliver(publication, is_meant, |home| {
+            receivers.here += 1;
+            receivers.at_node += u64::from(Some(home.node) == node);
+        });
         receivers
     }
 
@@ -202,6 +233,7 @@ impl Post {
             // Every later lease has the subscriptions.
             let _ = timeout(wait_max, self.until(|| unaware_until() <= uptime())).await;
         }
+        ticket.answered.iter().for_each(|answered| _ = answered.set(uptime()));
         let given_up = arrival(ticket).await;
         if given_up.is_empty() {
             return Ok(());

@@ -2,6 +2,9 @@
 //!
 //! A sender may keep a message back only under a lease. So SUBSCRIBE waits until each sender has acknowledged the
 //! subscription, or its lease has ended.
+//!
+//! A stream that has stalled delivers nothing more. Its sender may have given this process up meanwhile, and answered
+//! publishers, whose later messages would overtake the stalled ones. If not, it sends them again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,17 +16,14 @@ use parking_lot::Mutex;
 use proto::post::{Kind, Parcel, Receipt, Report, Sender, Subscribed};
 use raft::uptime;
 use tokio::sync::Notify;
-use tokio::task::yield_now;
 use tonic::{Status, Streaming};
 
 use super::Post;
 use crate::pubsub::letter::{Letters, Publication};
+use crate::pubsub::turn::Turn;
 
 /// Senders that are remembered without a stream, since they may go on with a new one.
 const SENDERS_MAX: usize = 4096;
-
-/// Deliveries after which the sender gets a receipt, and other tasks a turn: about a millisecond.
-const TURN_DELIVERIES: u64 = 8192;
 
 /// The names in one receipt, unless a single one is longer.
 const NAMES_BYTES_MAX: usize = 256 << 10;
@@ -93,6 +93,10 @@ struct Receiving {
     /// The number of the first byte in `letters`.
     offset: u64,
     sent_at: u64,
+    /// When it last brought a parcel or delivered letters.
+    moved_at: Duration,
+    /// The last turn, if it has taken all its time.
+    used_turn: Option<Turn>,
     wants_report: bool,
     told_gaps: u64,
     has_greeted: bool,
@@ -150,36 +154,49 @@ impl Receiving {
             letters,
             offset,
             sent_at,
+            moved_at: uptime(),
+            used_turn: None,
             wants_report,
             told_gaps,
             has_greeted,
         };
-        receiving.take(first);
+        receiving.take(first)?;
         Some(receiving)
     }
 
     /// The next receipt; `None`: the stream has ended.
     async fn next(&mut self) -> Option<Receipt> {
+        if let Some(turn) = self.used_turn.take() {
+            turn.end().await;
+        }
         if self.letters.has_next() {
-            yield_now().await;
+            self.go_on()?;
         } else if self.has_greeted {
             tokio::select! {
                 biased;
-                parcel = self.parcels.message() => self.take(parcel.ok()??),
+                parcel = self.parcels.message() => self.take(parcel.ok()??)?,
                 () = self.wake.notified() => {}
             }
         }
-        let mut deliveries = 0;
-        while self.deliver(&mut deliveries)?
+        let mut turn = Turn::begin();
+        while self.deliver(&mut turn)?
             && let Some(parcel) = self.parcels.message().now_or_never()
         {
-            self.take(parcel.ok()??);
-            deliveries += 1;
+            self.take(parcel.ok()??)?;
         }
+        self.used_turn = turn.is_over().then_some(turn);
         self.receipt()
     }
 
-    fn take(&mut self, parcel: Parcel) {
+    /// `None`: the stream has stalled.
+    fn go_on(&mut self) -> Option<()> {
+        let now = uptime();
+        let pause = now.saturating_sub(std::mem::replace(&mut self.moved_at, now));
+        (pause < Duration::from_millis(self.sender.patience_ms.into())).then_some(())
+    }
+
+    fn take(&mut self, parcel: Parcel) -> Option<()> {
+        self.go_on()?;
         if self.letters.is_empty() && !parcel.letters.is_empty() {
             self.offset = parcel.offset;
         }
@@ -196,29 +213,29 @@ impl Receiving {
             known.version = parcel.version;
             self.post.changed.notify_waiters();
         }
+        Some(())
     }
 
     /// Delivers the letters that are complete. Returns whether there is time for more; `None`: the stream has to end.
-    fn deliver(&mut self, deliveries: &mut u64) -> Option<bool> {
+    fn deliver(&mut self, turn: &mut Turn) -> Option<bool> {
         let mut progress = self.progress.lock();
         (progress.stream == self.number).then_some(())?;
-        while *deliveries < TURN_DELIVERIES {
+        loop {
             let Ok(next) = self.letters.next() else {
                 self.post.close_subscribers("another process has sent a malformed message");
                 return None;
             };
-            let Some((letter, bytes)) = next else { break };
+            let Some((letter, bytes)) = next else { return Some(!turn.is_over()) };
             match &letter.gap {
                 Some(gap) => self.post.take_gap(gap),
-                None => {
-                    *deliveries +=
-                        1 + self.post.deliver(&Publication::of_letter(&letter), None).here
-                }
+                None => turn.count(self.post.deliver(&Publication::of_letter(&letter), None).here),
             }
             self.offset += bytes as u64;
             progress.offset = self.offset;
+            if turn.is_over() {
+                return Some(false);
+            }
         }
-        Some(*deliveries < TURN_DELIVERIES)
     }
 
     fn receipt(&mut self) -> Option<Receipt> {

@@ -52,8 +52,14 @@ fn stopping() -> Status {
 async fn talk(post: &Arc<Post>, link: &Arc<Link>) -> Result<std::convert::Infallible, Status> {
     let opening = {
         let router = post.router().ok_or_else(stopping)?;
-        let sender =
-            Sender { boot: post.boot, name: roster::own(&router).to_string(), link: link.id };
+        // The first of the silent ticks may follow a receipt at once.
+        let patience = post.silence_max() - post.tick();
+        let sender = Sender {
+            boot: post.boot,
+            name: roster::own(&router).to_string(),
+            link: link.id,
+            patience_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
+        };
         let first = Parcel { sender: Some(sender), wants_report: true, ..Parcel::default() };
         let post = post.clone();
         let stamp = move |parcel: Parcel| Parcel {

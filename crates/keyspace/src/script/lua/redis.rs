@@ -170,7 +170,8 @@ fn run(
             (b"publish" | b"spublish", 3) => {
                 let (channel, message) = (args[1].to_vec(), args[2].to_vec());
                 publish(context, Published { channel, message, to_shard: name[0] == b's' });
-                return context.host.answer(args).map_or(Ok(()), answer);
+                // A node that has just stopped has no subscribers.
+                return answer(context.host.answer(args).unwrap_or(Reply::Integer(0)));
             }
             _ => {}
         }
