@@ -1,6 +1,7 @@
-//! Changes the keyspace's limits, which are replicated through the log: for CONFIG SET, and for the
-//! configuration file when this node starts.
+//! Changes the keyspace's limits, which are replicated through the log: for CONFIG SET, for the
+//! configuration file when this node starts, and for the new shards of a single Redis.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +58,26 @@ async fn write(
         Some(Value::Error(text)) => Reply::Error(text.into()),
         Some(_) => Reply::OK,
         None => Reply::error(NO_LEADER),
+    }
+}
+
+/// On the replicas of shard 0 of a single Redis: gives each new shard the limits that differ from the defaults.
+pub(crate) async fn pass_on(router: Arc<Router>) {
+    let shards = || router.topology().shards().iter().map(|it| it.id).collect::<BTreeSet<u32>>();
+    let (mut known, mut changes) = (shards(), router.meta.topology.changes());
+    while router.shard.id() == 0 && changes.changed().await.is_ok() {
+        while let Some(&new) = shards().difference(&known).next() {
+            let own = router.shard.keyspace().limits();
+            let changed = LIMITS.iter().filter(|row| own.get(row.limit) != row.default);
+            let changed: Vec<_> = changed.map(|row| (row.limit, own.get(row.limit))).collect();
+            let is_needed = router.mode().is_single_redis() && !changed.is_empty();
+            if !is_needed || write(&router, new, SET, &changed).await == Reply::OK {
+                known.insert(new);
+            } else {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+        known = &known & &shards();
     }
 }
 

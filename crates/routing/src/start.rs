@@ -101,6 +101,7 @@ impl Router {
     pub fn start_upkeep(self: &Arc<Router>, tasks: &Supervisor) {
         self.shard.start_upkeep(tasks);
         tasks.spawn(limits::propose_configured(self.clone()));
+        tasks.spawn(limits::pass_on(self.clone()));
         if !self.mode().is_clustered() {
             tasks.spawn(upgrade::run(self.clone()));
         }

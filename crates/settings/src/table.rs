@@ -208,7 +208,7 @@ pub const ROWS: &[Row] = &[
         change: Change::Live,
         scope: Scope::Replicas,
         about: "Keyspace notifications to publish, as letters like in Redis: K and E choose the \
-                channels, the others the events; empty: none. Each node notifies its own clients.",
+                channels, the others the events; empty: none.",
     },
     Row {
         id: Id::NotifyKeyspaceEventsFrom,

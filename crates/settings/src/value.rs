@@ -83,7 +83,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
         },
         Kind::Integer { min, max } => {
             let number: i128 =
-                text.parse().map_err(|_| "argument couldn't be parsed into an integer")?;
+                text.trim().parse().map_err(|_| "argument couldn't be parsed into an integer")?;
             within(number, min, max)
         }
         Kind::Bytes { min, max } => {
@@ -91,6 +91,8 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
             within(i128::from(number), min, max)
         }
         Kind::Choice(words) => {
+            let text =
+                parse_bool(text).map_or(text.trim(), |is_on| if is_on { "yes" } else { "no" });
             let found = words.iter().position(|word| word.eq_ignore_ascii_case(text));
             found.map(|index| Value::Number(index as u64)).ok_or_else(|| {
                 InvalidValue(format!(
@@ -116,8 +118,10 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
         Kind::SavePoints => parse_save_points(text),
         Kind::Percentiles => {
             let is_one = |word: &str| word.parse::<f64>().is_ok_and(|n| (0.0..=100.0).contains(&n));
+            // Without the space, it could be a decimal comma.
+            let text = text.replace(", ", " ");
             let all = text.split_ascii_whitespace().all(is_one);
-            all.then(|| Value::Text(text.to_owned())).ok_or_else(|| {
+            all.then_some(Value::Text(text)).ok_or_else(|| {
                 "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]".into()
             })
         }
@@ -132,7 +136,7 @@ pub(super) fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
         Kind::OrNone { max } if text == "-1" => Ok(Value::Number(none_above(max))),
         Kind::OrNone { max } => {
             let number: i128 =
-                text.parse().map_err(|_| "argument couldn't be parsed into an integer")?;
+                text.trim().parse().map_err(|_| "argument couldn't be parsed into an integer")?;
             let within = within(number, 0, max);
             within.map_err(|_| {
                 InvalidValue(format!("argument must be between -1 and {max} inclusive"))

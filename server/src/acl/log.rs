@@ -62,6 +62,14 @@ pub struct Event {
     pub client: String,
 }
 
+impl Event {
+    fn is_similar(&self, other: &Event) -> bool {
+        (self.reason, self.context) == (other.reason, other.context)
+            && self.at_ms.abs_diff(other.at_ms) <= MERGE_WINDOW_MS
+            && (&self.object, &self.username) == (&other.object, &other.username)
+    }
+}
+
 /// One entry: similar events.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -73,6 +81,29 @@ pub struct Entry {
     pub first_at_ms: u64,
     /// The latest event.
     pub latest: Event,
+}
+
+impl Entry {
+    /// Makes one log of the entries of several nodes. Their ids are made of the time at which they began.
+    pub fn joined(mut entries: Vec<Entry>) -> Vec<Entry> {
+        /// Entries of one millisecond differ by their nodes' ids for them.
+        const IDS_PER_MS: u64 = 1000;
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.latest.at_ms));
+        let mut joined: Vec<Entry> = Vec::new();
+        for mut entry in entries {
+            entry.id = entry.first_at_ms.saturating_mul(IDS_PER_MS) + entry.id % IDS_PER_MS;
+            let mut recent = joined.iter_mut().rev().take(MERGE_SEARCH_MAX);
+            match recent.find(|newer| newer.latest.is_similar(&entry.latest)) {
+                Some(newer) => {
+                    newer.count += entry.count;
+                    (newer.id, newer.first_at_ms) =
+                        (newer.id, newer.first_at_ms).min((entry.id, entry.first_at_ms));
+                }
+                None => joined.push(entry),
+            }
+        }
+        joined
+    }
 }
 
 /// See the module's documentation.
@@ -89,13 +120,7 @@ impl Log {
     /// entries.
     pub fn add(&mut self, event: Event, len_max: usize) {
         self.totals[event.reason as usize] += 1;
-        let is_similar = |Entry { latest, .. }: &Entry| {
-            latest.reason == event.reason
-                && latest.context == event.context
-                && latest.at_ms.abs_diff(event.at_ms) <= MERGE_WINDOW_MS
-                && latest.object == event.object
-                && latest.username == event.username
-        };
+        let is_similar = |entry: &Entry| entry.latest.is_similar(&event);
         let similar = self.entries.iter().take(MERGE_SEARCH_MAX).position(is_similar);
         let entry = match similar.and_then(|index| self.entries.remove(index)) {
             Some(entry) => Entry { count: entry.count + 1, latest: event, ..entry },

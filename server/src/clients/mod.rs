@@ -6,6 +6,7 @@ mod describe;
 mod ids;
 mod mailbox;
 mod pause;
+mod replica_wait;
 mod totals;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use tokio::net::TcpStream;
 pub use self::ids::ClientIds;
 pub use self::mailbox::{INVALIDATE, Mailbox, Message};
 pub use self::pause::{Pause, Paused};
+pub use self::replica_wait::ReplicaWait;
 use self::totals::{Counted, Totals};
 
 /// The tracking flags that CLIENT LIST shows, as bits.
@@ -105,8 +107,9 @@ pub struct Client {
     tracking: AtomicU8,
     /// The client that receives its invalidations; 0: itself.
     pub redirect: AtomicU64,
-    /// Whether it waits for the end of CLIENT PAUSE.
+    /// Whether it waits for the end of CLIENT PAUSE, or for replicas.
     paused: AtomicBool,
+    replica_wait: Mutex<replica_wait::State>,
     /// Whether a client of another node sends its invalidations to it.
     pub is_redirect_target: AtomicBool,
     /// Whether it sent MONITOR.
@@ -230,7 +233,7 @@ impl Client {
         self.recount(|counted| counted.listens = self.listens());
     }
 
-    /// Notes whether it waits for the end of CLIENT PAUSE.
+    /// Notes whether it waits for the end of CLIENT PAUSE, or for replicas.
     pub fn note_paused(&self, is_paused: bool) {
         self.paused.store(is_paused, Ordering::Relaxed);
         self.recount(|counted| counted.is_paused = is_paused);
@@ -476,6 +479,7 @@ impl Clients {
             tracking: AtomicU8::new(0),
             redirect: AtomicU64::new(0),
             paused: AtomicBool::new(false),
+            replica_wait: Mutex::default(),
             is_closed: AtomicBool::new(false),
             is_asked_to_move: AtomicBool::new(false),
             cannot_move: AtomicBool::new(false),

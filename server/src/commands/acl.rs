@@ -14,7 +14,7 @@ use shard::DEFAULT_USER;
 
 use super::server::BASE;
 use super::{EVERY_NODE, Scope, ServerCommand, ServerRun, catalog, errors, registry};
-use crate::acl::{self, Context, Denied, Reason, Selector};
+use crate::acl::{self, Denied, Selector};
 use crate::node::Node;
 use crate::shared_config::{self, UpdateError};
 
@@ -135,7 +135,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
         spec: Spec {
             name: "log",
             complexity: "O(N) with N being the number of entries shown.",
-            summary: "Lists denied commands and failed logins on this node, or clears the list.",
+            summary: "Lists denied commands and failed logins, or clears the list.",
             arity: -2,
             args: &[Arg::new(
                 "operation",
@@ -147,7 +147,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             .optional()],
             ..SINCE_6
         },
-        run: ServerRun::Session(log),
+        run: ServerRun::Everywhere(super::acl_log::LOG),
     },
     ServerCommand {
         spec: Spec {
@@ -404,58 +404,6 @@ fn random_digits(count: usize) -> std::io::Result<String> {
     Ok(digits)
 }
 
-fn log(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    /// The default number of entries, as in Redis.
-    const DEFAULT_COUNT: usize = 10;
-    let log = &scope.node.acl.log;
-    let count = match args[2..] {
-        [] => DEFAULT_COUNT,
-        [word] if word.eq_ignore_ascii_case(b"RESET") => {
-            log.lock().reset();
-            return Reply::OK;
-        }
-        [count] => match errors::integer(count) {
-            Ok(count) => usize::try_from(count).unwrap_or(0),
-            Err(error) => return error,
-        },
-        _ => return errors::wrong_form("ACL", args),
-    };
-    let now_ms = base::unix_ms();
-    let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let entry = |acl::Entry { id, count, first_at_ms, latest }: acl::Entry| {
-        let age = now_ms.saturating_sub(latest.at_ms) as f64 / 1000.0;
-        Reply::Map(vec![
-            (bulk("count"), number(count)),
-            (
-                bulk("reason"),
-                bulk(match latest.reason {
-                    Reason::Command => "command",
-                    Reason::Key => "key",
-                    Reason::Channel => "channel",
-                    Reason::Auth => "auth",
-                }),
-            ),
-            (
-                bulk("context"),
-                bulk(match latest.context {
-                    Context::Toplevel => "toplevel",
-                    Context::Multi => "multi",
-                    Context::Lua => "lua",
-                }),
-            ),
-            (bulk("object"), bulk(latest.object)),
-            (bulk("username"), bulk(latest.username)),
-            (bulk("age-seconds"), Reply::Double(age)),
-            (bulk("client-info"), bulk(latest.client)),
-            (bulk("entry-id"), number(id)),
-            (bulk("timestamp-created"), number(first_at_ms)),
-            (bulk("timestamp-last-updated"), number(latest.at_ms)),
-        ])
-    };
-    let newest = log.lock().newest(count);
-    Reply::Array(newest.into_iter().map(entry).collect())
-}
-
 fn help(_: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
     errors::help("ACL", HELP)
 }
@@ -476,7 +424,7 @@ const HELP: &[&str] = &[
     "LOAD",
     "    Replace all users by those in this node's ACL file.",
     "LOG [<count>|RESET]",
-    "    List denied commands and failed logins on this node, or clear the list.",
+    "    List denied commands and failed logins, or clear the list.",
     "SAVE",
     "    Write all users to this node's ACL file.",
     "SETUSER <username> [<rule> ...]",

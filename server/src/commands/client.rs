@@ -225,7 +225,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             ],
             ..BASE
         },
-        run: ServerRun::Everywhere(Everywhere { here: unblock, join: everywhere::sum }),
+        run: ServerRun::Everywhere(Everywhere { here: unblock, join: everywhere::at_its_node }),
     },
     ServerCommand {
         spec: Spec {
@@ -312,6 +312,9 @@ fn unblock(node: &Node, _: u64, args: Args<'_>) -> Reply<'static> {
     };
     let Some(id) = errors::strict_integer(args[2]) else { return errors::NOT_AN_INTEGER };
     let client = u64::try_from(id).ok().and_then(|id| node.clients.get(id));
+    if client.as_ref().is_some_and(|client| client.end_wait_for_replicas(ending)) {
+        return Reply::Integer(1);
+    }
     let Some(ticket) = client.and_then(|client| client.blocked_on()) else {
         return Reply::Integer(0);
     };

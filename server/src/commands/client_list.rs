@@ -95,9 +95,18 @@ fn kill(node: &Node, me: u64, args: Args<'_>) -> Reply<'static> {
 }
 
 fn join_kills(node: &Node, args: Args<'_>, gathered: Gathered) -> Reply<'static> {
-    match (args, everywhere::sum(node, args, gathered)) {
+    let names_one = match args {
+        [_, _, filter, _] => {
+            filter.eq_ignore_ascii_case(b"ID") || filter.eq_ignore_ascii_case(b"ADDR")
+        }
+        _ => args.len() == 3,
+    };
+    if let Some(error) = gathered.incomplete().filter(|_| !names_one) {
+        return error;
+    }
+    match (args, everywhere::at_its_node(node, args, gathered)) {
         ([_, _, _], Reply::Integer(0)) => Reply::error("ERR No such client"),
-        ([_, _, _], _) => Reply::OK,
+        ([_, _, _], Reply::Integer(_)) => Reply::OK,
         (_, killed) => killed,
     }
 }

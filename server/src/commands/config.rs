@@ -104,7 +104,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
             ..BASE
         },
-        run: ServerRun::Deferred(set, Some(set_in_multi)),
+        run: ServerRun::Deferred(set, None),
     },
 ];
 
@@ -245,28 +245,6 @@ fn for_other_nodes(args: Args<'_>) -> ConfigureRequest {
 pub fn set_for_peer(node: &Node, settings: Args<'_>) -> Result<(), Reply<'static>> {
     shared_settings::apply_here(node, change_at(node, settings)?.own);
     Ok(())
-}
-
-/// CONFIG SET inside MULTI, which cannot wait for a log entry.
-fn set_in_multi(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    match change_at(scope.node, &args[2..]) {
-        Ok(Change { own, sizes }) if sizes.is_empty() && own.password().is_none() => {
-            shared_settings::apply_here(scope.node, own);
-            share(scope.node, &names_in(&args[2..]));
-            let (node, shared) = (scope.node.clone(), for_other_nodes(&args[2..]));
-            if node.mode().is_single_redis() {
-                let names = names_in(&args[2..]);
-                scope.node.tasks.spawn(async move {
-                    if let Err(Reply::Error(why)) = spread(&node, shared, names).await {
-                        tracing::warn!("CONFIG SET in a transaction: {why}");
-                    }
-                });
-            }
-            Reply::OK
-        }
-        Ok(_) => Reply::error("ERR replicated settings cannot be changed inside MULTI"),
-        Err(error) => error,
-    }
 }
 
 /// Checks the names and values of a CONFIG SET for this node.

@@ -34,6 +34,17 @@ pub(super) struct Gathered {
     silent: Option<Peer>,
 }
 
+impl Gathered {
+    /// The error for a command that may have missed clients.
+    pub(super) fn incomplete(&self) -> Option<Reply<'static>> {
+        let peer = self.silent.as_ref()?;
+        let text = format!(
+            "ERR {peer} did not answer, so this holds only for the clients of the others: send it again"
+        );
+        Some(Reply::Error(text.into()))
+    }
+}
+
 impl Everywhere {
     /// Runs it at one node.
     pub fn at_one(&self, node: &Node, client: u64, args: Args<'_>) -> Reply<'static> {
@@ -126,10 +137,15 @@ pub(super) fn ok(_: &Node, _: Args<'_>, _: Gathered) -> Reply<'static> {
 
 /// For one whose effect no node may miss.
 pub(super) fn at_every_node(_: &Node, _: Args<'_>, gathered: Gathered) -> Reply<'static> {
-    gathered.silent.map_or(Reply::OK, |peer| {
-        let text = format!("ERR {peer} did not answer, so this holds only for the clients of the others: send it again");
-        Reply::Error(text.into())
-    })
+    gathered.incomplete().unwrap_or(Reply::OK)
+}
+
+/// For one that concerns a single client, and counts it.
+pub(super) fn at_its_node(node: &Node, args: Args<'_>, gathered: Gathered) -> Reply<'static> {
+    match (gathered.incomplete(), sum(node, args, gathered)) {
+        (Some(error), Reply::Integer(0)) => error,
+        (_, count) => count,
+    }
 }
 
 /// Whether [`ask`] has to come before a command that then runs at once.

@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::session::Session;
 
 mod acl;
+mod acl_log;
 mod auth;
 mod client;
 mod client_filter;
@@ -99,8 +100,7 @@ pub enum ServerRun {
     Everywhere(Everywhere),
     /// Like `Ordered`, but returns several replies, as SUBSCRIBE does.
     Several(fn(&mut Scope<'_>, Args<'_>) -> Vec<Reply<'static>>),
-    /// Like `Ordered`, but asynchronous. The second function is used inside MULTI, where the reply
-    /// must be available at once; `None`: not allowed there.
+    /// Like `Ordered`, but asynchronous. The second function takes its place inside MULTI.
     Deferred(
         fn(&mut Scope<'_>, Args<'_>) -> BoxFuture<'static, Reply<'static>>,
         Option<fn(&mut Scope<'_>, Args<'_>) -> Reply<'static>>,
@@ -182,8 +182,7 @@ impl ServerCommand {
         ServerCommand { spec: self.spec.with_tips(tips), run: self.run }
     }
 
-    /// Whether MULTI may queue it: at EXEC its reply must be available at once, to be merged with
-    /// the data commands' replies.
+    /// Whether MULTI may queue it. Its reply is merged with those of the data commands.
     pub fn may_queue(&self) -> bool {
         let runs = matches!(
             self.run,
@@ -193,7 +192,7 @@ impl ServerCommand {
                 | ServerRun::Counting(_)
                 | ServerRun::Everywhere(_)
                 | ServerRun::Several(_)
-                | ServerRun::Deferred(_, Some(_))
+                | ServerRun::Deferred(..)
         );
         runs && !self.spec.flags.has(Flags::NO_MULTI)
     }
@@ -206,6 +205,7 @@ impl ServerCommand {
     ) -> Vec<Reply<'static>> {
         match self.run {
             ServerRun::Several(run) => run(scope, args),
+            ServerRun::Deferred(run, None) => vec![run(scope, args).await],
             ServerRun::Everywhere(it) if scope.node.pubsub.is_shared() => {
                 vec![it.at_all(scope, args).await]
             }
@@ -225,7 +225,7 @@ impl ServerCommand {
             | ServerRun::Transaction(_)
             | ServerRun::Container(_)
             | ServerRun::CommandContainer(..) => {
-                unreachable!("may_queue() refused {}", self.spec.name)
+                unreachable!("{} has no single reply at once", self.spec.name)
             }
         }
     }

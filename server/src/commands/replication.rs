@@ -17,10 +17,11 @@ use proto::post::{Empty, Replication};
 use raft::{GroupStatus, NodeId};
 use resp::Reply;
 use settings::Fsync;
+use shard::Ending;
 use tokio::time::Instant;
 
 use super::{Scope, errors};
-use crate::clients::Client;
+use crate::clients::ReplicaWait;
 use crate::node::Node;
 use crate::pubsub::Patience;
 use crate::readiness::has_working_leader;
@@ -67,7 +68,7 @@ pub(super) fn role(scope: &mut Scope<'_>, _: Args<'_>) -> Reply<'static> {
 /// WAIT numreplicas timeout: how many replicas have this connection's last write on disk.
 pub(super) fn wait(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     match wait_arguments(args) {
-        Ok((wanted, timeout_ms)) => wait_for(scope, wanted, timeout_ms).map(Reply::Integer).boxed(),
+        Ok((wanted, timeout_ms)) => wait_for(scope, wanted, timeout_ms, Reply::Integer),
         Err(error) => async move { error }.boxed(),
     }
 }
@@ -92,7 +93,7 @@ pub fn wait_in_script(node: &Node, args: Args<'_>) -> Reply<'static> {
 /// WAITAOF numlocal numreplicas timeout: like WAIT, with the leader's own disk counted separately.
 pub(super) fn waitaof(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
     match waitaof_arguments(args, scope.node.config.settings.fsync()) {
-        Ok((wanted, timeout_ms)) => wait_for(scope, wanted, timeout_ms).map(waitaof_reply).boxed(),
+        Ok((wanted, timeout_ms)) => wait_for(scope, wanted, timeout_ms, waitaof_reply),
         Err(error) => async move { error }.boxed(),
     }
 }
@@ -109,28 +110,40 @@ fn waitaof_reply(replicas: i64) -> Reply<'static> {
     Reply::Array(vec![Reply::Integer(1), Reply::Integer(replicas)])
 }
 
-/// Waits until `wanted` replicas have this connection's last write, or the timeout; returns how
+/// Waits until `wanted` replicas have this connection's last write, or the timeout; replies with how
 /// many have it.
-fn wait_for(scope: &Scope<'_>, wanted: i64, timeout_ms: u64) -> impl Future<Output = i64> + use<> {
+fn wait_for(
+    scope: &Scope<'_>,
+    wanted: i64,
+    timeout_ms: u64,
+    reply: fn(i64) -> Reply<'static>,
+) -> BoxFuture<'static, Reply<'static>> {
     let node = scope.node.clone();
     let (index, client) = (scope.session.last_write_index, scope.session.client.clone());
     // Zero means no timeout: it waits until the client disconnects.
     let deadline = (timeout_ms > 0).then(|| Instant::now() + Duration::from_millis(timeout_ms));
     async move {
-        if node.pubsub.is_shared()
-            && !(node.shard.group().leads() && node.router.any_slots().shard().is_some())
-        {
-            return wait_at_all_leaders(&node, wanted, deadline, &client).await;
-        }
-        loop {
-            let count = replicas_at(&node, index);
-            let timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            if count >= wanted || timed_out || client.has_left() {
-                return count;
+        let wait = ReplicaWait::of(client);
+        let leads_all = node.shard.group().leads() && node.router.any_slots().shard().is_some();
+        let count = match node.pubsub.is_shared() && !leads_all {
+            true => wait_at_all_leaders(&node, wanted, deadline, &wait).await,
+            false => loop {
+                let count = replicas_at(&node, index);
+                let timed_out = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+                if count >= wanted || timed_out || wait.ending().is_some() {
+                    break count;
+                }
+                tokio::time::sleep(WAIT_POLL).await;
+            },
+        };
+        match wait.ending() {
+            Some(Ending::Unblocked) => {
+                Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
             }
-            tokio::time::sleep(WAIT_POLL).await;
+            _ => reply(count),
         }
     }
+    .boxed()
 }
 
 /// The same for a client whose writes may be at any leader: waits for all that these have committed by now.
@@ -138,7 +151,7 @@ async fn wait_at_all_leaders(
     node: &Arc<Node>,
     wanted: i64,
     deadline: Option<Instant>,
-    client: &Client,
+    wait: &ReplicaWait,
 ) -> i64 {
     /// Between two questions, at most. A replica that takes longer is down.
     const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -161,7 +174,10 @@ async fn wait_at_all_leaders(
         };
         let counts = node.router.topology().shards().iter().map(|it| it.id).map(of_shard).min();
         count = counts.flatten().unwrap_or(0).max(count);
-        if count >= wanted || deadline.is_some_and(|at| Instant::now() >= at) || client.has_left() {
+        if count >= wanted
+            || deadline.is_some_and(|at| Instant::now() >= at)
+            || wait.ending().is_some()
+        {
             break;
         }
         tokio::time::sleep(pause.min(left.unwrap_or(pause))).await;

@@ -89,7 +89,7 @@ pub(super) const COMMANDS: &[ServerCommand] = &[
         spec: Spec {
             name: "monitor",
             since: "1.0.0",
-            summary: "Shows every command that this node's clients send.",
+            summary: "Shows every command that clients send to this node, or to a single Redis.",
             arity: 1,
             flags: Flags::ADMIN
                 .and(Flags::NOSCRIPT)

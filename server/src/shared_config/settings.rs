@@ -214,7 +214,10 @@ pub async fn keep(node: Arc<Node>, names: Vec<String>) -> Result<(), UpdateError
     let unknown = |why| {
         UpdateError::Unknown(format!("nodes that are down or new may lack the settings: {why}"))
     };
-    wait_for_all_nodes(&node, change(&node, edit).await.map_err(unknown)?).await;
+    let epoch = change(&node, edit).await.map_err(unknown)?;
+    // Those who answer have the values already.
+    let silence_max = node.pubsub.post.silence_max();
+    let _ = tokio::time::timeout(silence_max, wait_for_all_nodes(&node, epoch)).await;
     Ok(())
 }
 
