@@ -4,6 +4,7 @@
 //! cannot hide itself. Every process listens on free ports, keeps its files in a temporary folder, and is
 //! killed when the value that started it is dropped.
 
+pub mod balancer;
 pub mod client;
 pub mod clients;
 pub mod cluster;
@@ -12,6 +13,7 @@ pub mod cost;
 pub mod disk;
 pub mod etcd;
 pub mod faults;
+pub mod fleet;
 pub mod golden;
 pub mod histories;
 pub mod http;

@@ -65,7 +65,7 @@ const LANGUAGES: [Language; 8] = [
         needed: false,
     },
     Language {
-        clients: "Jedis, Lettuce, Redisson",
+        clients: "Jedis, Lettuce, Redisson, Spring Session",
         tools: || tools::ensure(&[JAVAC, MAVEN]),
         files: &[
             "java/pom.xml",
@@ -76,6 +76,7 @@ const LANGUAGES: [Language; 8] = [
             "java/src/JedisNewer.java",
             "java/src/LettuceNewer.java",
             "java/src/RedissonLock.java",
+            "java/src/Events.java",
         ],
         install: java,
         needed: false,
@@ -231,6 +232,7 @@ fn java(folder: &Path) -> TaskResult {
             "JedisNewer",
             "LettuceNewer",
             "RedissonLock",
+            "Events",
         ]
         .map(|name| source("java/src").join(name).with_extension("java")),
     ))

@@ -3,11 +3,16 @@
 // @ts-check
 
 const { createAdapter } = require("@socket.io/redis-adapter");
-const { createClient } = require("redis");
+const { createClient, SocketClosedUnexpectedlyError } = require("redis");
 const { Server } = require("socket.io");
 const { io } = require("socket.io-client");
 
 const { sendSteadily } = require("./jobs");
+
+// The adapter does not wait for its PUBLISH, which fails if the connection breaks meanwhile, with any server.
+process.on("unhandledRejection", (error) => {
+  if (!(error instanceof SocketClosedUnexpectedlyError || /ECONNRESET|EPIPE/.test(`${error}`))) throw error;
+});
 
 async function start() {
   const publisher = createClient({ url: process.env.REDIS_URL });

@@ -219,7 +219,7 @@ pub(super) fn is_installed(program: &Path) -> bool {
 }
 
 /// Java with the pinned packages, for a program in `clients/java`.
-pub(super) fn java(program: &str) -> Command {
+pub fn java(program: &str) -> Command {
     let folder = installed("java");
     let class = folder.join("classes").join(program).with_extension("class");
     // This file is missing, too, so that the client counts as not installed.

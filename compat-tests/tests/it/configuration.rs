@@ -13,7 +13,7 @@ use compat_tests::ports;
 use compat_tests::process::Process;
 use compat_tests::redis::Redis;
 use compat_tests::resp::Value;
-use compat_tests::standalone::{is_ready, program};
+use compat_tests::standalone::{Standalone, is_ready, program};
 use compat_tests::wait;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
@@ -156,6 +156,41 @@ fn a_wrong_line_on_standard_input_is_named_without_its_secret() {
     let wanted = "ringfort: standard input, line 2: 'requirepas ...': Bad directive or wrong number of arguments: \
                   did you mean 'requirepass'?\n";
     assert_eq!((output.status.success(), &*text), (false, wanted));
+}
+
+#[test]
+fn settings_are_taken_as_people_type_them() {
+    let node = Standalone::start(&["maxmemory=1Gi", "single-redis=true"]);
+    let mut client = node.client();
+    let get = |client: &mut Client, name| client.call(&["CONFIG", "GET", name]).items()[1].text();
+    assert_eq!(get(&mut client, "single-redis"), "yes");
+    assert_eq!(get(&mut client, "maxmemory"), "1073741824");
+    for (name, typed, meant) in [
+        ("maxmemory", "2GiB", "2147483648"),
+        ("maxmemory", "1.5gb", "1610612736"),
+        ("tls-auth-clients", "false", "no"),
+        ("timeout", " 30", "30"),
+        ("latency-tracking-info-percentiles", "50, 99", "50 99"),
+    ] {
+        assert_eq!(client.call(&["CONFIG", "SET", name, typed]).text(), "OK");
+        assert_eq!(get(&mut client, name), meant);
+    }
+}
+
+#[test]
+fn a_flag_that_can_be_misread_is_refused_with_an_example() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    for (words, wanted) in [
+        // The list is accepted.
+        (&["start", "--join", "a, b", "--set", "maxmemory=1,5gb"][..], "such as 1500mb, 1.5gb"),
+        (&["serve", "--set", "maxmemory=1.500gb"], "such as 1500mb, 1.5gb"),
+        (&["start", "--join", "a b"], "such as a,b,"),
+        (&["start", "--join", "a:60000"], "at most"),
+    ] {
+        let output = Command::new(program()).args(words).current_dir(dir.path()).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && text.contains(wanted), "{words:?}: {text}");
+    }
 }
 
 /// The file has every setting of the server, and a rule about each of its commands and categories.

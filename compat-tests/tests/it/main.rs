@@ -4,6 +4,7 @@
 mod accidents;
 mod archive;
 mod backup;
+mod balanced;
 mod blocking;
 mod caching;
 mod clients;

@@ -14,6 +14,8 @@ use compat_tests::clients::programs::{self, Deployment};
 use compat_tests::clients::source;
 use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
+use compat_tests::fleet::{AS_DEPLOYED, Fleet};
+use compat_tests::machines::PASSWORD;
 use compat_tests::process::Process;
 use compat_tests::section::Section;
 use compat_tests::standalone::{Standalone, is_ready};
@@ -99,11 +101,14 @@ struct Program {
 fn frameworks_lose_nothing_when_their_node_restarts() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut node = Standalone::start(&[]);
-    run_through(start(node.port, None, Connections::Break { lost_max: 0 }, dir.path()), || {
-        assert!(node.process.terminate().success());
-        node.start_again();
-        node.wait_until_ready();
-    });
+    run_through(
+        start(&url(node.port), None, Connections::Break { lost_max: 0 }, dir.path()),
+        || {
+            assert!(node.process.terminate().success());
+            node.start_again();
+            node.wait_until_ready();
+        },
+    );
 }
 
 #[test]
@@ -124,7 +129,7 @@ fn frameworks_lose_nothing_behind_a_forwarding_node_when_a_leader_is_killed() {
         assert_eq!(set.to_string(), "+OK");
     }
     let connections = Connections::Break { lost_max: LOST_PER_KILL_MAX };
-    run_through(start(port, Some(TAG), connections, dir.path()), || up.kill_node(owners[0]));
+    run_through(start(&url(port), Some(TAG), connections, dir.path()), || up.kill_node(owners[0]));
 }
 
 #[test]
@@ -133,7 +138,7 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
     let started = Instant::now();
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(1, 3, &["single-redis=yes"]);
-    let mut runs = start(cluster.nodes[THEIR_NODE].port, None, Connections::Stay, dir.path());
+    let mut runs = start(&url(cluster.nodes[THEIR_NODE].port), None, Connections::Stay, dir.path());
     expect_every_job_to_run(&mut runs);
     let mut last_fault_began = SystemTime::now();
     for (leader, fault, workers) in [
@@ -174,7 +179,7 @@ fn frameworks_with_their_defaults_live_through_failovers_of_a_single_redis() {
 fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_its_leaders_die() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(1, 3, &["single-redis=yes", "fsync=no"]);
-    let mut runs = start(cluster.nodes[THEIR_NODE].port, None, Connections::Stay, dir.path());
+    let mut runs = start(&url(cluster.nodes[THEIR_NODE].port), None, Connections::Stay, dir.path());
     // With more, nine nodes overload two cores. And arq drops a job whose WATCH has broken, as the manual says.
     let names = ["Sidekiq", "Celery", "RQ", "BullMQ", "Django Channels"];
     runs.retain(|run| names.contains(&run.framework.name));
@@ -191,6 +196,26 @@ fn frameworks_with_their_defaults_run_every_job_while_a_single_redis_grows_and_i
         expect_every_job_to_run(&mut runs);
     }
     runs.iter_mut().for_each(Run::check_programs);
+}
+
+#[test]
+#[ignore = "cargo xtask test: frameworks, alone"]
+fn frameworks_with_their_defaults_run_every_job_behind_a_balancer() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (_fleet, balancer) = Fleet::balanced(AS_DEPLOYED);
+    let mut runs = start(&url_with_password(balancer.port), None, Connections::Stay, dir.path());
+    (0..2).for_each(|_| expect_every_job_to_run(&mut runs));
+    runs.iter_mut().for_each(Run::check_programs);
+}
+
+#[test]
+#[ignore = "cargo xtask long: frameworks, alone"]
+fn frameworks_go_on_behind_a_balancer_when_a_machine_dies() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let (mut fleet, balancer) = Fleet::balanced(AS_DEPLOYED);
+    let connections = Connections::Break { lost_max: LOST_PER_KILL_MAX };
+    let runs = start(&url_with_password(balancer.port), None, connections, dir.path());
+    run_through(runs, || fleet.machines[0].1.kill());
 }
 
 #[test]
@@ -233,15 +258,23 @@ fn the_page_shows_how_the_tested_program_prepares_celery() {
     assert!(page.contains(code), "docs/develop/frameworks.md is out of date: copy {code}");
 }
 
+fn url(port: u16) -> String {
+    format!("redis://127.0.0.1:{port}/0")
+}
+
+/// The same with the password of a [`Fleet`].
+pub(super) fn url_with_password(port: u16) -> String {
+    format!("redis://:{PASSWORD}@127.0.0.1:{port}/0")
+}
+
 /// Starts the programs of all installed frameworks. With a tag, only of those that can share a slot.
-fn start(port: u16, tag: Option<&str>, connections: Connections, dir: &Path) -> Vec<Run> {
-    let url = format!("redis://127.0.0.1:{port}/0");
+fn start(url: &str, tag: Option<&str>, connections: Connections, dir: &Path) -> Vec<Run> {
     let mut runs = Vec::new();
     for framework in &FRAMEWORKS {
         if !framework.has_programs() || (tag.is_some() && !framework.can_share_a_slot) {
             continue;
         }
-        let Some(commands) = framework.commands(&url, tag, &dir.join(HOLD_FILE)) else {
+        let Some(commands) = framework.commands(url, tag, &dir.join(HOLD_FILE)) else {
             println!("NOT RUN: {}, which is not installed", framework.name);
             continue;
         };

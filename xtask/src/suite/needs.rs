@@ -7,12 +7,22 @@ use crate::tools::{self, Tool};
 use crate::{clients, minio, redis};
 
 /// What `cargo xtask test` needs. Only long tests need the other clients, which take minutes to compile.
-pub(super) const USUAL: [&str; 9] =
-    ["root", "faketime", "profilers", "terminal", "dpkg", "redis", "minio", "node", "frameworks"];
+pub(super) const USUAL: [&str; 10] = [
+    "root",
+    "faketime",
+    "profilers",
+    "terminal",
+    "dpkg",
+    "redis",
+    "minio",
+    "exporter",
+    "node",
+    "frameworks",
+];
 
 type Provide = fn() -> TaskResult;
 
-const NEEDS: [(&str, Provide); 12] = [
+const NEEDS: [(&str, Provide); 13] = [
     ("root", || tools::expect_root().and_then(|()| tools::ensure(&tools::FOR_FAULTS))),
     ("faketime", || tools::ensure(&[tools::FAKETIME])),
     ("profilers", || tools::ensure(&tools::PROFILERS)),
@@ -24,6 +34,9 @@ const NEEDS: [(&str, Provide); 12] = [
         redis::install()
     }),
     ("minio", minio::install),
+    ("exporter", || {
+        tools::ensure(&[Tool::new("prometheus-redis-exporter", "prometheus-redis-exporter")])
+    }),
     ("python", || clients::install_named(&["redis-py"])),
     ("node", || clients::install_named(&["ioredis"])),
     ("frameworks", || clients::install_named(&["Celery", "arq", "BullMQ", "Redisson", "Sidekiq"])),

@@ -17,8 +17,10 @@ mod random;
 mod stories;
 mod tables;
 
+use compat_tests::balancer::Balancer;
 use compat_tests::client::Client;
 use compat_tests::cluster::Cluster;
+use compat_tests::fleet::Fleet;
 use compat_tests::redis::{self, Redis};
 use compat_tests::standalone::Standalone;
 
@@ -65,6 +67,12 @@ impl Follower {
         assert_eq!(self.cluster.leader(0), self.leader, "the leader has changed");
         self.cluster.wait_until_replicas_agree();
     }
+}
+
+/// A single Redis of three machines with three shards, where each connection goes to the next machine. Most commands
+/// with several keys, and most transactions, run across shards there.
+fn behind_a_balancer() -> (Fleet, Balancer) {
+    Fleet::balanced("--single-redis --set fsync=no --set raft-election-ms=2000")
 }
 
 /// Redis 8.8 with JSON and the probabilistic types.

@@ -26,22 +26,25 @@ PING"#;
 #[ignore = "cargo xtask test: redis"]
 fn monitor_shows_the_same_commands_as_redis() {
     let servers = Servers::start();
-    let [ours, redis] = [servers.ours.port, servers.redis.port].map(|port| {
-        let connect = || Client::connect(port).expect("a running server");
-        let (mut monitor, mut client) = (connect(), connect());
-        assert_eq!(monitor.call(&["MONITOR"]).text(), "OK");
-        for line in COMMANDS.lines() {
-            client.call(&words::split(line).expect("well-formed"));
-        }
-        let mut lines = Vec::new();
-        while !lines.last().is_some_and(|line: &String| line.ends_with("\"PING\"")) {
-            let line = monitor.reply().expect("a line for each command").text();
-            let (_, shown) = line.split_once('[').expect("time, then database and client");
-            let from = if shown.contains(" lua]") { "lua" } else { "client" };
-            let (_, command) = shown.split_once("] ").expect("then the command");
-            lines.push(format!("{from}: {command}"));
-        }
-        lines
-    });
+    let (_fleet, balancer) = super::behind_a_balancer();
+    let [ours, balanced, redis] =
+        [servers.ours.port, balancer.port, servers.redis.port].map(|port| {
+            let connect = || Client::connect(port).expect("a running server");
+            let (mut monitor, mut client) = (connect(), connect());
+            assert_eq!(monitor.call(&["MONITOR"]).text(), "OK");
+            for line in COMMANDS.lines() {
+                client.call(&words::split(line).expect("well-formed"));
+            }
+            let mut lines = Vec::new();
+            while !lines.last().is_some_and(|line: &String| line.ends_with("\"PING\"")) {
+                let line = monitor.reply().expect("a line for each command").text();
+                let (_, shown) = line.split_once('[').expect("time, then database and client");
+                let from = if shown.contains(" lua]") { "lua" } else { "client" };
+                let (_, command) = shown.split_once("] ").expect("then the command");
+                lines.push(format!("{from}: {command}"));
+            }
+            lines
+        });
     assert_eq!(ours, redis);
+    assert_eq!(balanced, redis);
 }

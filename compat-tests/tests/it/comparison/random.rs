@@ -116,13 +116,11 @@ fn random_commands_are_answered_as_by_redis_at_a_follower() {
     follower.finish();
 }
 
-/// Most commands with several keys, and most transactions, run across shards there.
 #[test]
 #[ignore = "cargo xtask test: redis"]
-fn random_commands_are_answered_as_by_redis_at_one_of_three_shards() {
-    let cluster = Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
-    let redis = Redis::start_newer(&[]);
-    let ports = [cluster.nodes[1].port, redis.port];
+fn random_commands_are_answered_as_by_redis_behind_a_balancer() {
+    let ((_fleet, balancer), redis) = (super::behind_a_balancer(), Redis::start_newer(&[]));
+    let ports = [balancer.port, redis.port];
     let [mut ours, mut theirs] = connect(ports, 2);
     let rows = rows(&mut ours, &mut theirs);
     assert!(rows.len() > 150, "only {} commands are compared", rows.len());

@@ -16,7 +16,7 @@ use compat_tests::{table, words};
 
 use super::changes::Changes;
 use super::differences::Differences;
-use super::{Follower, Servers, connect, redis_with_modules};
+use super::{Follower, Servers, behind_a_balancer, connect, redis_with_modules};
 
 /// The folders with stories that Redis knows, and with those that only Valkey does.
 pub(super) const COMMON: &str = "stories";
@@ -130,12 +130,12 @@ fn scripted_commands_are_answered_as_by_redis_at_a_follower() {
     follower.finish();
 }
 
-/// The same for a node of three shards, and `shards.txt`. Most commands with several keys run across shards there.
+/// The same for three shards, and `shards.txt`.
 #[test]
 #[ignore = "cargo xtask test: redis, alone"]
-fn scripted_commands_are_answered_as_by_redis_at_one_of_three_shards() {
-    let cluster = compat_tests::cluster::Cluster::start(3, 1, &["single-redis=yes", "fsync=no"]);
-    compare_with_redis(cluster.nodes[1].port, &Changes::of_three_shards());
+fn scripted_commands_are_answered_as_by_redis_behind_a_balancer() {
+    let (_fleet, balancer) = behind_a_balancer();
+    compare_with_redis(balancer.port, &Changes::of_three_shards());
 }
 
 fn compare_with_redis(port: u16, of_a_cluster: &Changes) {
@@ -341,7 +341,8 @@ fn parse(line: &str) -> Option<Step<'_>> {
 fn tolerance(command: &str) -> i64 {
     match command.split(' ').next() {
         Some("TTL" | "HTTL" | "OBJECT") => 3,
-        Some("SLOWLOG") => 3_000_000,
+        // Their ids are arbitrary.
+        Some("SLOWLOG" | "CLIENT" | "ACL") => i64::MAX,
         _ => 3_000,
     }
 }

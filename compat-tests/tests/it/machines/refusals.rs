@@ -1,6 +1,6 @@
 //! Bad input is refused with its remedy, and changes nothing.
 
-use compat_tests::machines::{LIMIT, Machines};
+use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::timing;
 
 use super::counts;
@@ -34,20 +34,16 @@ fn machines_begin_one_cluster_once_and_do_not_change_to_another() {
 
 #[test]
 #[ignore = "cargo xtask test: root"]
-fn a_node_that_has_missed_a_setting_says_so_and_rewrites_nothing() {
+fn a_restart_does_not_undo_that_config_set_has_required_tls() {
     let mut machines = Machines::create(2, 2);
     (0..2).for_each(|host| machines.start(host));
     machines.admin(0, "init --replicas 2 --single-redis --password-file password");
-    assert_eq!(machines.client(0).call(&["CONFIG", "SET", "tls-required", "yes"]).text(), "OK");
+    let mut client = machines.client(0);
+    assert_eq!(client.call(&["CONFIG", "SET", "tls-required", "yes"]).text(), "OK");
     machines.kill(1);
     machines.start(1);
-    let mut client = machines.client(1);
-    machines.wait_until(0, "both are ready", |all| all.len() == 2);
-    timing::until_true("its warning", LIMIT, || {
-        machines.process(1).log().contains("lets clients in without TLS")
-    });
-    let refusal = client.call(&["CONFIG", "REWRITE"]).to_string();
-    assert!(refusal.contains("has another 'tls-required'"), "{refusal}");
+    machines.wait_until_ready(1);
+    assert!(log_in(machines.port(1)).is_none());
     assert_eq!(client.call(&["CONFIG", "SET", "tls-required", "no"]).text(), "OK");
-    assert_eq!(client.call(&["CONFIG", "REWRITE"]).text(), "OK");
+    machines.client(1);
 }

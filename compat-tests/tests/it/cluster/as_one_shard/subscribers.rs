@@ -98,6 +98,37 @@ fn a_burst_slows_its_publisher_and_loses_nothing() {
 }
 
 #[test]
+fn a_burst_to_many_subscribers_and_patterns_closes_none() {
+    const MESSAGES: usize = 2_000;
+    let cluster = Cluster::start(2, 1, &["single-redis=yes", "fsync=no", "raft-election-ms=1000"]);
+    let mut subscribers: Vec<_> =
+        (0..400).map(|_| subscriber(&cluster, 1, "SUBSCRIBE c")).collect();
+    let patterns: Vec<String> = (0..20_000).map(|n| format!("PSUBSCRIBE other:{n}:*")).collect();
+    let mut bystander = patient(&cluster, 1);
+    pipeline(&mut bystander, &patterns);
+    let counts = pipeline(&mut patient(&cluster, 0), &["PUBLISH c x"; MESSAGES]);
+    assert_eq!(counts, vec![Value::Integer(400); MESSAGES]);
+    (0..MESSAGES).for_each(|_| assert!(next(&mut subscribers[399]).is_some()));
+    assert_eq!(call(&mut bystander, "PING").items()[0].text(), "pong");
+}
+
+#[test]
+fn a_new_shard_gets_what_config_set_has_changed() {
+    let mut cluster = Cluster::start(1, 1, SINGLE_REDIS);
+    let settings = [("hash-max-listpack-entries", "9"), ("notify-keyspace-events", "xE")];
+    for (name, value) in settings {
+        assert_eq!(cluster.client(0).call(&["CONFIG", "SET", name, value]).text(), "OK");
+    }
+    cluster.add_shard();
+    for (name, value) in settings {
+        wait::until_true(name, PATIENCE, || {
+            let found = cluster.client(1).call(&["CONFIG", "GET", name]);
+            matches!(found, Value::Array(pair) if pair[1].text() == value)
+        });
+    }
+}
+
+#[test]
 fn a_subscriber_stays_and_gets_each_message_once_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(1, 3, SINGLE_REDIS);
     let leader = cluster.leader(0);
@@ -122,9 +153,12 @@ fn a_frozen_node_stops_no_publisher_and_closes_its_subscribers_although_the_publ
     cluster.signal(2, Signal::STOP);
     (0..10).for_each(|n| _ = call(&mut client, &format!("PUBLISH c {n}")));
     assert_eq!(figure(&mut client, "INFO", "pubsub_clients"), 1);
-    assert!(
-        matches!(call(&mut client, "CLIENT PAUSE 1"), Value::Error(it) if it.contains("did not answer"))
-    );
+    assert_eq!(figure(&mut client, "INFO clients", "silent_peers"), 1);
+    for line in ["CLIENT PAUSE 1", "CLIENT KILL TYPE replica", "CLIENT UNBLOCK 1"] {
+        assert!(
+            matches!(call(&mut client, line), Value::Error(it) if it.contains("did not answer"))
+        );
+    }
     cluster.kill_node(0);
     cluster.signal(2, Signal::CONT);
     expect_numbers(&mut served, 0..10);
@@ -146,12 +180,14 @@ fn connections_and_statistics_are_the_clusters() {
     assert!(!call(&mut admin, "INFO node commandstats").text().contains("strlen"));
     send(&mut admin, "SLOWLOG GET -1");
     assert!(admin.frames(1).unwrap().contains("STRLEN"));
-    send(&mut worker, "BLPOP nothing 0");
-    wait::until_true("the worker blocks", PATIENCE, || {
-        figure(&mut admin, "INFO", "blocked_clients") == 1
-    });
-    assert_eq!(call(&mut admin, &format!("CLIENT UNBLOCK {id}")), Value::Integer(1));
-    assert_eq!(worker.reply().unwrap(), Value::Null);
+    for (line, unblocked) in [("BLPOP nothing 0", Value::Null), ("WAIT 5 0", Value::Integer(0))] {
+        send(&mut worker, line);
+        wait::until_true("the worker blocks", PATIENCE, || {
+            figure(&mut admin, "INFO", "blocked_clients") == 1
+        });
+        assert_eq!(call(&mut admin, &format!("CLIENT UNBLOCK {id}")), Value::Integer(1));
+        assert_eq!(worker.reply().unwrap(), unblocked);
+    }
     call(&mut admin, "CLIENT PAUSE 100000 WRITE");
     send(&mut worker, "SET paused 1");
     wait::until_true("the worker pauses", PATIENCE, || {
@@ -159,6 +195,11 @@ fn connections_and_statistics_are_the_clusters() {
     });
     call(&mut admin, "CLIENT UNPAUSE");
     assert_eq!(worker.reply().unwrap().text(), "OK");
+    for node in 0..3 {
+        call(&mut patient(&cluster, node), "AUTH nobody wrong");
+    }
+    let denied = call(&mut admin, "ACL LOG");
+    assert!(matches!(denied.items(), [only] if only.items()[1] == Value::Integer(3)), "{denied}");
     assert!(call(&mut admin, "CLIENT LIST").text().contains(&format!("id={id} ")));
     assert_eq!(call(&mut admin, &format!("CLIENT KILL ID {id}")), Value::Integer(1));
     assert_eq!(next(&mut worker), None);
