@@ -68,7 +68,7 @@ pub(crate) fn run(rounds: usize) -> BenchResult<Vec<Case>> {
     Ok(cases)
 }
 
-async fn connect(port: u16, count: usize) -> BenchResult<Vec<TcpStream>> {
+pub(crate) async fn connect(port: u16, count: usize) -> BenchResult<Vec<TcpStream>> {
     let mut streams = Vec::with_capacity(count);
     for _ in 0..count {
         let stream = TcpStream::connect(("127.0.0.1", port)).await;
@@ -78,20 +78,41 @@ async fn connect(port: u16, count: usize) -> BenchResult<Vec<TcpStream>> {
 }
 
 /// Sends a command on each connection and waits for its reply.
-async fn call_each(streams: &mut [TcpStream], args: &[&str], wanted: &[u8]) -> BenchResult {
+pub(crate) async fn call_each(
+    streams: &mut [TcpStream],
+    args: &[&str],
+    wanted: &[u8],
+) -> BenchResult {
     let mut request = Vec::new();
     resp::request(args, &mut request);
-    let mut reply = vec![0; wanted.len()];
     for stream in streams {
-        let answered = async {
-            stream.write_all(&request).await?;
-            stream.read_exact(&mut reply).await
-        };
-        let answered =
-            timeout(REPLY_TIMEOUT, answered).await.map_err(|_| format!("{args:?}: late"))?;
-        answered.map_err(|error| format!("{args:?}: {error}"))?;
-        if reply != wanted {
-            return Err(format!("{args:?}: {}", reply.escape_ascii()));
+        let answered = timeout(REPLY_TIMEOUT, exchange(stream, &request, wanted)).await;
+        answered
+            .unwrap_or_else(|_| Err("late".into()))
+            .map_err(|why| format!("{args:?}: {why}"))?;
+    }
+    Ok(())
+}
+
+/// Sends requests, and checks their replies.
+pub(crate) async fn exchange(
+    stream: &mut TcpStream,
+    requests: &[u8],
+    wanted: &[u8],
+) -> BenchResult {
+    let mut replies = vec![0; wanted.len()];
+    stream.write_all(requests).await.map_err(|error| error.to_string())?;
+    stream.read_exact(&mut replies).await.map_err(|error| error.to_string())?;
+    if replies == wanted { Ok(()) } else { Err(replies.escape_ascii().to_string()) }
+}
+
+/// Reads so many bytes of messages.
+pub(crate) async fn receive(mut stream: TcpStream, mut wanted: usize) -> BenchResult {
+    let mut buffer = vec![0; 64 * 1024];
+    while wanted > 0 {
+        match stream.read(&mut buffer).await {
+            Ok(bytes @ 1..) => wanted = wanted.checked_sub(bytes).ok_or("too many messages")?,
+            _ => return Err("a subscriber was closed".to_owned()),
         }
     }
     Ok(())
@@ -115,18 +136,8 @@ async fn subscribers(server: &Server) -> BenchResult<Sample> {
     let (cpu_time, started) =
         (CpuTime::start(&[server.process().id()])?, tokio::time::Instant::now());
     let mut readers = JoinSet::new();
-    for mut stream in streams {
-        let mut wanted = delivered.len() * MESSAGES;
-        readers.spawn(async move {
-            let mut buffer = vec![0; 64 * 1024];
-            while wanted > 0 {
-                match stream.read(&mut buffer).await {
-                    Ok(bytes @ 1..) => wanted -= bytes,
-                    _ => return Err("a subscriber was closed".to_owned()),
-                }
-            }
-            Ok(())
-        });
+    for stream in streams {
+        readers.spawn(receive(stream, delivered.len() * MESSAGES));
     }
     let mut publisher = connect(server.port(), 1).await?;
     let receivers = format!(":{SUBSCRIBERS}\r\n");

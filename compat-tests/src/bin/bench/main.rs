@@ -27,6 +27,7 @@ mod moving;
 mod page;
 mod patterns;
 mod programs;
+mod publish;
 mod queues;
 mod redis_benchmark;
 mod replicas;
@@ -57,7 +58,7 @@ struct Scenario {
     run: fn(usize) -> BenchResult<Vec<Case>>,
 }
 
-const SCENARIOS: [Scenario; 24] = [
+const SCENARIOS: [Scenario; 25] = [
     Scenario {
         name: summary::NAME,
         about: "the page about performance: against Redis 8.8, Valkey 9.1 and etcd",
@@ -72,6 +73,11 @@ const SCENARIOS: [Scenario; 24] = [
         name: "machines",
         about: "nine machines with nine shards and three times the clients, against three with three",
         run: shards::on_more_machines,
+    },
+    Scenario {
+        name: "publish",
+        about: "PUBLISH at one of three machines to subscribers at the others, against one Redis",
+        run: publish::run,
     },
     Scenario {
         name: "programs",

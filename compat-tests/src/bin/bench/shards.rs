@@ -3,15 +3,12 @@
 //!
 //! One cluster runs at a time, since an idle one takes processor time too.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use compat_tests::machines::{LIMIT, PASSWORD, log_in};
+use compat_tests::fleet::Fleet;
+use compat_tests::machines::{PASSWORD, log_in};
 use compat_tests::process::{self, Process};
 use compat_tests::section::Section;
-use compat_tests::standalone::program;
-use compat_tests::{ports, wait};
-use tempfile::TempDir;
 
 use crate::case::{BenchResult, Case, Measure, Sample};
 use crate::cpu_time::read;
@@ -37,7 +34,7 @@ const LOADS: [(Pattern, Option<[f64; 2]>); 4] = [
 
 pub(crate) fn on_three_machines(rounds: usize) -> BenchResult<Vec<Case>> {
     let measure = |shards| {
-        let cluster = Fleet::start(3, shards, "--single-redis")?;
+        let cluster = Loaded::start(3, shards, "--single-redis");
         std::thread::sleep(SETTLING);
         let mut samples = vec![cluster.idle()?];
         for (pattern, _) in LOADS {
@@ -69,7 +66,7 @@ pub(crate) fn on_more_machines(rounds: usize) -> BenchResult<Vec<Case>> {
     let mut cases = Vec::new();
     for (clients, flag) in [("plain", "--single-redis"), ("cluster", "--set=redirect=moved")] {
         let measure = |machines: u16| {
-            let cluster = Fleet::start(machines, machines, flag)?;
+            let cluster = Loaded::start(machines, machines, flag);
             let servers =
                 if clients == "plain" { cluster.first_ports() } else { cluster.leaders()? };
             BenchResult::Ok([
@@ -123,46 +120,12 @@ pub(crate) fn write_table(cases: &[Case]) {
     Section::after("concepts/performance.md", BEGIN).write(&table);
 }
 
-/// Machines on loopback.
-struct Fleet {
-    machines: Vec<(u16, Process)>,
-    init_took: Duration,
-    _dir: TempDir,
-}
+/// Machines under load.
+struct Loaded(Fleet);
 
-impl Fleet {
-    fn start(count: u16, shards: u16, flag: &str) -> BenchResult<Fleet> {
-        let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
-        std::fs::write(dir.path().join("password"), PASSWORD).map_err(|error| error.to_string())?;
-        let command = |words: &str| {
-            let mut command = Command::new(program());
-            command.args(words.split(' ')).current_dir(dir.path());
-            command
-        };
-        let run = |words: &str| match command(words).output().map_err(|error| error.to_string())? {
-            output if output.status.success() => Ok(()),
-            output => Err(format!("{words}: {}", String::from_utf8_lossy(&output.stderr))),
-        };
-        run("admin certs tls --machine 127.0.0.1")?;
-        // A machine also has the port below its first.
-        let firsts: Vec<u16> = (0..count).map(|_| ports::free_block(shards + 1) + 1).collect();
-        let join =
-            firsts.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-        let start = |port: u16| {
-            let words = format!(
-                "start --join {join} --host 127.0.0.1 --port {port} --tls-dir tls/127.0.0.1 --data-dir {port}"
-            );
-            let machine =
-                Process::start(&format!("machine-{port}"), &mut command(&words), dir.path());
-            wait::until_true("a machine", LIMIT, || machine.log().contains("waiting for"));
-            (port, machine)
-        };
-        let (machines, begun) = (firsts.iter().copied().map(start).collect(), Instant::now());
-        run(&format!(
-            "admin --dir {} init --shards {shards} {flag} --password-file password",
-            firsts[0]
-        ))?;
-        Ok(Fleet { machines, init_took: begun.elapsed(), _dir: dir })
+impl Loaded {
+    fn start(count: u16, shards: u16, flag: &str) -> Loaded {
+        Loaded(Fleet::start(count, shards, &format!("{flag} --password-file password")))
     }
 
     fn first_ports(&self) -> Vec<Endpoint> {
@@ -170,12 +133,12 @@ impl Fleet {
             password: Some(PASSWORD),
             ..Endpoint::at(*port)
         };
-        self.machines.iter().map(at).collect()
+        self.0.machines.iter().map(at).collect()
     }
 
     /// Each shard's leader with a hash tag of its own, so that clients send what those of Redis Cluster would.
     fn leaders(&self) -> BenchResult<Vec<Endpoint>> {
-        let first = self.machines[0].0;
+        let first = self.0.machines[0].0;
         let mut client = log_in(first).ok_or("the first machine refuses clients")?;
         let mut leaders = std::collections::BTreeMap::new();
         for tag in (0..1_000).map(|number| format!("{{{number}}}")) {
@@ -195,7 +158,7 @@ impl Fleet {
     }
 
     fn run(&self, pattern: Pattern, servers: &[Endpoint]) -> BenchResult<Sample> {
-        let ids: Vec<u32> = self.machines.iter().map(|(_, machine)| machine.id()).collect();
+        let ids = self.0.ids();
         let before: Vec<f64> = ids.iter().map(|id| process::cpu_seconds(*id)).collect();
         let mut sample =
             pattern.run_spread(servers, CLIENTS_PER_MACHINE * ids.len(), None, &ids)?;
@@ -208,11 +171,12 @@ impl Fleet {
     }
 
     fn idle(&self) -> BenchResult<Sample> {
-        let spent = || self.machines.iter().map(|(_, machine)| machine.cpu_seconds()).sum::<f64>();
+        let spent =
+            || self.0.machines.iter().map(|(_, machine)| machine.cpu_seconds()).sum::<f64>();
         let before = spent();
         std::thread::sleep(IDLE_ROUND);
         let (cores, mut kib) = ((spent() - before) / IDLE_ROUND.as_secs_f64(), 0.0);
-        for (_, machine) in &self.machines {
+        for (_, machine) in &self.0.machines {
             // The program's code, which the machines share here, counts once.
             let text = read(&format!("/proc/{}/smaps_rollup", machine.id()))?;
             let own = text.lines().find_map(|line| {
@@ -220,7 +184,7 @@ impl Fleet {
             });
             kib += own.ok_or("the kernel reports no Pss")?;
         }
-        let seconds = self.init_took.as_secs_f64();
+        let seconds = self.0.init_took.as_secs_f64();
         Ok(Sample::from([
             (Measure::IdleCores, cores),
             (Measure::EmptyMib, kib / 1024.0),
