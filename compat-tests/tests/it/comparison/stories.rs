@@ -24,6 +24,9 @@ const OF_VALKEY: &str = "stories-of-valkey";
 /// The story of what only Redis 8.8 and Ringfort have.
 const AFTER_8_2: &str = "after-8.2.txt";
 
+/// What a client that tracks gets for FLUSHALL.
+const ALL_INVALID: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
 #[derive(Clone, Copy)]
 enum Mode {
     Same,
@@ -307,7 +310,11 @@ impl<const SERVERS: usize> Run<SERVERS> {
             .entry(step.connection.to_owned())
             .or_insert_with(|| connect(ports, protocol));
         clients.each_mut().map(|client| {
-            let answered = client.send(&request).and_then(|()| client.reply_bytes());
+            let mut answered = client.send(&request).and_then(|()| client.reply_bytes());
+            // A follower may apply the title's FLUSHALL after a client has begun to track.
+            while answered.as_ref().is_ok_and(|reply| reply == ALL_INVALID) {
+                answered = client.reply_bytes();
+            }
             match answered {
                 Ok(bytes) => bytes,
                 Err(error) if is_closed(&error) => b"closed".to_vec(),
