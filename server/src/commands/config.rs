@@ -2,8 +2,10 @@
 //!
 //! Leaves out which settings exist and which values they take (`settings`).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,6 +15,7 @@ use keyspace::{Args, Spec};
 use proto::forward::ConfigureRequest;
 use resp::Reply;
 use settings::{CheckedValues, Id, SetError, Settings, limits as names};
+use shard::{Seen, Segment, TaskReplySink};
 use tokio::sync::oneshot;
 
 use super::server::BASE;
@@ -48,7 +51,7 @@ const SUBCOMMANDS: &[ServerCommand] = &[
             args: &[Arg::new("parameter", ArgKind::String).multiple()],
             ..BASE
         },
-        run: ServerRun::Session(get),
+        run: ServerRun::Deferred(get, None),
     },
     ServerCommand {
         spec: Spec {
@@ -114,10 +117,42 @@ const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(F
 /// changes are refused.
 const PROTECTED: [&str; 2] = ["dir", "dbfilename"];
 
-fn get(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
-    let node = scope.node;
+fn get(scope: &mut Scope<'_>, args: Args<'_>) -> BoxFuture<'static, Reply<'static>> {
+    /// Without a leader, the replica's own values are shown after that.
+    const CATCH_UP_MAX: Duration = Duration::from_millis(300);
+    let node = scope.node.clone();
+    let patterns: Vec<Vec<u8>> = args[2..].iter().map(|it| it.to_vec()).collect();
+    async move {
+        let names_limit = |pattern: &Vec<u8>| {
+            let lower = pattern.to_ascii_lowercase();
+            LIMITS
+                .iter()
+                .flat_map(names::names)
+                .any(|it| keyspace::glob::matches(&lower, it.as_bytes()))
+        };
+        let follows = !node.router.is_gateway() && !node.shard.group().leads();
+        if follows && node.pubsub.is_shared() && patterns.iter().any(names_limit) {
+            let _ = tokio::time::timeout(CATCH_UP_MAX, catch_up_with_leader(&node)).await;
+        }
+        current_settings(&node, &patterns.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    }
+    .boxed()
+}
+
+/// The limits are in the log, which a follower applies a moment after CONFIG SET was answered.
+async fn catch_up_with_leader(node: &Node) {
+    let mut question = Box::<Segment>::default();
+    question.request.read(0, &[b"dbsize"], false);
+    let answer = node.router.execute(&TaskReplySink, node.shard.id(), question).await;
+    if let Seen::Through(Reverse(index)) = answer.response.seen {
+        // It fails only if the replica has stopped.
+        let _ = node.shard.group().wait_applied(index).await;
+    }
+}
+
+fn current_settings(node: &Node, patterns: Args<'_>) -> Reply<'static> {
     let mut reply =
-        matching_settings(&node.config.settings, node.shard.keyspace().limits(), &args[2..]);
+        matching_settings(&node.config.settings, node.shard.keyspace().limits(), patterns);
     if let Reply::Map(pairs) = &mut reply {
         for (name, value) in pairs {
             let Reply::Bulk(name) = name else { continue };

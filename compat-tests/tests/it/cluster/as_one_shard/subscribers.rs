@@ -231,6 +231,11 @@ fn a_node_that_was_down_gets_what_config_set_has_changed_and_wait_counts_it() {
     let mut client = patient(&cluster, asked);
     call(&mut client, "SET a 1");
     assert_eq!(call(&mut client, "WAIT 2 0"), Value::Integer(2));
+    for value in ["7", "8", "9"] {
+        call(&mut client, &format!("CONFIG SET set-max-intset-entries {value}"));
+        let seen = call(&mut patient(&cluster, absent), "CONFIG GET set-max-intset-entries");
+        assert_eq!(seen.items()[1].text(), value);
+    }
     cluster.kill_node(absent);
     assert_eq!(call(&mut client, "CONFIG SET notify-keyspace-events Ex").text(), "OK");
     call(&mut client, "SET a 2");
