@@ -27,6 +27,26 @@ fn filled(len: usize) -> World {
 }
 
 #[test]
+fn strings_that_differ_in_few_bytes_cost_a_script_no_more_than_others() {
+    // By itself, Lua hashes a short string whole, but only every tenth byte of a long one.
+    let cost = |len: usize| {
+        let script = format!(
+            "local all, pad = {{}}, string.rep('x', {len}) \
+             for i = 1000, 9999 do all[i] = pad .. i .. 'end' end"
+        );
+        let mut world = World::new(1);
+        let time = |_| {
+            let begun = std::time::Instant::now();
+            assert_eq!(world.run(&[b"eval", script.as_bytes(), b"0"]), Reply::Null);
+            begun.elapsed()
+        };
+        (0..5).map(time).min().unwrap()
+    };
+    let (hidden, seen) = (cost(300), cost(20));
+    assert!(hidden < seen * 15, "{hidden:?} against {seen:?}");
+}
+
+#[test]
 fn commands_on_a_million_elements_take_hardly_longer_than_on_20_000() {
     // Not fewer than 20,000, since SPOP removes some thousands.
     let (mut small, mut large) = (filled(20_000), filled(1_000_000));
