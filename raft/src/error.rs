@@ -50,6 +50,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Whether a file could not be made or written for lack of room.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, StorageError::Io { what: "make" | "write", error, .. } if matches!(error.kind(), StorageFull | QuotaExceeded))
+    }
+
     /// A newer version wrote this, and it is not known which.
     pub fn newer(what: String) -> StorageError {
         StorageError::Newer { what, version: newer_than_this() }

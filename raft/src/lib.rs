@@ -19,6 +19,7 @@
 //! | a group that was formed anew | `group::forming` keeps it apart (decision 0033) |
 //! | copied folders | `network::presence` and `recovery::site` (decision 0043) |
 //! | growth; a lost majority | `group::growth` hands Raft a log, `group::takeover` one member (decision 0042) |
+//! | a disk that fills | `disk::volume` measures it, and `group::disk_watch` acts (decision 0048) |
 //! | a disk that hangs | `log::disk_wait` notices it, and `group::withdrawal` gives up the lead |
 
 mod archive;
@@ -54,6 +55,7 @@ pub use disk::sim::{Hang, SimDisk, SkippedSyncs, Survival};
 pub use archive::{ArchivedCheckpoint, ArchivedEntry, Position, Replay};
 pub use checksum::crc32c;
 pub use clocks::CLOCK_TOLERANCE_MS;
+pub use disk::volume::DiskRoom;
 pub use error::{StorageError, StorageResult};
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,

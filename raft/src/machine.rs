@@ -56,6 +56,14 @@ pub trait Machine: Send + Sync + 'static {
     /// Called after a successful [`Machine::restore`], with the index of the last entry in the new state.
     fn restored(&self, _last: u64) {}
 
+    /// The size of the state, which its units do not exceed by much. Called from any thread.
+    fn bytes(&self) -> u64 {
+        0
+    }
+
+    /// Whether this replica leads, and nothing should be proposed that adds data. Called from any thread.
+    fn set_disk_full(&self, _is_full: bool) {}
+
     /// The group is at this feature level from the next entry on. Called first when the machine starts.
     fn set_level(&self, _level: Level) {}
 

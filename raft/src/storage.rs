@@ -158,10 +158,8 @@ impl Storage {
         self.record().save(move |state| state.own.log_end = state.own.log_end.max(end)).await
     }
 
-    /// [`Storage::is_in_place`] on one of the log's threads, since the disk may be slow.
-    pub(crate) async fn check_in_place(&self) -> Option<bool> {
-        let own = self.clone();
-        self.log.check(move || own.is_in_place()).await
+    pub(crate) fn log(&self) -> &Log {
+        &self.log
     }
 
     /// Syncs the log, and ends its use of the machine's journal. Nothing is written afterwards. Blocks on the disk.

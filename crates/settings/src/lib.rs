@@ -732,6 +732,11 @@ impl Settings {
         self.number(Id::CheckpointLogBytes)
     }
 
+    /// The rate of the snapshots that a process sends; 0: no limit.
+    pub fn snapshot_bytes_per_s(&self) -> u64 {
+        self.number(Id::SnapshotBytesPerSecond)
+    }
+
     /// Bytes at which a batch of writes is closed.
     pub fn batch_bytes_max(&self) -> usize {
         self.number(Id::BatchBytesMax) as usize

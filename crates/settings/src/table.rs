@@ -45,6 +45,7 @@ pub enum Id {
     RaftElectionMs,
     CheckpointEntries,
     CheckpointLogBytes,
+    SnapshotBytesPerSecond,
     BatchBytesMax,
     BatchCommandsMax,
     TransactionMaxKeys,
@@ -470,6 +471,16 @@ pub const ROWS: &[Row] = &[
         change: Change::AtStart,
         scope: Scope::Replicas,
         about: "Bytes of log after which a checkpoint is written, if that comes first.",
+    },
+    Row {
+        id: Id::SnapshotBytesPerSecond,
+        name: "snapshot-bytes-per-second",
+        kind: Kind::Bytes { min: 0, max: i64::MAX as u64 },
+        // Most of a gigabit, and of a small cloud disk's throughput.
+        default: "100mb",
+        change: Change::AtStart,
+        scope: Scope::Replicas,
+        about: "How fast a process sends its compressed data to replicas that need all of them; 0 is no limit.",
     },
     Row {
         id: Id::BatchBytesMax,

@@ -272,6 +272,7 @@ mod tests {
         assert_eq!(request(step.encode_to_vec()), Some(Method::Steps));
         let chunk = raft::Chunk {
             unit: 3,
+            is_compressed: true,
             number: 0,
             data: "data".into(),
             checksum: crc32c::crc32c(b"data"),
@@ -310,7 +311,8 @@ mod tests {
             forward::ExecuteResponse { id: 4, outcome: 1, as_of: 7, ..Default::default() };
         assert_eq!(response(executed.encode_to_vec()), Some(Method::Execute));
         let matched = raft::append_reply::Outcome::Matched(raft::Matched { upto: id });
-        let reply = raft::AppendReply { outcome: Some(matched), patience_ms: 450, unix_ms: None };
+        let reply =
+            raft::AppendReply { outcome: Some(matched), patience_ms: 450, ..Default::default() };
         assert_eq!(response(reply.encode_to_vec()), Some(Method::Append));
         let leader =
             forward::Leader { term: 3, node: 1, availability_zone: "a".into(), is_hosted: true };

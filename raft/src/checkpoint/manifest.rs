@@ -101,6 +101,20 @@ pub(super) fn out_of_order(id: UnitId, number: u32) -> StorageError {
 }
 
 impl Manifest {
+    /// The chunks of all units.
+    pub(crate) fn chunks(&self) -> u64 {
+        self.units.values().map(|unit| u64::from(unit.chunks)).sum()
+    }
+
+    /// Equal for checkpoints with the same units, wherever they are stored.
+    pub(crate) fn fingerprint(&self) -> u32 {
+        let numbers = self
+            .units
+            .iter()
+            .flat_map(|(id, unit)| [(*id).into(), unit.bytes, unit.checksum.into()]);
+        numbers.fold(0, |checksum, number: u64| crc32c_append(checksum, &number.to_le_bytes()))
+    }
+
     /// The message for disk or wire.
     pub(crate) fn encode(&self) -> pb::Manifest {
         let (membership_id, membership) = wire::stored_membership(&self.membership);

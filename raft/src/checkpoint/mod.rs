@@ -10,17 +10,20 @@
 //! All calls block on the disk, except those that only hand out the current checkpoint.
 
 mod file;
+mod incoming;
 mod manifest;
 mod packs;
 mod stores;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::thread;
 
 use parking_lot::Mutex;
 
+pub(crate) use self::incoming::Incoming;
 pub(crate) use self::manifest::{CHUNK_BYTES, Manifest, Unit};
-use self::packs::{Packed, Packs};
+use self::packs::{Packed, Packs, StoredChunk};
 pub(crate) use self::stores::{StoreRecord, Stores};
 use crate::level::GroupLevel;
 use crate::types::{LogId, StoredMembership};
@@ -67,6 +70,9 @@ pub(crate) struct Checkpoints {
     level: Arc<GroupLevel>,
     /// Held while the current one changes.
     switch_lock: Mutex<()>,
+    pub(crate) incoming: Incoming,
+    /// How many were given up for lack of room.
+    pub(crate) given_up: AtomicU64,
 }
 
 /// A handle on a stored checkpoint; keeps its chunks from being removed.
@@ -78,7 +84,8 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoints {
     fn new(packs: Arc<Packs>, level: Arc<GroupLevel>) -> Arc<Checkpoints> {
-        let checkpoints = Arc::new(Checkpoints { packs, level, switch_lock: Mutex::default() });
+        let (switch_lock, incoming, given_up) = Default::default();
+        let checkpoints = Arc::new(Checkpoints { packs, level, switch_lock, incoming, given_up });
         if let Some(current) = checkpoints.current() {
             checkpoints.level.raise_to(current.manifest().level);
         }
@@ -93,6 +100,16 @@ impl Checkpoints {
     /// The checkpoint that a restart would find.
     pub(crate) fn current(self: &Arc<Self>) -> Option<Checkpoint> {
         Some(Checkpoint { checkpoints: Arc::clone(self), packed: self.packs.current()? })
+    }
+
+    /// What the current one takes on disk, and what is written of the next one.
+    pub(crate) fn stored_bytes(&self) -> (u64, u64) {
+        (self.packs.current().map_or(0, |current| current.stored_bytes), self.packs.drafted_bytes())
+    }
+
+    /// Removes the files of old checkpoints that were being read when the current one was made.
+    pub(crate) fn remove_unused(&self) {
+        self.packs.remove_unused();
     }
 
     /// Starts a new checkpoint: of all units, or of those that changed since `base`.
@@ -128,6 +145,7 @@ impl Checkpoints {
         if current.is_some_and(|current| current.manifest().last > to.manifest().last) {
             return Ok(false);
         }
+        self.incoming.forget();
         self.packs.make_current(&to.packed).map(|()| true)
     }
 }
@@ -155,9 +173,17 @@ impl Checkpoint {
 
     /// One chunk.
     pub(crate) fn chunk(&self, id: UnitId, number: u32) -> StorageResult<Vec<u8>> {
-        let unit = self.manifest().units.get(&id).filter(|unit| number < unit.chunks);
-        let unit = unit.expect("chunks are asked for by the manifest");
-        self.packed.chunk(id, unit, number)
+        self.packed.chunk(id, self.unit_with(id, number), number)
+    }
+
+    /// One chunk as it is stored.
+    pub(crate) fn stored_chunk(&self, id: UnitId, number: u32) -> StorageResult<StoredChunk> {
+        self.packed.stored_chunk(id, self.unit_with(id, number), number)
+    }
+
+    fn unit_with(&self, id: UnitId, chunk: u32) -> &Unit {
+        let unit = self.manifest().units.get(&id).filter(|unit| chunk < unit.chunks);
+        unit.expect("chunks are asked for by the manifest")
     }
 
     /// Whether this is the checkpoint that a restart would find.
@@ -218,10 +244,5 @@ impl Draft {
     ) -> StorageResult<Checkpoint> {
         let packed = self.pack.finish(last, membership, level)?;
         Ok(Checkpoint { checkpoints: self.checkpoints, packed })
-    }
-
-    /// What was written so far.
-    pub(crate) fn units(&self) -> &std::collections::BTreeMap<UnitId, Unit> {
-        self.pack.units()
     }
 }

@@ -9,8 +9,10 @@
 
 pub(crate) mod files;
 mod real;
+mod shredder;
 #[cfg(any(test, feature = "sim"))]
 pub(crate) mod sim;
+pub(crate) mod volume;
 
 use std::fmt::Debug;
 use std::io;
@@ -18,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub(crate) use real::RealDisk;
+use volume::Volume;
 
 /// Zeros are written from these; big enough to make a mebibyte sixteen calls.
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
@@ -30,7 +33,7 @@ pub(crate) trait Disk: Debug + Send + Sync + 'static {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
     /// Renames a file, replacing the target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file.
+    /// Removes a file. Those who have it open can no longer rely on its content.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// The names of all files, sorted.
     fn list(&self) -> io::Result<Vec<String>>;
@@ -48,6 +51,10 @@ pub(crate) trait Disk: Debug + Send + Sync + 'static {
     /// Whether the directory is still the one that was opened, and would be found by its name.
     fn is_in_place(&self) -> bool {
         true
+    }
+    /// The file system that has it; `None`: its room is not known.
+    fn volume(&self) -> Option<&Arc<Volume>> {
+        None
     }
     /// Releases the directory for other processes. The caller writes nothing afterwards.
     fn close(&self) {}

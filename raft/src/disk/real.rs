@@ -11,7 +11,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::{Disk, File};
+use super::volume::Volume;
+use super::{Disk, File, shredder};
 use crate::times::{Recorder, SYNCS};
 
 /// Held while a process uses the directory; two writers would destroy the log.
@@ -25,6 +26,7 @@ pub(crate) struct RealDisk {
     lock: Mutex<Option<fs::File>>,
     /// Records how long its syncs take.
     syncs: Option<&'static Recorder>,
+    volume: Arc<Volume>,
 }
 
 impl RealDisk {
@@ -59,14 +61,20 @@ impl RealDisk {
                 format!("{} is in use by another process ({error})", directory.display()),
             ));
         }
+        let volume = Volume::of(directory)?;
         let (directory, lock) = (directory.to_path_buf(), Mutex::new(Some(lock)));
-        Ok(Self { directory, lock, syncs: Some(&SYNCS) })
+        Ok(Self { directory, lock, syncs: Some(&SYNCS), volume })
     }
 
     /// Does not record how long syncs take. For all files but the log: their syncs are larger, and no
     /// caller waits for them.
     pub(crate) fn without_sync_times(self) -> Self {
         Self { syncs: None, ..self }
+    }
+
+    fn file(&self, file: fs::File) -> Arc<dyn File> {
+        let volume = Arc::clone(&self.volume);
+        Arc::new(RealFile { file, syncs: self.syncs, has_failed: Mutex::default(), volume })
     }
 }
 
@@ -78,12 +86,12 @@ impl Disk for RealDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let mut options = OpenOptions::new();
         options.create(true).truncate(true).read(true).write(true);
-        Ok(Arc::new(RealFile(options.open(self.path(name))?, self.syncs, Mutex::default())))
+        Ok(self.file(options.open(self.path(name))?))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let file = OpenOptions::new().read(true).write(true).open(self.path(name))?;
-        Ok(Arc::new(RealFile(file, self.syncs, Mutex::default())))
+        Ok(self.file(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -91,7 +99,7 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path(name))
+        shredder::remove(&self.path(name), &self.volume)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -125,6 +133,10 @@ impl Disk for RealDisk {
         }
     }
 
+    fn volume(&self) -> Option<&Arc<Volume>> {
+        Some(&self.volume)
+    }
+
     fn close(&self) {
         drop(self.lock.lock().take());
     }
@@ -147,20 +159,25 @@ pub(super) fn sync_directory(_path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The last part says whether a sync has failed. The kernel tells only one of two threads that sync at once.
 #[derive(Debug)]
-struct RealFile(fs::File, Option<&'static Recorder>, Mutex<bool>);
+struct RealFile {
+    file: fs::File,
+    syncs: Option<&'static Recorder>,
+    /// Whether a sync has failed. The kernel tells only one of two threads that sync at once.
+    has_failed: Mutex<bool>,
+    volume: Arc<Volume>,
+}
 
 impl File for RealFile {
     #[cfg(unix)]
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        std::os::unix::fs::FileExt::read_exact_at(&self.0, buffer, offset)
+        std::os::unix::fs::FileExt::read_exact_at(&self.file, buffer, offset)
     }
 
     #[cfg(windows)]
     fn read_at(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
         while !buffer.is_empty() {
-            let count = std::os::windows::fs::FileExt::seek_read(&self.0, buffer, offset)?;
+            let count = std::os::windows::fs::FileExt::seek_read(&self.file, buffer, offset)?;
             if count == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -172,13 +189,21 @@ impl File for RealFile {
 
     #[cfg(unix)]
     fn write_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
-        std::os::unix::fs::FileExt::write_all_at(&self.0, data, offset)
+        let write = || std::os::unix::fs::FileExt::write_all_at(&self.file, data, offset);
+        match write() {
+            // Another thread may just have dropped the ballast.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                self.volume.drop_ballast();
+                write()
+            }
+            written => written,
+        }
     }
 
     #[cfg(windows)]
     fn write_at(&self, mut data: &[u8], mut offset: u64) -> io::Result<()> {
         while !data.is_empty() {
-            let count = std::os::windows::fs::FileExt::seek_write(&self.0, data, offset)?;
+            let count = std::os::windows::fs::FileExt::seek_write(&self.file, data, offset)?;
             if count == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -189,29 +214,29 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let (begun, mut has_failed) = (Instant::now(), self.2.lock());
+        let (begun, mut has_failed) = (Instant::now(), self.has_failed.lock());
         if std::mem::replace(&mut *has_failed, true) {
             return Err(io::Error::other("an earlier sync of this file has failed"));
         }
         // Not `std`: its `sync_data` starts again after EINTR, and a sync that was interrupted
         // after an error would report success the second time.
         #[cfg(target_os = "linux")]
-        rustix::fs::fdatasync(&self.0)?;
+        rustix::fs::fdatasync(&self.file)?;
         #[cfg(not(target_os = "linux"))]
-        self.0.sync_data()?;
+        self.file.sync_data()?;
         *has_failed = false;
-        if let Some(syncs) = self.1 {
+        if let Some(syncs) = self.syncs {
             syncs.record(begun.elapsed());
         }
         Ok(())
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     #[cfg(target_os = "linux")]
     fn uncache(&self) -> io::Result<()> {
-        rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed).map_err(Into::into)
+        rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed).map_err(Into::into)
     }
 }

@@ -1,7 +1,7 @@
 //! Detects that a learner no longer catches up: its lag must reach a new minimum before each deadline.
 //!
 //! Its log does not grow while it receives a snapshot, so receiving more of the snapshot is progress. A
-//! snapshot may be interrupted with its connection, but after a few of them another one is no progress:
+//! snapshot may be interrupted with its connection, but after a few of them only getting further is progress:
 //! otherwise snapshots that always fail would look like a slow learner. Heartbeats are no progress either.
 
 use std::sync::{Arc, Weak};
@@ -26,6 +26,8 @@ pub(super) struct LearnerProgress {
     snapshots: u32,
     /// How many parts of that snapshot were left to send.
     parts: u64,
+    /// The fewest that were left of any of them.
+    parts_least: u64,
     /// When to give up, unless the learner makes progress.
     pub(super) deadline: Instant,
 }
@@ -38,6 +40,7 @@ impl LearnerProgress {
             transfer: Weak::new(),
             snapshots: 0,
             parts: 0,
+            parts_least: u64::MAX,
             deadline,
         }
     }
@@ -53,6 +56,7 @@ impl LearnerProgress {
         let mut is_further = entries < self.entries;
         if is_further {
             (self.entries, self.transfer, self.snapshots) = (entries, Weak::new(), 0);
+            self.parts_least = u64::MAX;
         }
         if let Some(transfer) = transfer {
             if self.transfer.as_ptr() != Arc::as_ptr(&transfer) {
@@ -63,8 +67,8 @@ impl LearnerProgress {
             // With no parts left, the learner reads the snapshot back and installs it, which may take as
             // long, and answers then.
             let is_taken = parts < self.parts || parts == 0;
-            is_further |= is_taken && self.snapshots <= SNAPSHOTS_MAX;
-            self.parts = parts;
+            is_further |= (is_taken && self.snapshots <= SNAPSHOTS_MAX) || parts < self.parts_least;
+            (self.parts, self.parts_least) = (parts, parts.min(self.parts_least));
         }
         if is_further {
             self.deadline = now + STALL_TIMEOUT;
@@ -105,6 +109,20 @@ mod tests {
             !progress.update(now, LACKS / 2, snapshot_transfers.to(2)),
             "it made no more progress"
         );
+    }
+
+    #[test]
+    fn a_snapshot_may_be_resumed_any_number_of_times() {
+        let (snapshot_transfers, mut now) = (SnapshotTransfers::default(), Instant::now());
+        let mut progress = LearnerProgress::begin(now);
+        for left in (1..20).rev() {
+            let _transfer = snapshot_transfers.begin(2, left);
+            now += STALL_TIMEOUT * 3 / 4;
+            assert!(
+                progress.update(now, LACKS, snapshot_transfers.to(2)),
+                "given up with {left} parts left"
+            );
+        }
     }
 
     #[test]

@@ -82,11 +82,9 @@ pub(super) fn boot_ns() -> u64 {
     if let Some(simulated) = crate::sim::boot_ns() {
         return simulated;
     }
-    use rustix::time::{ClockId, clock_gettime};
-    let now = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).expect("the clock starts at zero");
-    let nanoseconds = u64::try_from(now.tv_nsec).expect("a part of a second");
-    seconds * 1_000_000_000 + nanoseconds
+    // Through the C library, which reads the clock without entering the kernel also in a static program.
+    let now = nix::time::ClockId::CLOCK_BOOTTIME.now();
+    nanoseconds(now.expect("Linux has this clock").into())
 }
 
 /// Elsewhere the standard library's clock has to do, which may not include sleep.

@@ -5,6 +5,7 @@
 
 mod barrier;
 mod condition;
+mod disk_watch;
 mod election_timer;
 mod forming;
 mod growth;
@@ -42,6 +43,7 @@ use tonic::Status;
 use self::barrier::Barrier;
 use self::condition::Ballot;
 pub(crate) use self::condition::{Condition, Event, Refusal};
+pub(crate) use self::disk_watch::DiskStates;
 use self::election_timer::ElectionTimer;
 use self::lease::{Clock, Lease};
 pub use self::members::{Member, MemberError};
@@ -104,6 +106,8 @@ pub struct GroupOptions {
     pub checkpoint_entries: u64,
     /// ...or this many bytes of log, whichever comes first.
     pub checkpoint_log_bytes: u64,
+    /// The rate of all snapshots that the process sends; 0: no limit.
+    pub snapshot_bytes_per_s: u64,
 }
 
 /// Why a proposal was not acknowledged.
@@ -231,6 +235,7 @@ struct Inner {
     vote_leases: Arc<VoteLeases>,
     /// The snapshots that are being sent, with their progress.
     snapshot_transfers: Arc<SnapshotTransfers>,
+    disks: Arc<DiskStates>,
     /// Allows one leadership transfer at a time, so that the end of one does not restore a lease that
     /// another revoked.
     transfer_lock: tokio::sync::Mutex<()>,
@@ -538,7 +543,12 @@ impl Group {
         let Some(applied) = self.inner.metrics().borrow_watched().last_applied else {
             return Ok(());
         };
+        let given_up = || self.inner.checkpoints.given_up.load(Ordering::Relaxed);
+        let given_up_before = given_up();
         while self.inner.metrics().borrow_watched().snapshot < Some(applied) {
+            if given_up() != given_up_before {
+                return Err(StorageError::Refused("the disk has no room for a checkpoint".into()));
+            }
             let mut metrics = self.inner.metrics().clone();
             if metrics.borrow_and_update().snapshot >= Some(applied) {
                 break;

@@ -21,6 +21,11 @@ const ENTRIES_KEPT_MAX: u64 = 4096;
 /// Their bytes are limited to this fraction of `checkpoint-log-bytes`, so that the log takes a quarter more
 /// than the setting says. With its default that is 64 MiB, which a fast network carries in about a second.
 const BYTES_KEPT_DIVISOR: u64 = 4;
+/// While room is short they are limited to this, and so is what is kept for followers and archives once it is used up.
+const SHORT_BYTES_KEPT_MAX: u64 = 256 << 10;
+const FULL_BYTES_KEPT_MAX: u64 = 4 << 20;
+/// Entries that are purged at once, while writes wait: some milliseconds.
+const STEP_ENTRIES_MAX: u64 = 256 * 1024;
 /// Interval between checks whether followers have received what is kept for them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,18 +63,26 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
     let status = group.status();
     let GroupOptions { checkpoint_entries, checkpoint_log_bytes, .. } = group.inner.options;
     let entries_max = ENTRIES_KEPT_MAX.min(checkpoint_entries / 2);
-    let bytes_max = checkpoint_log_bytes / BYTES_KEPT_DIVISOR;
+    let room = group.disk_room();
+    let bytes_max = (checkpoint_log_bytes / BYTES_KEPT_DIVISOR).min(if room.is_short {
+        SHORT_BYTES_KEPT_MAX
+    } else {
+        u64::MAX
+    });
     let wanted = log.kept_from(status.checkpoint, entries_max, bytes_max);
     let needed = needed_from(&status, group.inner.snapshot_transfers.is_any())
         .min(group.needed_by_archive().await.unwrap_or(u64::MAX));
     let mut kept = wanted.min(needed.max(status.purged + 1));
     if kept < wanted {
         // A follower or an archive that never catches up must not fill the disk.
-        let entries = status.last_log.saturating_sub(kept);
-        if growth.is_worth(CHECKPOINTS_POSTPONED_MAX, entries, log.bytes_from(kept)) {
+        let (entries, bytes) = (status.last_log.saturating_sub(kept), log.bytes_from(kept));
+        if growth.is_worth(CHECKPOINTS_POSTPONED_MAX, entries, bytes)
+            || (room.is_full && bytes > FULL_BYTES_KEPT_MAX)
+        {
             kept = wanted;
         }
     }
+    kept = kept.min(status.purged + STEP_ENTRIES_MAX);
     assert!(kept <= status.checkpoint + 1, "only entries in a checkpoint are purged");
     if kept > status.purged + 1 {
         group.inner.sequencer.purge(kept - 1).await.map_err(drop)?;

@@ -1,7 +1,7 @@
 //! Starts a group and its background tasks.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use base::random::random_u64;
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::barrier::Barrier;
+use super::disk_watch;
 use super::election_timer::{ElectionTimer, run_election_timer};
 use super::forming::{form, form_unless_formed, keep_founding};
 use super::growth::RaftParts;
@@ -44,9 +45,6 @@ const APPEND_ENTRIES_MAX: u64 = 1024;
 /// many: the receiver continues with the log after the snapshot. The limit bounds the log if the snapshot
 /// never arrives.
 pub(super) const CHECKPOINTS_POSTPONED_MAX: u64 = 3;
-/// Interval between checks that the log is where it was opened. For this long, writes may go to deleted
-/// files.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delays between attempts to reach an unreachable peer: short at first, since most are only restarting.
 const BACKOFF: &str = "20ms 40ms 80ms ..500ms";
 
@@ -111,6 +109,7 @@ pub(super) async fn start(
     }
     let growth = Arc::new(LogGrowth::new(options.checkpoint_entries, options.checkpoint_log_bytes));
     let failure = Arc::new(OnceLock::new());
+    let watched = Arc::downgrade(&machine);
     let mut state_machine = restored(&options, storage, machine, &growth, &failure).await?;
     let checkpoints = Arc::clone(state_machine.checkpoints());
     let clock = Clock::new();
@@ -129,6 +128,8 @@ pub(super) async fn start(
         peers: peers.clone(),
         vote_leases: Arc::default(),
         snapshot_transfers: Arc::default(),
+        snapshot_bytes_per_s: options.snapshot_bytes_per_s,
+        disks: Arc::default(),
         growth: Arc::clone(&growth),
         log: log.reader(),
         clocks: Arc::new(Clocks::new(options.node)),
@@ -149,7 +150,8 @@ pub(super) async fn start(
     };
     let no_vote_until = no_vote_until(&options, storage, may_have_voted).await?;
     let group = assemble(options, storage, sequencer, &network, checkpoints, clock, no_vote_until);
-    spawn_tasks(&group, network, growth, failure);
+    spawn_tasks(&group, network, Arc::clone(&growth), failure);
+    base::spawn(disk_watch::watch(Arc::downgrade(&group.inner), watched, growth));
     if let Some(lost_state) = lost_state {
         base::spawn(await_refill(group.clone(), lost_state));
     } else if pristine && group.inner.options.bootstrap {
@@ -196,6 +198,7 @@ fn assemble(
         lease: Mutex::new(GroupLease { lease: Lease::new(clock.now()), revoked_upto: 0 }),
         vote_leases: Arc::clone(&network.vote_leases),
         snapshot_transfers: Arc::clone(&network.snapshot_transfers),
+        disks: Arc::clone(&network.disks),
         transfer_lock: tokio::sync::Mutex::new(()),
         membership_lock: tokio::sync::Mutex::new(()),
         peers: network.peers.clone(),
@@ -259,7 +262,6 @@ fn spawn_tasks(
     let transfers = Arc::clone(&group.inner.snapshot_transfers);
     base::spawn(checkpoint_when_due(sequencer, leadership, growth, transfers));
     base::spawn(withdraw_while_disk_hangs(Arc::downgrade(&group.inner)));
-    base::spawn(watch_data_folder(Arc::downgrade(&group.inner)));
 }
 
 pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<OnceLock<String>>) {
@@ -387,25 +389,6 @@ async fn send_heartbeats(group: Group, raft: GroupRaft) {
         }
         let Ok(()) = raft.trigger().heartbeat().await else { return };
         base::tick(interval).await;
-    }
-}
-
-/// Stops the replica when its files are deleted, or hidden by another mount: it would acknowledge writes
-/// that the next start does not find.
-async fn watch_data_folder(group: Weak<Inner>) {
-    loop {
-        base::tick(CHECK_INTERVAL).await;
-        let Some(storage) = group.upgrade().map(|inner| inner.storage.clone()) else { return };
-        let is_in_place = storage.check_in_place().await;
-        if !is_in_place.unwrap_or(true)
-            && let Some(group) = group.upgrade().map(|inner| Group { inner })
-            && !group.condition().is_stopped()
-        {
-            return group.fail(
-                &"the data folder was deleted or replaced while the node ran: the next start would \
-                 not find what is written now",
-            );
-        }
     }
 }
 

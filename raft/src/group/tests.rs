@@ -99,6 +99,7 @@ fn options(checkpoint_log_bytes: u64, standalone: bool) -> GroupOptions {
         timing: Timing { heartbeat_ms: 20, election_ms: 100 },
         checkpoint_entries: 10,
         checkpoint_log_bytes,
+        snapshot_bytes_per_s: 0,
     }
 }
 

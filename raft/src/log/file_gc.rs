@@ -26,15 +26,34 @@ const FILES_BEFORE_COPY: usize = 4;
 const COPY_DIVISOR: u64 = 8;
 /// How much is copied at once, while writes wait.
 const COPY_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// While room is short, a file is ended for this many bytes that are no longer needed, and copied for this few that are.
+const SHORT_DEAD_BYTES_MIN: u64 = 2 * 1024 * 1024;
+const SHORT_COPY_BYTES_MAX: u64 = 1024 * 1024;
 
 impl Writer {
     /// Reclaims files without live entries. Not part of `process`: no caller waits for it.
     pub(super) fn reclaim_files(&mut self) -> io::Result<()> {
         if std::mem::take(&mut self.reclaim_due) {
+            if self.is_room_short() {
+                self.shrink()?;
+            }
             self.copy_forward()?;
             self.release()?;
         }
         Ok(())
+    }
+
+    fn is_room_short(&self) -> bool {
+        self.disk.volume().is_some_and(|volume| volume.is_short())
+    }
+
+    /// Gives up the spare files, and lets the current one be reclaimed before it is full.
+    fn shrink(&mut self) -> io::Result<()> {
+        for name in std::mem::take(&mut self.spares) {
+            self.add_context("remove", &name, self.disk.remove(&name))?;
+        }
+        let dead_bytes = self.position().saturating_sub(self.live[&self.sequence()]);
+        if dead_bytes >= SHORT_DEAD_BYTES_MIN { self.rotate() } else { Ok(()) }
     }
 
     /// Recycles files that were not recycled because of a crash, and removes surplus spare files.
@@ -56,7 +75,10 @@ impl Writer {
     /// long.
     fn copy_forward(&mut self) -> io::Result<()> {
         let (&oldest, &live_bytes) = self.live.iter().next().expect("the current one is there");
-        if self.live.len() <= FILES_BEFORE_COPY || live_bytes == 0 || !self.is_worth_copying() {
+        let is_urgent =
+            self.is_room_short() && self.live.len() > 1 && live_bytes <= SHORT_COPY_BYTES_MAX;
+        let is_due = self.live.len() > FILES_BEFORE_COPY && self.is_worth_copying();
+        if live_bytes == 0 || !(is_urgent || is_due) {
             return Ok(());
         }
         let groups: Vec<Arc<GroupState>> = self.groups.lock().values().cloned().collect();
@@ -152,6 +174,7 @@ impl Writer {
         let name = log_file::file_name(sequence);
         let spare = log_file::spare_name(sequence);
         if self.spares.len() >= SPARES_MAX
+            || self.is_room_short()
             || self.disk.open(&name)?.len()? > self.sizes.file_bytes_max
         {
             return self.disk.remove(&name);

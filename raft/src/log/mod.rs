@@ -350,6 +350,15 @@ impl Log {
             && newest().is_none_or(|sequence| is_there(sequence) || newest() != Some(sequence))
     }
 
+    /// Gives up the files that it can do without while room is short. Blocks on the disk.
+    pub(crate) fn shrink(&self) {
+        self.shared.request_reclaim();
+    }
+
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.shared.disk
+    }
+
     /// Runs a check that may wait for the disk.
     pub(crate) async fn check<T: Send + 'static>(
         &self,

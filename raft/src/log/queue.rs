@@ -27,6 +27,8 @@ use crate::disk::Disk;
 use crate::level::NodeLevel;
 use crate::types::TypeConfig;
 
+/// An idle log keeps this fraction of a tail in memory.
+const IDLE_TAIL_DIVISOR: usize = 16;
 /// Back-pressure: senders of appends wait while more than this is queued, since a disk slower than the
 /// network must not fill the memory. Sixteen batches of the largest size that a message normally has.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
@@ -242,6 +244,12 @@ impl Shared {
         }
     }
 
+    /// Has a thread look for files to reclaim. Blocks while the log is written.
+    pub(super) fn request_reclaim(self: &Arc<Self>) {
+        self.writer.lock().reclaim_due = true;
+        self.request_thread(self.queue.lock());
+    }
+
     /// Called every second.
     pub(super) fn request_tick(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
@@ -315,6 +323,18 @@ impl Shared {
             ending_turn(|| self.schedule(queue));
         } else if has_ticked {
             queue.dormant = self.is_idle(&queue) || self.is_poisoned();
+            if queue.dormant {
+                drop(queue);
+                self.trim_tails();
+            }
+        }
+    }
+
+    /// Frees most of the entries in memory, when nothing is written any more.
+    fn trim_tails(&self) {
+        let mut evicted = Vec::new();
+        for group in self.groups.lock().values() {
+            group.inner.lock().evict(self.options.tail_bytes_max / IDLE_TAIL_DIVISOR, &mut evicted);
         }
     }
 

@@ -295,8 +295,8 @@ impl WrittenState {
     pub(super) fn purge(&mut self, upto: LogId) -> VecDeque<RecordLocation> {
         self.purged = Some(upto);
         let dropped = (upto.index + 1).saturating_sub(self.first) as usize;
-        let kept = self.locations.split_off(dropped.min(self.locations.len()));
-        let dropped = std::mem::replace(&mut self.locations, kept);
+        let dropped: VecDeque<_> =
+            self.locations.drain(..dropped.min(self.locations.len())).collect();
         if self.locations.is_empty() {
             self.first = upto.index + 1;
             if self.last.is_none_or(|last| last.index <= upto.index) {

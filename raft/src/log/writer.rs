@@ -264,6 +264,11 @@ impl Writer {
         self.current.header.sequence
     }
 
+    /// The end of its records.
+    pub(super) fn position(&self) -> u64 {
+        self.current.position
+    }
+
     /// Writes a record that contains the position of the last sync, so that damage to the last entries of a
     /// quiet log does not look like a torn tail.
     pub(super) fn mark(&mut self) -> io::Result<()> {
@@ -429,7 +434,7 @@ impl Writer {
 
     /// Ends this file and begins the next. Everything so far becomes durable on the way: a
     /// file with a successor never has a torn tail.
-    fn rotate(&mut self) -> io::Result<()> {
+    pub(super) fn rotate(&mut self) -> io::Result<()> {
         self.write()?;
         self.sync()?;
         assert_eq!(self.current.synced, self.current.position, "only the last file can be torn");

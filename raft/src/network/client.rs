@@ -33,19 +33,19 @@ use super::channel::{Channel, Class};
 use super::commit_piggyback::{CommitPiggyback, Piggybacks};
 use super::follower_backlog::FollowerBacklog;
 use super::in_flight::InFlight;
+use super::outgoing::Outgoing;
 use super::{Distances, Peers, Reversions, SnapshotTransfers};
 use super::{heartbeat_stream, limits};
-use crate::checkpoint::{self, Checkpoint, Unit};
-use crate::checksum::crc32c;
+use crate::checkpoint::Checkpoint;
 use crate::clocks::Clocks;
-use crate::group::{Condition, VoteLeases};
+use crate::group::{Condition, DiskStates, VoteLeases};
 use crate::large::off_thread;
 use crate::log::GroupReader;
 use crate::pb::raft_client::RaftClient;
 use crate::state_machine::{LogGrowth, Snapshot};
 use crate::types::{TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{GroupId, NodeId, StorageResult, UnitId, pb, uptime};
+use crate::{GroupId, NodeId, pb, uptime};
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -61,6 +61,9 @@ pub(crate) struct Network {
     pub(crate) peers: Peers,
     pub(crate) vote_leases: Arc<VoteLeases>,
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
+    /// See [`GroupOptions`](crate::GroupOptions).
+    pub(crate) snapshot_bytes_per_s: u64,
+    pub(crate) disks: Arc<DiskStates>,
     pub(crate) growth: Arc<LogGrowth>,
     pub(crate) log: GroupReader,
     pub(crate) clocks: Arc<Clocks>,
@@ -175,6 +178,7 @@ impl Link {
         let reply = reply.map_err(|status| failed(&status))?;
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
+        self.network.disks.note(self.target, reply.is_disk_full);
         self.network.distances.record(self.target, asked_at, uptime());
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
         // A heartbeat names the last entry that the follower has acknowledged.
@@ -417,14 +421,30 @@ impl NetSnapshot<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let (parts, received) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
-        let chunks = snapshot.snapshot.manifest().units.values().map(|unit| u64::from(unit.chunks));
-        // Includes the head. Held until the answer arrives, or the call has failed.
-        let transfer = self.network.snapshot_transfers.begin(self.target, 1 + chunks.sum::<u64>());
-        let reader = tokio::spawn(send_parts(vote, snapshot.snapshot, parts));
         let mut client = RaftClient::new(self.channel(Class::Snapshots)?)
             .max_encoding_message_size(limits::SNAPSHOT_PART_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX);
+        let checkpoint = snapshot.snapshot;
+        let offer =
+            self.request(pb::SnapshotOffer { fingerprint: checkpoint.manifest().fingerprint() });
+        pin_mut!(cancel);
+        let offered = tokio::select! {
+            closed = &mut cancel => return Err(closed.into()),
+            offered = client.offer_snapshot(offer) => offered,
+        };
+        let resumed = match offered {
+            Ok(reply) => Some(reply.into_inner().stored_chunks.min(checkpoint.manifest().chunks())),
+            Err(status) if status.code() == Code::Unimplemented => None,
+            Err(status) => return Err(failed(&status).into()),
+        };
+        // Includes the head. Held until the answer arrives, or the call has failed.
+        let left = 1 + checkpoint.manifest().chunks() - resumed.unwrap_or(0);
+        let transfer = self.network.snapshot_transfers.begin(self.target, left);
+        let (parts, received) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
+        let (hub, bytes_per_s) =
+            (self.network.peers.hub().clone(), self.network.snapshot_bytes_per_s);
+        let reader =
+            tokio::spawn(Outgoing { checkpoint, resumed, hub, bytes_per_s }.send(vote, parts));
         let taken = Arc::downgrade(&transfer);
         let received = ReceiverStream::new(received).inspect(move |_| {
             if let Some(transfer) = taken.upgrade() {
@@ -433,7 +453,6 @@ impl NetSnapshot<TypeConfig> for Link {
         });
         let has_reverted = self.reverted_since_now();
         let call = client.snapshot(self.request(received));
-        pin_mut!(cancel);
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
             reply = call => reply,
@@ -443,52 +462,13 @@ impl NetSnapshot<TypeConfig> for Link {
             let source = BoxedErrorSource::from_string(error);
             return Err(openraft::StorageError::read_snapshot(None, source).into());
         }
+        self.network
+            .snapshot_transfers
+            .end(self.target, reply.is_err() && transfer.left() + 1 < left);
         let reply = if has_reverted() { Err(reverted()) } else { reply };
         let reply = reply.map_err(|status| failed(&status))?.into_inner();
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         let vote = wire::read_vote(reply.vote).map_err(malformed_reply)?;
         Ok(SnapshotResponse::new(vote))
     }
-}
-
-/// Reads a checkpoint into the stream, until its end or until the receiver is gone. Reads several chunks at
-/// a time, so that a blocking thread is used only while the disk is read, and not while the network is
-/// slow.
-async fn send_parts(
-    vote: Vote,
-    checkpoint: Checkpoint,
-    parts: mpsc::Sender<pb::SnapshotPart>,
-) -> StorageResult<()> {
-    use pb::snapshot_part::Part;
-    let part = |part| pb::SnapshotPart { part: Some(part) };
-    let manifest = checkpoint.manifest();
-    let head =
-        pb::SnapshotHead { vote: Some(wire::vote(&vote)), manifest: Some(manifest.encode()) };
-    if parts.send(part(Part::Head(head))).await.is_err() {
-        return Ok(());
-    }
-    let numbers = |(unit, stored): (&UnitId, &Unit)| {
-        let unit = *unit;
-        (0..stored.chunks).map(move |number| (unit, number))
-    };
-    let chunk_ids: Vec<(UnitId, u32)> = manifest.units.iter().flat_map(numbers).collect();
-    for batch in chunk_ids.chunks(limits::SNAPSHOT_PARTS_IN_FLIGHT) {
-        let (from, batch) = (checkpoint.clone(), batch.to_vec());
-        let chunks = checkpoint::blocking(move || read_chunks(&from, &batch)).await?;
-        for chunk in chunks {
-            if parts.send(part(Part::Chunk(chunk))).await.is_err() {
-                return Ok(());
-            }
-        }
-    }
-    Ok(())
-}
-
-fn read_chunks(from: &Checkpoint, chunk_ids: &[(UnitId, u32)]) -> StorageResult<Vec<pb::Chunk>> {
-    let read = |&(unit, number): &(UnitId, u32)| {
-        let data = from.chunk(unit, number)?;
-        let checksum = crc32c(&data);
-        Ok(pb::Chunk { unit, number, data: data.into(), checksum })
-    };
-    chunk_ids.iter().map(read).collect()
 }

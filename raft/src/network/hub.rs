@@ -20,6 +20,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::machine_link::MachineLink;
+use super::outgoing::Pace;
 use super::port::{Port, PortService, mark_carried};
 use super::{Groups, heartbeat_stream, stamp};
 use crate::pb;
@@ -40,6 +41,7 @@ struct Shared {
     /// See [`Hub::set_foreign`].
     foreign: RwLock<Option<u16>>,
     directory: RwLock<Directory>,
+    snapshot_pace: Pace,
 }
 
 struct OwnMachine {
@@ -127,6 +129,10 @@ impl Hub {
     /// Closes the connections to distant machines on which no call has begun since the last time.
     pub fn close_unused(&self) {
         self.0.directory.read().distant.iter().for_each(|link| link.close_if_unused());
+    }
+
+    pub(super) fn snapshot_pace(&self) -> &Pace {
+        &self.0.snapshot_pace
     }
 
     pub(super) fn link(&self, name: &MachineName) -> Option<Arc<MachineLink>> {

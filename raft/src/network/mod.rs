@@ -29,6 +29,7 @@ mod identity;
 mod in_flight;
 mod limits;
 mod machine_link;
+mod outgoing;
 mod peers;
 mod port;
 mod presence;

@@ -18,8 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::folders::FoldersService;
 use super::identity::{Caller, Identity, of_another_founding};
 use super::{heartbeat, limits};
-use crate::checkpoint::{self, Checkpoint, Checkpoints, Draft, Manifest};
-use crate::checksum::crc32c;
+use crate::checkpoint::Manifest;
 use crate::large::off_thread;
 use crate::pb::folders_server::FoldersServer;
 use crate::pb::raft_server::{Raft, RaftServer};
@@ -27,7 +26,7 @@ use crate::pb::snapshot_part::Part;
 use crate::state_machine::{Snapshot, SnapshotMeta};
 use crate::types::{LogId, TypeConfig, Vote};
 use crate::wire::{self, Malformed};
-use crate::{Group, GroupId, NodeId, StorageError, StorageResult, pb};
+use crate::{Group, GroupId, NodeId, StorageError, pb};
 
 /// The groups a node hosts, by id; cheap to clone.
 #[derive(Clone)]
@@ -157,7 +156,8 @@ pub(super) async fn heartbeat(
     let result = heartbeat::append(&group, request).await?;
     note_leader(&group, &result);
     group.clocks().passed_on(&clocks);
-    Ok(pb::AppendReply { unix_ms: Some(base::unix_ms()), ..append_reply(&group, result) })
+    let (unix_ms, is_disk_full) = (Some(base::unix_ms()), group.disk_room().is_full);
+    Ok(pb::AppendReply { unix_ms, is_disk_full, ..append_reply(&group, result) })
 }
 
 fn malformed(malformed: Malformed) -> Status {
@@ -283,6 +283,16 @@ impl Raft for Receiver {
         let reply = receive_snapshot(caller, &group, request.into_inner()).await?;
         Ok(Response::new(reply))
     }
+
+    async fn offer_snapshot(
+        &self,
+        request: Request<pb::SnapshotOffer>,
+    ) -> Result<Response<pb::SnapshotOfferReply>, Status> {
+        let group = self.groups.led_by(&caller_of(&request)?).await?;
+        let stored_chunks =
+            group.checkpoints().incoming.stored_chunks(request.get_ref().fingerprint).await;
+        Ok(Response::new(pb::SnapshotOfferReply { stored_chunks }))
+    }
 }
 
 /// Replies to a stream of appends, in order, and ends cleanly when the stream does.
@@ -362,11 +372,12 @@ async fn receive_snapshot(
     let manifest = head.manifest.ok_or(Malformed("no manifest")).map_err(malformed)?;
     let manifest = Manifest::decode(manifest).map_err(malformed)?;
     check_history(group, &vote, manifest.last.into_iter()).await?;
-    tracing::info!(group = group.id(), from, units = manifest.units.len(), "receiving a snapshot");
+    let (chunks, resumed) = (manifest.chunks(), head.resumed_chunks);
+    tracing::info!(group = group.id(), from, chunks, resumed, "receiving a snapshot");
 
     let (sender, receiver) = mpsc::channel(limits::SNAPSHOT_PARTS_IN_FLIGHT);
     let checkpoints = Arc::clone(group.checkpoints());
-    let writer = tokio::spawn(store_snapshot(checkpoints, manifest, receiver));
+    let writer = tokio::spawn(checkpoints.receive((manifest, resumed), receiver));
     while let Some(part) = parts.message().await? {
         let Some(Part::Chunk(chunk)) = part.part else {
             return Err(malformed(Malformed("a snapshot with two heads")));
@@ -415,44 +426,4 @@ async fn await_durable(group: &Group, last: Option<LogId>) -> Result<(), Status>
         progress.changed().await.map_err(stopped)?;
     }
     Ok(())
-}
-
-/// Writes chunks into a draft of their own until everything is there that the manifest lists.
-async fn store_snapshot(
-    checkpoints: Arc<Checkpoints>,
-    expected: Manifest,
-    mut chunks: mpsc::Receiver<pb::Chunk>,
-) -> StorageResult<Checkpoint> {
-    let mut draft = checkpoint::blocking(move || Ok(checkpoints.draft(None))).await?;
-    let mut batch = Vec::new();
-    while chunks.recv_many(&mut batch, limits::SNAPSHOT_PARTS_IN_FLIGHT).await > 0 {
-        let batch = std::mem::take(&mut batch);
-        draft = checkpoint::blocking(move || store_chunks(draft, &batch)).await?;
-    }
-    checkpoint::blocking(move || {
-        if !is_complete(&draft, &expected) {
-            return Err(StorageError::Refused("the snapshot is incomplete".to_string()));
-        }
-        draft.finish(expected.last, expected.membership, expected.level)
-    })
-    .await
-}
-
-fn store_chunks(mut draft: Draft, chunks: &[pb::Chunk]) -> StorageResult<Draft> {
-    for chunk in chunks {
-        if crc32c(&chunk.data) != chunk.checksum {
-            let what = format!("chunk {} of unit {} is damaged", chunk.number, chunk.unit);
-            return Err(StorageError::Refused(what));
-        }
-        draft.put_chunk(chunk.unit, chunk.number, &chunk.data)?;
-    }
-    Ok(draft)
-}
-
-fn is_complete(draft: &Draft, expected: &Manifest) -> bool {
-    let units = draft.units();
-    units.len() == expected.units.len()
-        && units.iter().zip(&expected.units).all(|((id, got), (expected_id, expected))| {
-            id == expected_id && got.bytes == expected.bytes && got.checksum == expected.checksum
-        })
 }

@@ -7,14 +7,23 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::NodeId;
 
+/// For how long after an interruption the checkpoint and the log are kept as if the snapshot were still being sent.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// The snapshots of one group, by receiver; only the last one for each.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<NodeId, Weak<SnapshotTransfer>>>);
+pub(crate) struct SnapshotTransfers {
+    running: Mutex<BTreeMap<NodeId, Weak<SnapshotTransfer>>>,
+    /// Until when an interrupted one may be resumed.
+    interrupted: Mutex<BTreeMap<NodeId, Instant>>,
+}
 
 /// A snapshot that is being sent; exists until the learner has answered.
 #[derive(Debug)]
@@ -26,18 +35,31 @@ impl SnapshotTransfers {
     /// Adds a snapshot of this many parts.
     pub(crate) fn begin(&self, to: NodeId, parts: u64) -> Arc<SnapshotTransfer> {
         let transfer = Arc::new(SnapshotTransfer { left: AtomicU64::new(parts) });
-        self.0.lock().insert(to, Arc::downgrade(&transfer));
+        self.running.lock().insert(to, Arc::downgrade(&transfer));
         transfer
     }
 
-    /// Whether any snapshot is being sent.
+    /// A call has ended. `is_interrupted`: it has failed after some chunks.
+    pub(crate) fn end(&self, to: NodeId, is_interrupted: bool) {
+        let mut interrupted = self.interrupted.lock();
+        interrupted.remove(&to);
+        interrupted.extend(is_interrupted.then(|| (to, Instant::now() + RESUME_TIMEOUT)));
+    }
+
+    /// Whether any snapshot is being sent, or is about to be resumed.
     pub(crate) fn is_any(&self) -> bool {
-        self.0.lock().values().any(|transfer| transfer.strong_count() > 0)
+        self.is_any_running()
+            || self.interrupted.lock().values().any(|until| Instant::now() < *until)
+    }
+
+    /// Whether any is being sent.
+    pub(crate) fn is_any_running(&self) -> bool {
+        self.running.lock().values().any(|transfer| transfer.strong_count() > 0)
     }
 
     /// The snapshot that is being sent to a node.
     pub(crate) fn to(&self, node: NodeId) -> Option<Arc<SnapshotTransfer>> {
-        self.0.lock().get(&node)?.upgrade()
+        self.running.lock().get(&node)?.upgrade()
     }
 }
 

@@ -59,6 +59,7 @@ impl Follower {
             timing: Timing::default(),
             checkpoint_entries: 1000,
             checkpoint_log_bytes: 1 << 30,
+            snapshot_bytes_per_s: 0,
         };
         let peers = Peers::new(identity.clone(), tls::Wire::Plain);
         let group = Group::start(options, &storage, Arc::new(NoMachine), &peers).await.unwrap();
@@ -77,6 +78,11 @@ impl Follower {
         let mut request = Request::new(message);
         self.leader.stamp(request.metadata_mut(), 2, Some(0));
         request
+    }
+
+    async fn offer(&mut self, fingerprint: u32) -> u64 {
+        let request = self.request(pb::SnapshotOffer { fingerprint });
+        self.client.offer_snapshot(request).await.unwrap().into_inner().stored_chunks
     }
 
     /// Sends these appends, ends the stream, and collects the answers up to its end.
@@ -280,10 +286,20 @@ async fn a_snapshot_that_breaks_off_or_is_damaged_changes_nothing() {
         level: 0,
     };
     let vote = Some(pb::Vote { term: 1, node: 1, committed: true });
-    let head = pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest: Some(manifest) });
+    let head = pb::snapshot_part::Part::Head(pb::SnapshotHead {
+        vote,
+        manifest: Some(manifest),
+        resumed_chunks: 0,
+    });
     let chunk = |data: &'static [u8], checksum| {
         let data = bytes::Bytes::from_static(data);
-        pb::snapshot_part::Part::Chunk(pb::Chunk { unit: 4, number: 0, data, checksum })
+        pb::snapshot_part::Part::Chunk(pb::Chunk {
+            unit: 4,
+            number: 0,
+            data,
+            checksum,
+            is_compressed: false,
+        })
     };
     let bad = [
         vec![head.clone()],
@@ -319,9 +335,16 @@ async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
         membership: Some(pb::Membership::default()),
         ..pb::Manifest::default()
     });
-    let head = pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest });
+    let head =
+        pb::snapshot_part::Part::Head(pb::SnapshotHead { vote, manifest, resumed_chunks: 0 });
     let data = bytes::Bytes::from_static(b"state");
-    let chunk = pb::Chunk { unit: 1, number: 0, checksum: crate::crc32c(&data), data };
+    let chunk = pb::Chunk {
+        unit: 1,
+        number: 0,
+        checksum: crate::crc32c(&data),
+        data,
+        is_compressed: false,
+    };
     let parts = [head, pb::snapshot_part::Part::Chunk(chunk)];
     let request =
         follower.request(stream::iter(parts.map(|part| pb::SnapshotPart { part: Some(part) })));
@@ -331,7 +354,60 @@ async fn a_disk_that_fills_under_a_snapshot_ends_the_node() {
     follower.group.shutdown().await;
 }
 
-/// Node 2, which accepts a snapshot and nothing else.
+#[tokio::test]
+async fn an_interrupted_snapshot_is_resumed_and_its_chunks_are_compressed() {
+    let mut follower = Follower::start().await;
+    let checkpoints =
+        Stores::open(Arc::new(SimDisk::default()), "c", 1, true).unwrap().checkpoints(0).unwrap();
+    let mut draft = checkpoints.draft(None);
+    let units: Vec<(u32, Vec<u8>)> = (0..3).map(|unit| (unit, vec![unit as u8; 200_000])).collect();
+    units.iter().for_each(|(unit, bytes)| draft.put_unit(*unit, bytes).unwrap());
+    let checkpoint = draft
+        .finish(Some(crate::wire::read_log_id(id(1, 9))), StoredMembership::default(), 0)
+        .unwrap();
+    let parts = async |resumed| {
+        let (sender, parts) = mpsc::channel(100);
+        let outgoing = outgoing::Outgoing {
+            checkpoint: checkpoint.clone(),
+            resumed,
+            hub: Hub::default(),
+            bytes_per_s: 0,
+        };
+        outgoing.send(Vote::new_committed(1, 1), sender).await.unwrap();
+        ReceiverStream::new(parts).collect::<Vec<_>>().await
+    };
+    let bytes =
+        |parts: &[pb::SnapshotPart]| parts.iter().map(prost::Message::encoded_len).sum::<usize>();
+    let all = parts(Some(0)).await;
+    assert!(bytes(&all) < 6_000 && bytes(&parts(None).await) > 600_000);
+
+    // This stream stays open, as over a network that has failed.
+    let request = follower.request(stream::iter(all[..7].to_vec()).chain(stream::pending()));
+    let mut client = follower.client.clone();
+    tokio::spawn(async move { client.snapshot(request).await });
+    let fingerprint = checkpoint.manifest().fingerprint();
+    while follower.group.checkpoints().incoming.is_idle() {
+        tokio::task::yield_now().await;
+    }
+    let mut stored = follower.offer(fingerprint).await;
+    assert!(stored <= 6);
+    // Another one ends in the middle of a unit.
+    let mut some = parts(Some(stored)).await;
+    some.truncate(8 - stored as usize);
+    assert!(follower.client.snapshot(follower.request(stream::iter(some))).await.is_err());
+    stored = follower.offer(fingerprint).await;
+    assert_eq!((stored, follower.offer(fingerprint ^ 1).await), (7, 0));
+
+    let rest = parts(Some(stored)).await;
+    assert_eq!(rest.len(), 1 + 5);
+    follower.client.snapshot(follower.request(stream::iter(rest))).await.unwrap();
+    follower.group.wait_applied(9).await.unwrap();
+    let current = follower.group.checkpoints().current().unwrap();
+    assert_eq!(current.units().collect::<Result<Vec<_>, _>>().unwrap(), units);
+    follower.group.shutdown().await;
+}
+
+/// Node 2 of release 0.3.0, which accepts a snapshot and nothing else.
 struct Learner {
     snapshot_transfers: Arc<SnapshotTransfers>,
     /// The most parts that the connection had accepted and this had not read.
@@ -371,6 +447,13 @@ impl Raft for Learner {
         &self,
         _: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::TransferReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn offer_snapshot(
+        &self,
+        _: Request<pb::SnapshotOffer>,
+    ) -> Result<Response<pb::SnapshotOfferReply>, Status> {
         Err(Status::unimplemented(""))
     }
 
@@ -427,6 +510,8 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
         peers,
         vote_leases,
         snapshot_transfers: snapshot_transfers.clone(),
+        snapshot_bytes_per_s: 0,
+        disks: Arc::default(),
         growth,
         log,
         clocks: Arc::new(crate::clocks::Clocks::new(1)),

@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use crate::checkpoint::{Checkpoint, Checkpoints, background};
+use crate::disk::volume::Demand;
 use crate::large::{is_large, off_thread};
 use crate::level::{self, GroupLevel};
 use crate::log::GroupLog;
@@ -57,6 +58,16 @@ pub(crate) struct StateMachine {
 /// to apply it again.
 const ENTRY_COST: u64 = 1024;
 
+/// So much log is a small part of what a full disk still has free.
+const GROWTH_STEP_BYTES: u64 = 1 << 20;
+
+/// The bytes of all entries that were applied since the start, and of the machine.
+#[derive(Clone, Copy, Default)]
+struct Sizes {
+    applied_bytes: u64,
+    machine_bytes: u64,
+}
+
 /// How much was applied since the last checkpoint, and whether a new one is due. The log must have grown by
 /// at least the size of the last checkpoint, or a large state with small writes would be written all the
 /// time.
@@ -71,6 +82,10 @@ pub(crate) struct LogGrowth {
     entries_max: u64,
     bytes_max: u64,
     building: AtomicBool,
+    /// As of the current checkpoint.
+    basis: Mutex<Sizes>,
+    /// Notified after every [`GROWTH_STEP_BYTES`].
+    pub(crate) grown: Notify,
     /// Notified when a checkpoint is due.
     pub(crate) due: Notify,
     /// Notified when a checkpoint was made, or failed.
@@ -88,6 +103,8 @@ impl LogGrowth {
             entries_max,
             bytes_max,
             building: AtomicBool::new(false),
+            basis: Mutex::default(),
+            grown: Notify::new(),
             due: Notify::new(),
             made: Notify::new(),
         }
@@ -96,7 +113,11 @@ impl LogGrowth {
     /// Counts applied entries, of which `last` is the last.
     pub(crate) fn add(&self, last: u64, entries: u64, bytes: u64) {
         self.applied.store(last, Ordering::Relaxed);
-        self.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
+        if self.applied_bytes.fetch_add(bytes, Ordering::Relaxed) % GROWTH_STEP_BYTES + bytes
+            >= GROWTH_STEP_BYTES
+        {
+            self.grown.notify_one();
+        }
         self.entries.fetch_add(entries, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.notify_if_due();
@@ -127,6 +148,27 @@ impl LogGrowth {
         let cost = entries.saturating_mul(ENTRY_COST).saturating_add(bytes);
         let checkpoint_bytes = self.checkpoint_bytes.load(Ordering::Relaxed);
         is_long && cost >= checkpoint_bytes.saturating_mul(checkpoints)
+    }
+
+    /// What the next checkpoint will write at most, and free of the log, if the current one has `stored_bytes`.
+    pub(crate) fn demand(&self, machine: &dyn Machine, stored_bytes: u64) -> Demand {
+        let (basis, now) = (*self.basis.lock(), self.sizes(machine));
+        let log_bytes = now.applied_bytes - basis.applied_bytes;
+        // An entry may replace data that could be compressed, or add more than its own bytes.
+        let added = log_bytes.max(now.machine_bytes.saturating_sub(basis.machine_bytes));
+        Demand { checkpoint_bytes: now.machine_bytes.min(stored_bytes + added), log_bytes }
+    }
+
+    /// Whether a checkpoint is being made.
+    pub(crate) fn is_building(&self) -> bool {
+        self.building.load(Ordering::Relaxed)
+    }
+
+    fn sizes(&self, machine: &dyn Machine) -> Sizes {
+        Sizes {
+            applied_bytes: self.applied_bytes.load(Ordering::Relaxed),
+            machine_bytes: machine.bytes(),
+        }
     }
 
     fn begin(&self) {
@@ -167,6 +209,7 @@ impl StateMachine {
         if let Some(checkpoint) = state.checkpoints.current() {
             restore(group, &*state.machine, &checkpoint)?;
             state.growth.end(checkpoint.bytes());
+            *state.growth.basis.lock() = state.growth.sizes(&*state.machine);
             state.applied = checkpoint.manifest().last;
             state.membership = checkpoint.manifest().membership.clone();
         }
@@ -390,7 +433,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let pinned = self.machine.pin(last_made.as_ref().map(|(epoch, _)| *epoch));
         Builder {
             checkpoints: Arc::clone(&self.checkpoints),
-            work: Mutex::new(Some((pinned, last_made.map(|(_, checkpoint)| checkpoint)))),
+            work: Mutex::new(Some((pinned, last_made))),
+            sizes: self.growth.sizes(&*self.machine),
             applied: self.applied,
             membership: self.membership.clone(),
             level: self.level.get(),
@@ -419,6 +463,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         });
         *self.last_made.lock() = None;
         installed.await.map_err(io::Error::other)?.map_err(|error| self.fail(&error))?;
+        *self.growth.basis.lock() = self.growth.sizes(&*self.machine);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.level.raise_to(level);
@@ -431,14 +476,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// A pinned state, and the checkpoint whose unchanged units are reused.
-type Work = (Box<dyn Pinned>, Option<Checkpoint>);
+/// A pinned state, and the checkpoint whose unchanged units are reused, with the epoch of its pin.
+type Work = (Box<dyn Pinned>, Option<(u64, Checkpoint)>);
 
 /// Makes one checkpoint of a pinned machine, while further entries are applied.
 pub(crate) struct Builder {
     checkpoints: Arc<Checkpoints>,
     /// Taken once. Never contended: only the lock makes this `Sync`, which a pinned state need not be.
     work: Mutex<Option<Work>>,
+    sizes: Sizes,
     applied: Option<LogId>,
     membership: StoredMembership,
     level: Level,
@@ -455,8 +501,21 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let checkpoints = Arc::clone(&self.checkpoints);
         let (applied, group) = (self.applied, (self.membership.clone(), self.level));
         let last_made = Arc::clone(&self.last_made);
-        let built =
-            background(move || build(&checkpoints, pinned, base, applied, group, &last_made));
+        let (growth, sizes) = (Arc::clone(&self.growth), self.sizes);
+        let built = background(move || {
+            let reused = base.as_ref().map(|(_, checkpoint)| checkpoint.clone());
+            match build(&checkpoints, pinned, reused, applied, group, &last_made) {
+                Err(error) if error.is_disk_full() => {
+                    *last_made.lock() = base;
+                    give_up(&checkpoints, &error)
+                }
+                built => {
+                    drop(base);
+                    checkpoints.remove_unused();
+                    built.inspect(|_| *growth.basis.lock() = sizes)
+                }
+            }
+        });
         Ok(snapshot(built.await.map_err(|error| fail(&self.failure, &error))?))
     }
 }
@@ -465,6 +524,14 @@ impl Drop for Builder {
     fn drop(&mut self) {
         self.growth.end(self.checkpoints.current().map_or(0, |current| current.bytes()));
     }
+}
+
+/// The checkpoint that stays when the disk has no room for another. The log still has everything.
+fn give_up(checkpoints: &Arc<Checkpoints>, error: &StorageError) -> StorageResult<Checkpoint> {
+    tracing::warn!("a checkpoint is put off: {error}");
+    checkpoints.given_up.fetch_add(1, Ordering::Relaxed);
+    let empty = || checkpoints.draft(None).finish(None, StoredMembership::default(), 0);
+    checkpoints.current().map_or_else(empty, Ok)
 }
 
 /// Writes the pinned state as a new checkpoint and makes it current.

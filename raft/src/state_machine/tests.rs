@@ -89,9 +89,27 @@ async fn a_disk_that_is_full_stops_the_replica_with_its_reason() {
     let disk = SimDisk::default();
     let (mut state, error) = open(&disk);
     apply(&mut state, 0..5).await;
-    disk.fail_at(disk.operations() + 1, io::ErrorKind::StorageFull);
+    disk.fail_at(disk.operations() + 1, io::ErrorKind::TimedOut);
     let mut builder = state.get_snapshot_builder().await;
     assert!(builder.build_snapshot().await.is_err());
     let reason = error.get().unwrap();
-    assert!(reason.starts_with("cannot ") && reason.ends_with("no storage space"), "{reason}");
+    assert!(reason.starts_with("cannot ") && reason.ends_with("timed out"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_checkpoint_without_room_is_put_off() {
+    let disk = SimDisk::default();
+    let (mut state, error) = open(&disk);
+    for (indexes, last) in [(0..5, None), (5..9, Some(4))] {
+        let end = indexes.end;
+        apply(&mut state, indexes).await;
+        disk.fail_at(disk.operations() + 1, io::ErrorKind::StorageFull);
+        let mut build = async || {
+            let built = state.get_snapshot_builder().await.build_snapshot().await;
+            built.unwrap().meta.last_log_id.map(|id| id.index)
+        };
+        assert_eq!(build().await, last);
+        assert_eq!(build().await, Some(end - 1));
+    }
+    assert_eq!(error.get(), None);
 }

@@ -128,6 +128,7 @@ impl TestCluster {
             timing: self.settings.timing,
             checkpoint_entries: self.settings.checkpoint_entries,
             checkpoint_log_bytes: 1 << 30,
+            snapshot_bytes_per_s: 0,
         }
     }
 

@@ -318,5 +318,6 @@ fn group_options(config: &Config, assignment: &NodeAssignment) -> GroupOptions {
         },
         checkpoint_entries: settings.checkpoint_entries(),
         checkpoint_log_bytes: settings.checkpoint_log_bytes(),
+        snapshot_bytes_per_s: settings.snapshot_bytes_per_s(),
     }
 }

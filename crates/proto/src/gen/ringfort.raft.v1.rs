@@ -235,6 +235,9 @@ pub struct AppendReply {
     /// For a heartbeat: the replica's wall clock. Not before 0.3.0.
     #[prost(uint64, optional, tag = "5")]
     pub unix_ms: ::core::option::Option<u64>,
+    /// For a heartbeat: the replica's disk has hardly room for its next checkpoint. Not before 0.4.0.
+    #[prost(bool, tag = "6")]
+    pub is_disk_full: bool,
     #[prost(oneof = "append_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<append_reply::Outcome>,
 }
@@ -319,6 +322,20 @@ pub struct SnapshotHead {
     pub vote: ::core::option::Option<Vote>,
     #[prost(message, optional, tag = "2")]
     pub manifest: ::core::option::Option<Manifest>,
+    /// So many chunks are left out, since the receiver has them.
+    #[prost(uint64, tag = "3")]
+    pub resumed_chunks: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotOffer {
+    /// crc32c of the units' numbers, sizes and checksums.
+    #[prost(fixed32, tag = "1")]
+    pub fingerprint: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotOfferReply {
+    #[prost(uint64, tag = "1")]
+    pub stored_chunks: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Chunk {
@@ -332,6 +349,9 @@ pub struct Chunk {
     /// crc32c of the data.
     #[prost(fixed32, tag = "4")]
     pub checksum: u32,
+    /// The data are a zstd frame.
+    #[prost(bool, tag = "5")]
+    pub is_compressed: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotReply {
@@ -605,6 +625,22 @@ pub mod raft_client {
             req.extensions_mut().insert(GrpcMethod::new("ringfort.raft.v1.Raft", "Snapshot"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Asks how much of a snapshot is there from an interrupted call. Whoever answers also takes compressed chunks. Not
+        /// before 0.4.0.
+        pub async fn offer_snapshot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SnapshotOffer>,
+        ) -> std::result::Result<tonic::Response<super::SnapshotOfferReply>, tonic::Status>
+        {
+            self.inner.ready().await.map_err(|e| {
+                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
+            })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/ringfort.raft.v1.Raft/OfferSnapshot");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("ringfort.raft.v1.Raft", "OfferSnapshot"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -655,6 +691,12 @@ pub mod raft_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::SnapshotPart>>,
         ) -> std::result::Result<tonic::Response<super::SnapshotReply>, tonic::Status>;
+        /// Asks how much of a snapshot is there from an interrupted call. Whoever answers also takes compressed chunks. Not
+        /// before 0.4.0.
+        async fn offer_snapshot(
+            &self,
+            request: tonic::Request<super::SnapshotOffer>,
+        ) -> std::result::Result<tonic::Response<super::SnapshotOfferReply>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct RaftServer<T> {
@@ -950,6 +992,44 @@ pub mod raft_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.client_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/ringfort.raft.v1.Raft/OfferSnapshot" => {
+                    #[allow(non_camel_case_types)]
+                    struct OfferSnapshotSvc<T: Raft>(pub Arc<T>);
+                    impl<T: Raft> tonic::server::UnaryService<super::SnapshotOffer> for OfferSnapshotSvc<T> {
+                        type Response = super::SnapshotOfferReply;
+                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SnapshotOffer>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut =
+                                async move { <T as Raft>::offer_snapshot(&inner, request).await };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OfferSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -22,11 +22,13 @@ mod pack;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 use prost::Message;
 
+pub(crate) use self::pack::StoredChunk;
 use self::pack::{Pack, Writer};
 use super::file::{self, Label, SmallFile, cannot};
 use super::manifest::{ByteRange, CHUNK_BYTES, Manifest, Unit, out_of_order};
@@ -50,6 +52,8 @@ pub(super) struct Packs {
     current: RwLock<Option<Arc<Packed>>>,
     /// Serialises replacing the manifest and removing old packs.
     gc: Mutex<GcState>,
+    /// The last pack that was begun.
+    newest: Mutex<Weak<Pack>>,
 }
 
 #[derive(Debug, Default)]
@@ -66,6 +70,8 @@ struct GcState {
 #[derive(Debug)]
 pub(super) struct Packed {
     pub(super) manifest: Manifest,
+    /// What its units take of the packs.
+    pub(super) stored_bytes: u64,
     packs: BTreeMap<u64, Arc<Pack>>,
 }
 
@@ -115,14 +121,26 @@ impl Packs {
             packs: packs.values().cloned().collect(),
             is_unsure: false,
         };
-        let current = manifest.map(|manifest| Arc::new(Packed { manifest, packs }));
+        let current = manifest.map(|manifest| Packed::new(manifest, packs));
         let (current, gc) = (RwLock::new(current), Mutex::new(gc));
-        Ok(Arc::new(Packs { disk, group, current, gc }))
+        Ok(Arc::new(Packs { disk, group, current, gc, newest: Mutex::default() }))
     }
 
     /// The checkpoint that a restart would find.
     pub(super) fn current(&self) -> Option<Arc<Packed>> {
         self.current.read().clone()
+    }
+
+    /// What is written of a checkpoint that is not current yet.
+    pub(super) fn drafted_bytes(&self) -> u64 {
+        let current = self.current().map_or(0, |current| current.manifest.generation);
+        let newest = self.newest.lock().upgrade().filter(|pack| pack.number > current);
+        newest.map_or(0, |pack| pack.written.load(Ordering::Relaxed))
+    }
+
+    /// Removes the packs that only a reader has kept.
+    pub(super) fn remove_unused(&self) {
+        self.sweep(&mut self.gc.lock());
     }
 
     /// Starts a new checkpoint: of all units, or of those that changed since `base`.
@@ -171,6 +189,11 @@ impl Packs {
 }
 
 impl Packed {
+    fn new(manifest: Manifest, packs: BTreeMap<u64, Arc<Pack>>) -> Arc<Packed> {
+        let stored_bytes = manifest.units.values().map(|unit| unit.range.bytes).sum();
+        Arc::new(Packed { manifest, stored_bytes, packs })
+    }
+
     fn pack(&self, unit: &Unit) -> &Pack {
         self.packs.get(&unit.generation).expect("a manifest comes with all packs that it names")
     }
@@ -181,6 +204,15 @@ impl Packed {
 
     pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> StorageResult<Vec<u8>> {
         self.pack(unit).chunk(id, unit, number)
+    }
+
+    pub(super) fn stored_chunk(
+        &self,
+        id: UnitId,
+        unit: &Unit,
+        number: u32,
+    ) -> StorageResult<StoredChunk> {
+        self.pack(unit).stored_chunk(id, unit, number)
     }
 }
 
@@ -253,6 +285,28 @@ impl Draft {
 
     /// Writes one chunk of a unit, whose chunks must come in order, without those of others in between.
     pub(super) fn put_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
+        self.add_chunk(id, number, data)?;
+        self.writer()?.put(id, number, data)
+    }
+
+    /// The same for a compressed chunk of another node's pack.
+    pub(super) fn put_compressed(
+        &mut self,
+        id: UnitId,
+        number: u32,
+        stored: &[u8],
+    ) -> StorageResult<()> {
+        let data = compression::decompress(stored, CHUNK_BYTES)
+            .ok()
+            .filter(|data| data.len() > stored.len());
+        let data = data.ok_or_else(|| {
+            StorageError::Refused(format!("chunk {number} of unit {id} is malformed"))
+        })?;
+        self.add_chunk(id, number, &data)?;
+        self.writer()?.put_stored(id, number, stored)
+    }
+
+    fn add_chunk(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
         if self.writer.as_ref().and_then(Writer::unit) != Some(id) {
             self.end_unit();
             if number != 0 {
@@ -260,8 +314,7 @@ impl Draft {
             }
         }
         let empty = self.empty_unit();
-        self.units.entry(id).or_insert(empty).append(id, number, data)?;
-        self.writer()?.put(id, number, data)
+        self.units.entry(id).or_insert(empty).append(id, number, data)
     }
 
     fn empty_unit(&self) -> Unit {
@@ -270,9 +323,10 @@ impl Draft {
 
     fn writer(&mut self) -> StorageResult<&mut Writer> {
         if self.writer.is_none() {
-            let Packs { disk, group, gc, .. } = &*self.packs;
+            let Packs { disk, group, gc, newest, .. } = &*self.packs;
             let writer = Writer::create(disk, *group, self.number)?;
             gc.lock().packs.push(Arc::clone(writer.pack()));
+            *newest.lock() = Arc::downgrade(writer.pack());
             self.writer = Some(writer);
         }
         Ok(self.writer.as_mut().expect("it was just made"))
@@ -318,7 +372,7 @@ impl Draft {
         let is_stored = |unit: &Unit| packs.contains_key(&unit.generation);
         assert!(units.values().all(is_stored), "a checkpoint has every pack that it names");
         let manifest = Manifest { last, membership, level, units, generation: self.number };
-        Ok(Arc::new(Packed { manifest, packs }))
+        Ok(Packed::new(manifest, packs))
     }
 
     /// Writes the live units of old packs again that are not worth keeping.

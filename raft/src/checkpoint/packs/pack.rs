@@ -11,6 +11,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::super::file::{HEADER_BYTES, Label, cannot};
 use super::super::manifest::{ByteRange, CHUNK_BYTES, Unit};
@@ -26,7 +27,13 @@ const ENTRY_BYTES: usize = 16;
 /// How much is handed to the system in one call.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
 /// How much is written between syncs: a larger one would delay the log's.
-const UNSYNCED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const UNSYNCED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// A chunk as a pack has it.
+pub(crate) struct StoredChunk {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) is_compressed: bool,
+}
 
 /// A pack that can be read. Its file is removed when no checkpoint uses it, and no manifest names it.
 #[derive(Debug)]
@@ -35,6 +42,8 @@ pub(super) struct Pack {
     pub(super) number: u64,
     pub(super) disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
+    /// The bytes that this process wrote to it.
+    pub(super) written: AtomicU64,
 }
 
 pub(super) fn name(group: GroupId, number: u64) -> String {
@@ -71,6 +80,7 @@ impl Pack {
             number,
             disk: Arc::clone(disk),
             file: disk.open(&name).map_err(missing)?,
+            written: AtomicU64::new(0),
         };
         let mut header = [0; HEADER_BYTES];
         pack.read(&mut header, 0, || pack.damaged(0, "its header"))?;
@@ -91,8 +101,23 @@ impl Pack {
 
     /// A chunk's bytes, checked.
     pub(super) fn chunk(&self, id: UnitId, unit: &Unit, number: u32) -> StorageResult<Vec<u8>> {
-        let which = || format!("chunk {number} of unit {id}");
-        let damaged = || self.damaged(unit.range.offset, &which());
+        let StoredChunk { bytes, is_compressed } = self.stored_chunk(id, unit, number)?;
+        if !is_compressed {
+            return Ok(bytes);
+        }
+        let chunk_bytes = chunk_bytes(unit, number);
+        let chunk = decompress(&bytes, chunk_bytes).ok().filter(|chunk| chunk.len() == chunk_bytes);
+        chunk.ok_or_else(|| self.damaged_chunk(id, unit, number))
+    }
+
+    /// A chunk as it is stored, checked.
+    pub(super) fn stored_chunk(
+        &self,
+        id: UnitId,
+        unit: &Unit,
+        number: u32,
+    ) -> StorageResult<StoredChunk> {
+        let damaged = || self.damaged_chunk(id, unit, number);
         let mut entry = [0; ENTRY_BYTES];
         let behind = u64::from(unit.chunks.saturating_sub(number)) * ENTRY_BYTES as u64;
         let at = unit.range.offset.saturating_add(unit.range.bytes).saturating_sub(behind);
@@ -110,11 +135,11 @@ impl Pack {
         if checksum(self.group, self.number, id, number, &stored) != entry.checksum {
             return Err(damaged());
         }
-        if stored.len() == chunk_bytes {
-            return Ok(stored);
-        }
-        let chunk = decompress(&stored, chunk_bytes).map_err(|_| damaged())?;
-        if chunk.len() == chunk_bytes { Ok(chunk) } else { Err(damaged()) }
+        Ok(StoredChunk { is_compressed: stored.len() < chunk_bytes, bytes: stored })
+    }
+
+    fn damaged_chunk(&self, id: UnitId, unit: &Unit, number: u32) -> StorageError {
+        self.damaged(unit.range.offset, &format!("chunk {number} of unit {id}"))
     }
 
     /// A unit's bytes, checked chunk by chunk and as a whole.
@@ -206,7 +231,7 @@ impl Writer {
         let compressor = Compressor::new().map_err(cannot)?;
         // Last, since nobody would remove the file if something else failed.
         let file = disk.create(&name).map_err(cannot)?;
-        let pack = Pack { group, number, disk: Arc::clone(disk), file };
+        let pack = Pack { group, number, disk: Arc::clone(disk), file, written: AtomicU64::new(0) };
         Ok(Writer {
             pack: Arc::new(pack),
             compressor,
@@ -224,11 +249,21 @@ impl Writer {
 
     /// Writes the next chunk of a unit. All chunks of a unit follow each other.
     pub(super) fn put(&mut self, id: UnitId, number: u32, data: &[u8]) -> StorageResult<()> {
+        let stored = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
+        self.put_stored(id, number, &stored)
+    }
+
+    /// The same for a chunk that is compressed already.
+    pub(super) fn put_stored(
+        &mut self,
+        id: UnitId,
+        number: u32,
+        stored: &[u8],
+    ) -> StorageResult<()> {
         let offset = self.offset + self.buffer.len() as u64;
         self.unit.get_or_insert((id, offset));
-        let stored = self.compressor.compress(data).map_err(|error| self.cannot(error))?;
-        self.buffer.extend_from_slice(&stored);
-        let checksum = checksum(self.pack.group, self.pack.number, id, number, &stored);
+        self.buffer.extend_from_slice(stored);
+        let checksum = checksum(self.pack.group, self.pack.number, id, number, stored);
         let stored = u32::try_from(stored.len()).expect("a chunk has at most 64 KiB");
         self.entries.push(Entry { offset, stored, checksum });
         if self.buffer.len() >= BUFFER_BYTES_MAX { self.write() } else { Ok(()) }
@@ -248,9 +283,12 @@ impl Writer {
     }
 
     fn write(&mut self) -> StorageResult<()> {
-        let written = self.pack.file.write_at(&self.buffer, self.offset);
-        written.map_err(|error| self.cannot(error))?;
+        let Pack { disk, file, written, .. } = &*self.pack;
+        let room = disk.volume().map_or(Ok(()), |volume| volume.expect_room(&disk.path("")));
+        room.and_then(|()| file.write_at(&self.buffer, self.offset))
+            .map_err(|error| self.cannot(error))?;
         self.offset += self.buffer.len() as u64;
+        written.store(self.offset, Ordering::Relaxed);
         self.buffer.clear();
         if self.offset - self.synced < UNSYNCED_BYTES_MAX {
             return Ok(());

@@ -187,6 +187,10 @@ impl Stores {
         written.and_then(|()| disk.sync_dir()).map_err(|error| cannot("write", disk, &name, error))
     }
 
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// Whether the next start would find what is written now.
     pub(crate) fn is_in_place(&self) -> bool {
         self.disk.is_in_place()

@@ -381,6 +381,7 @@ async fn boot(
         timing: TIMING,
         checkpoint_entries: 50,
         checkpoint_log_bytes: 1 << 30,
+        snapshot_bytes_per_s: 0,
     };
     let group = Group::start(options, &storage, machine.clone(), &peers).await.unwrap();
     let groups = Groups::new(identity.clone());
