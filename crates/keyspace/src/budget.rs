@@ -20,6 +20,7 @@ use base::level;
 use resp::Reply;
 
 use crate::keyspace::Keyspace;
+use crate::shortage::Shortage;
 
 /// Bytes that a command may make out of nothing. It may hold them three times: as a value, as a reply, and encoded.
 pub(crate) const BYTES_MAX: usize = 128 << 20;
@@ -34,8 +35,7 @@ const ENTRY_WORK_MAX: u64 = 2 * WORK_MAX;
 const WORK_MIN: u64 = 1 << 16;
 
 /// The reply to a command that would take memory beyond `maxmemory`.
-pub const OUT_OF_MEMORY: Reply<'static> =
-    Reply::error("OOM command not allowed when used memory > 'maxmemory'.");
+pub(crate) const OUT_OF_MEMORY: Reply<'static> = Shortage::Memory.reply();
 
 /// A command would cost too much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,13 +33,18 @@ impl Discarded {
 
 /// The callback that takes large deleted values.
 #[derive(Default)]
-pub(crate) struct Discards(OnceLock<Box<dyn Fn(Discarded) + Send + Sync>>);
+pub(crate) struct Discards(OnceLock<Arc<dyn Fn(Discarded) + Send + Sync>>);
 
 impl Discards {
     /// Sets the callback. Only the first call has an effect.
-    pub(crate) fn to(&self, sink: Box<dyn Fn(Discarded) + Send + Sync>) {
+    pub(crate) fn to(&self, sink: Arc<dyn Fn(Discarded) + Send + Sync>) {
         // A second callback would be a bug, but a harmless one.
         let _ = self.0.set(sink);
+    }
+
+    /// Takes over another one's callback.
+    pub(crate) fn like(&self, other: &Discards) {
+        other.0.get().inspect(|sink| self.to(Arc::clone(sink)));
     }
 
     /// Frees a deleted key, or hands it on if it is large.

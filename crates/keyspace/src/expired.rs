@@ -1,8 +1,9 @@
 //! The search for expired keys and fields of hashes, which the leader deletes by a log entry.
 //!
 //! Each slot has a lower bound on its next expiry, so slots in which nothing has expired are
-//! skipped without locking. A *pass* over a slot makes its bound exact. A slot with more keys than one call may check
-//! is passed in parts, and the other slots have their turn between them.
+//! skipped without locking. Its table has such bounds for every few keys, so a *pass* over a slot costs about what has
+//! expired in it, and raises its bound. A pass that is too long for one call is made in parts, and the other slots have
+//! their turn between them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +15,8 @@ use crate::locks::Unit;
 use crate::once::KEPT_REPLIES;
 use crate::packed::{Packed, Value};
 use crate::slot::SLOTS;
-use crate::slot_data::{SlotData, is_live, next_expiry_ms};
+use crate::slot_data::{SlotData, is_live};
+use crate::table::ExpiryCheck;
 
 /// Keys that one call checks: some milliseconds if none of them is in the CPU's cache. A slot may
 /// not be locked, or a thread occupied, for longer.
@@ -46,16 +48,8 @@ pub(crate) struct ExpiryProgress(Mutex<Progress>);
 struct Progress {
     /// The database and the slot with which the next call begins.
     next: (u8, u16),
-    /// The passes that are not finished, by the slots' units.
-    passes: BTreeMap<u32, Pass>,
-}
-
-/// A pass over a slot. Meanwhile the slot's own bound covers only what is written.
-struct Pass {
-    /// The hash to continue from.
-    from: u32,
-    /// The earliest expiry before that.
-    next_expiry_ms: u64,
+    /// The passes that are not finished, by the slots' units: the hashes to continue from.
+    passes: BTreeMap<u32, u32>,
 }
 
 /// What one call looks for, and may still do.
@@ -95,11 +89,13 @@ impl Keyspace {
                 }
                 let mut data =
                     database.slots().expect("it has keys")[usize::from(slot)].data.lock();
-                let pass = progress.passes.remove(&unit);
-                let unfinished = search.continue_pass(db, &mut data, pass);
+                let from = progress.passes.remove(&unit).unwrap_or(0);
+                let passed = search.pass(db, &mut data, from);
                 database.set_next_expiry_ms(slot, data.counts().next_expiry_ms);
-                if let Some(pass) = unfinished {
-                    progress.passes.insert(unit, pass);
+                if let Err(from) = passed {
+                    progress.passes.insert(unit, from);
+                }
+                if passed.is_err() || search.checks_left == 0 {
                     progress.next = (db, slot + 1);
                     return false;
                 }
@@ -119,34 +115,21 @@ impl Keyspace {
 }
 
 impl Search<'_> {
-    /// Begins or continues a pass, and returns it if it is not finished.
-    fn continue_pass(&mut self, db: u8, data: &mut SlotData, pass: Option<Pass>) -> Option<Pass> {
-        let mut pass = pass.unwrap_or_else(|| {
-            data.set_next_expiry_ms(u64::MAX);
-            Pass { from: 0, next_expiry_ms: u64::MAX }
-        });
-        for (hash, packed) in data.table().iter_from(pass.from) {
-            pass.from = hash;
-            if self.count_left == 0 || self.checks_left == 0 {
-                return Some(pass);
+    /// Passes over a slot from a hash on. `Err`: it has to continue from this one.
+    fn pass(&mut self, db: u8, data: &mut SlotData, from: u32) -> Result<(), u32> {
+        let Search { now_ms, ref mut count_left, checks_left: ref mut keys_left, ref mut found } =
+            *self;
+        let visit = &mut |packed: &Packed| {
+            let count = expired_len(packed, now_ms);
+            let taken = count.min(*count_left);
+            if taken > 0 {
+                *count_left -= taken;
+                let fields = is_live(packed, now_ms).then_some(taken);
+                found.push(Expired { db, key: packed.key().to_vec(), fields });
             }
-            self.checks_left -= 1;
-            // Also of what has expired, since its deletion may fail.
-            pass.next_expiry_ms = pass.next_expiry_ms.min(next_expiry_ms(packed));
-            let count = expired_len(packed, self.now_ms);
-            if count == 0 {
-                continue;
-            }
-            let fields = is_live(packed, self.now_ms).then_some(count.min(self.count_left));
-            let expired = Expired { db, key: packed.key().to_vec(), fields };
-            self.count_left -= expired.count();
-            self.found.push(expired);
-            if fields.is_some_and(|fields| fields < count) {
-                return Some(pass);
-            }
-        }
-        data.set_next_expiry_ms(pass.next_expiry_ms.min(data.counts().next_expiry_ms));
-        None
+            taken == count
+        };
+        data.check_expiries(from, &mut ExpiryCheck { now_ms, keys_left, visit })
     }
 }
 

@@ -32,6 +32,7 @@
 //! | setting the time back | `log_time` (decision 0034) |
 //! | keys of several shards | `across` splits commands, and joins their replies |
 //! | imports, PSYNC | `importing` runs each command once (decision 0026); `psync` says what repeats a write |
+//! | moves of slots | `parts` sends them, `replay` repeats later writes, `slot_transfer` takes them over |
 //! | big keys | `census` counts a slot's keys when a checkpoint walks over it (decision 0024) |
 
 mod access;
@@ -79,6 +80,7 @@ mod object;
 mod once;
 mod packed;
 mod pages;
+mod parts;
 mod pin;
 mod prefetch;
 mod psync;
@@ -92,6 +94,7 @@ mod scan;
 mod scan_options;
 pub mod script;
 mod set;
+mod shortage;
 mod size_class;
 mod sketch;
 pub mod slot;
@@ -112,7 +115,7 @@ mod zset;
 
 pub use access::{Found, KeyRef, Txn, View};
 pub use access_reports::AccessReport;
-pub use budget::{Allowance, OUT_OF_MEMORY};
+pub use budget::Allowance;
 pub use census::{BigKey, TypeSize};
 pub use command::{Args, Block, Command, Run, Spec, lookup};
 pub use defrag::Defragmenter;
@@ -134,6 +137,7 @@ pub use long_work::LongWork;
 pub use lookups::{Lookups, take_lookups, without_lookups};
 pub use once::{inner_command, kept_replies_slot, kept_replies_unit};
 pub use pages::take_copied_bytes;
+pub use parts::BadPart;
 pub use pin::Pin;
 pub use prefetch::PREFETCH_KEYS_MAX;
 pub use psync::{CommandStream, Executed, Needs, Repeat};
@@ -143,5 +147,6 @@ pub use rdb::{
     FileFault, RdbChecksum, RdbJoin, RdbReader, RdbTarget, RdbWriter, ReadFault, Record,
 };
 pub use replay::BadRecord;
+pub use shortage::Shortage;
 pub use slot_ranges::encode_slots;
 pub use value::{EMBSTR_BYTES_MAX, Kind, StringValue, Ttl, WrongType};

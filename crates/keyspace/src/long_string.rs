@@ -13,14 +13,21 @@ use std::ops::Range;
 use resp::Reply;
 
 use crate::pages::{COUNT_BYTES, Paged, Shared};
+use crate::parts::{InParts, PartWriter};
 use crate::size_class::size_class;
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, WireWriter, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
 /// The longest string that is copied for a clone, and stays in one piece when a part of it is overwritten.
 /// A dense HyperLogLog (12 KiB) is below,
 /// since its commands need it in one piece.
 const OWNED_BYTES_MAX: usize = 16 << 10;
+
+/// A string up to this size moves whole, and so stays in one piece. A longer one arrives in pages.
+const START_BYTES_MAX: usize = 1 << 20;
+
+/// One element of the rest of such a string.
+const PART_BYTES_MAX: usize = 16 << 10;
 
 /// Of a large allocation, only the pages of the system that are used are resident.
 const SYSTEM_PAGE_BYTES: usize = 4096;
@@ -301,5 +308,39 @@ impl StringMut<'_> {
         let mut bytes = paged.range(range.clone()).into_owned();
         change(&mut bytes);
         paged.write(range.start, &bytes);
+    }
+}
+
+impl InParts for LongString {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        let string = self.view();
+        let len = string.len().min(START_BYTES_MAX);
+        put_varint(out, len as u64);
+        string.for_each_piece(0..len, |_, piece| out.extend_from_slice(piece));
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<LongString, Fault> {
+        let len = reader.string_len()?;
+        LongString::decode(reader, len, false)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        let string = self.view();
+        string.for_each_piece(string.len().min(START_BYTES_MAX)..string.len(), |_, piece| {
+            piece
+                .chunks(PART_BYTES_MAX)
+                .for_each(|more| parts.element(|out| put_string(out, more)));
+        });
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let more = reader.string()?;
+        self.prepare_change(self.view().len() + more.len());
+        let at = self.view().len() - more.len();
+        match self.parts_mut() {
+            StringMut::Bytes(bytes) => bytes[at..].copy_from_slice(more),
+            StringMut::Paged(paged) => paged.write(at, more),
+        }
+        Ok(())
     }
 }

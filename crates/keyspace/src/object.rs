@@ -9,10 +9,12 @@ use crate::json::Document;
 use crate::list::List;
 use crate::long_string::LongString;
 use crate::packed::Value;
+use crate::parts::{InParts, PartWriter};
 use crate::set::Set;
 use crate::stream::Stream;
 use crate::tdigest::Tdigest;
 use crate::topk::TopK;
+use crate::unit::Extent;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter};
 use crate::zset::Zset;
@@ -53,7 +55,7 @@ const _: () = assert!(size_of::<Object>() <= 32);
 ///
 /// Its whole state, the order of its elements included, must be a function of the operations
 /// applied to it: replicas pick random elements by index, and compare digests.
-pub(crate) trait Data: Clone + Default {
+pub(crate) trait Data: Clone + Default + InParts {
     /// Its type.
     const KIND: Kind;
 
@@ -155,24 +157,46 @@ impl Object {
     }
 
     /// Decodes an object of a given type.
-    pub(crate) fn decode(kind: Kind, reader: &mut WireReader<'_>) -> Result<Object, Fault> {
-        Ok(match kind {
-            Kind::String => {
-                let len = reader.string_len()?;
-                Object::String(LongString::decode(reader, len, false)?)
+    pub(crate) fn decode(
+        kind: Kind,
+        extent: Extent,
+        reader: &mut WireReader<'_>,
+    ) -> Result<Object, Fault> {
+        fn decode<T: Data>(extent: Extent, reader: &mut WireReader<'_>) -> Result<Object, Fault> {
+            match extent {
+                Extent::Whole => T::decode(reader).map(T::into_object),
+                Extent::Start => T::decode_start(reader).map(T::into_object),
             }
-            Kind::List => List::decode(reader)?.into_object(),
-            Kind::Set => Set::decode(reader)?.into_object(),
-            Kind::Hash => Hash::decode(reader)?.into_object(),
-            Kind::Zset => Zset::decode(reader)?.into_object(),
-            Kind::Stream => Stream::decode(reader)?.into_object(),
-            Kind::Json => Document::decode(reader)?.into_object(),
-            Kind::Bloom => Bloom::decode(reader)?.into_object(),
-            Kind::CountMin => CountMin::decode(reader)?.into_object(),
-            Kind::TopK => TopK::decode(reader)?.into_object(),
-            Kind::Tdigest => Tdigest::decode(reader)?.into_object(),
-            Kind::Cuckoo => Cuckoo::decode(reader)?.into_object(),
-        })
+        }
+        match kind {
+            Kind::String => LongString::decode_start(reader).map(Object::String),
+            Kind::List => decode::<List>(extent, reader),
+            Kind::Set => decode::<Set>(extent, reader),
+            Kind::Hash => decode::<Hash>(extent, reader),
+            Kind::Zset => decode::<Zset>(extent, reader),
+            Kind::Stream => decode::<Stream>(extent, reader),
+            Kind::Json => decode::<Document>(extent, reader),
+            Kind::Bloom => decode::<Bloom>(extent, reader),
+            Kind::CountMin => decode::<CountMin>(extent, reader),
+            Kind::TopK => decode::<TopK>(extent, reader),
+            Kind::Tdigest => decode::<Tdigest>(extent, reader),
+            Kind::Cuckoo => decode::<Cuckoo>(extent, reader),
+        }
+    }
+
+    /// See [`InParts::encode_start`].
+    pub(crate) fn encode_start(&self, out: &mut WireWriter<'_>) {
+        each!(self, string => string.encode_start(out), data => data.encode_start(out));
+    }
+
+    /// See [`InParts::write_rest`].
+    pub(crate) fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        each!(self, string => string.write_rest(parts), data => data.write_rest(parts));
+    }
+
+    /// See [`InParts::add_part`].
+    pub(crate) fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        each!(self, string => string.add_part(reader), data => data.add_part(reader))
     }
 }
 

@@ -185,12 +185,13 @@ impl Packed {
         }
     }
 
-    fn object(&self) -> Option<&Object> {
+    /// The object, if the value is one.
+    pub(crate) fn object(&self) -> Option<&Object> {
         // SAFETY: the form says that an object is there, and we are borrowed.
         (self.header().form & OBJECT != 0).then(|| unsafe { &*self.object_pointer() })
     }
 
-    /// The object, if the value is one.
+    /// The same, to be changed.
     pub(crate) fn object_mut(&mut self) -> Option<&mut Object> {
         // SAFETY: the form says that an object is there, and we are borrowed mutably.
         (self.header().form & OBJECT != 0).then(|| unsafe { &mut *self.object_pointer() })
@@ -243,6 +244,15 @@ impl Packed {
     /// When the key expires.
     pub(crate) fn expires_at_ms(&self) -> Option<u64> {
         (self.header().form & EXPIRES != 0).then(|| self.word(HEADER_BYTES))
+    }
+
+    /// When the key or the first of its fields expires; `u64::MAX`: never.
+    pub(crate) fn next_expiry_ms(&self) -> u64 {
+        let of_fields = match self.value() {
+            Value::Hash(hash) => hash.next_expiry_ms(),
+            Value::Int(_) | Value::Bytes(_) | Value::Object(_) => None,
+        };
+        self.expires_at_ms().into_iter().chain(of_fields).min().unwrap_or(u64::MAX)
     }
 
     /// Sets or clears the expiry in place; `false` if the layout would have to change.

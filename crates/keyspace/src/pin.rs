@@ -236,7 +236,7 @@ impl Pin {
         let next = &self.state.next;
         loop {
             let unit = Unit(next.load(Ordering::Relaxed));
-            if unit.0 >= Unit::count(self.keyspace.databases()) && !unit.is_of_kept_replies() {
+            if !self.keyspace.has_unit(unit) {
                 let kept_replies = Unit::new(KEPT_REPLIES, 0);
                 if unit > kept_replies {
                     return None;

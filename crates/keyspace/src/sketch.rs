@@ -3,7 +3,7 @@
 //! what their items cost.
 
 use std::borrow::Cow;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
 use resp::Reply;
 
@@ -13,8 +13,10 @@ use crate::command::{Flags, Keys, Spec, level};
 use crate::events::Events;
 use crate::object::Data;
 use crate::pages::{COUNT_BYTES, Paged, Shared};
+use crate::parts::{MISPLACED, PartWriter};
 use crate::psync::{Commands, Executed, command};
 use crate::string::STRING_BYTES_MAX;
+use crate::unit::Extent;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The most bytes of a filter or sketch: those of the longest string. A client chooses the size of an empty one, and
@@ -76,19 +78,67 @@ impl LayerBytes {
         layers * (COUNT_BYTES + size_of::<Paged<u8>>()) + bytes + bytes / PAGE_OVERHEAD_DIVISOR
     }
 
-    /// Appends them with their length before them.
-    pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
+    /// Appends their length and, unless only the start is wanted, the bytes.
+    pub(crate) fn encode(&self, extent: Extent, out: &mut WireWriter<'_>) {
         put_varint(out, self.len() as u64);
-        self.runs().for_each(|run| out.extend_from_slice(run));
+        if extent == Extent::Whole {
+            self.runs().for_each(|run| out.extend_from_slice(run));
+        }
     }
 
-    /// Reads what [`LayerBytes::encode`] wrote.
-    pub(crate) fn decode(reader: &mut WireReader<'_>) -> Result<LayerBytes, Fault> {
+    /// Writes what the start of the layer with this number lacks.
+    pub(crate) fn write_rest(&self, layer: usize, parts: &mut PartWriter<'_>) {
+        write_runs(
+            self,
+            parts,
+            |out| put_varint(out, layer as u64),
+            |run, out| out.extend_from_slice(run),
+        );
+    }
+
+    /// Reads one of those elements, after the layer's number.
+    pub(crate) fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let run = read_run(self.len(), reader)?;
+        self.edit().write(run.start, reader.bytes(run.len())?);
+        Ok(())
+    }
+
+    /// Reads what [`LayerBytes::encode`] wrote. A start has only zeros.
+    pub(crate) fn decode(extent: Extent, reader: &mut WireReader<'_>) -> Result<LayerBytes, Fault> {
+        if extent == Extent::Start {
+            let len = Some(reader.varint()?).filter(|len| *len <= SKETCH_BYTES_MAX);
+            return Ok(LayerBytes::zeros(len.ok_or("a filter that is too large")? as usize));
+        }
         let (len, mut bytes) = (reader.string_len()?, Paged::default());
         reader.pieces(len, |piece| bytes.extend_from_slice(piece))?;
         bytes.shrink_to_fit();
         Ok(LayerBytes(Shared::new(bytes)))
     }
+}
+
+/// Writes an array as elements of a move, page by page: what `head` writes, the page's place, and its `items`.
+pub(crate) fn write_runs<T>(
+    array: &Paged<T>,
+    parts: &mut PartWriter<'_>,
+    head: impl Fn(&mut WireWriter<'_>),
+    items: impl Fn(&[T], &mut WireWriter<'_>),
+) {
+    let mut start = 0;
+    for run in array.runs() {
+        parts.element(|out| {
+            head(out);
+            [start, run.len()].into_iter().for_each(|number| put_varint(out, number as u64));
+            items(run, out);
+        });
+        start += run.len();
+    }
+}
+
+/// Reads the place of such a page, in an array of `len` items.
+pub(crate) fn read_run(len: usize, reader: &mut WireReader<'_>) -> Result<Range<usize>, Fault> {
+    let (start, count) = (reader.varint()?, reader.varint()?);
+    let end = start.checked_add(count).filter(|end| *end <= len as u64).ok_or(MISPLACED)?;
+    Ok(start as usize..end as usize)
 }
 
 impl From<&[u8]> for LayerBytes {

@@ -12,7 +12,7 @@ use crate::long_string::{LongString, StoredString, StringMut};
 use crate::object::{Data, Object};
 use crate::packed::{EMBEDDED_BYTES_MAX, NewValue, Packed, Value};
 use crate::pin::Epochs;
-use crate::table::{self, Bucket, Table};
+use crate::table::{self, Bucket, ExpiryCheck, Table};
 use crate::value::{StringValue, Ttl, WrongType};
 
 /// One slot's keys, with their counts.
@@ -22,8 +22,7 @@ pub(crate) struct SlotData {
     pub(crate) epochs: Epochs,
     /// Bytes of the keys and values, without the table.
     packed_bytes: usize,
-    /// No key and no field of a hash expires before this; exact after `tighten_expiry`, else a
-    /// lower bound.
+    /// No key and no field of a hash expires before this.
     next_expiry_ms: u64,
     /// Keys with an expiry.
     volatile: u32,
@@ -59,15 +58,10 @@ impl Share {
         let (bytes, expires_at_ms) = (packed.heap_bytes(), packed.expires_at_ms());
         Share { bytes, expires_at_ms, next_field_expiry_ms }
     }
-}
 
-/// When a key or the first of its fields expires; `u64::MAX`: never.
-pub(crate) fn next_expiry_ms(packed: &Packed) -> u64 {
-    let of_fields = match packed.value() {
-        Value::Hash(hash) => hash.next_expiry_ms(),
-        Value::Int(_) | Value::Bytes(_) | Value::Object(_) => None,
-    };
-    packed.expires_at_ms().into_iter().chain(of_fields).min().unwrap_or(u64::MAX)
+    fn next_expiry_ms(self) -> Option<u64> {
+        self.expires_at_ms.into_iter().chain(self.next_field_expiry_ms).min()
+    }
 }
 
 /// A key with its hash.
@@ -139,6 +133,18 @@ impl SlotData {
         SlotData::of(table.len(), Arc::unwrap_or_clone(table).into_entries(), hash_seed)
     }
 
+    /// A slot with a table that another one has given up, and that one's counts.
+    pub(crate) fn with_table(table: Arc<Table>, counts: Counts) -> SlotData {
+        SlotData {
+            packed_bytes: counts.bytes - table.heap_bytes(),
+            table: Arc::unwrap_or_clone(table),
+            epochs: Epochs::default(),
+            next_expiry_ms: counts.next_expiry_ms,
+            volatile: counts.volatile as u32,
+            timed: counts.timed as u32,
+        }
+    }
+
     pub(crate) fn table(&self) -> &Table {
         &self.table
     }
@@ -173,8 +179,8 @@ impl SlotData {
 
     /// Inserts an entry. Returns the one that it replaces, for the caller to free.
     pub(crate) fn insert(&mut self, hash: u32, packed: Packed) -> Option<Packed> {
-        self.add(Share::of(&packed));
-        match self.table.find(hash, packed.key()) {
+        let share = Share::of(&packed);
+        let before = match self.table.find(hash, packed.key()) {
             Ok(bucket) => {
                 let before = self.table.replace(bucket, packed);
                 self.subtract(Share::of(&before));
@@ -184,7 +190,9 @@ impl SlotData {
                 self.table.insert(bucket, hash, packed);
                 None
             }
-        }
+        };
+        self.add(hash, share);
+        before
     }
 
     /// Sets the key to a string: in place, without allocating, if it fits. Otherwise returns the
@@ -217,7 +225,7 @@ impl SlotData {
             packed.access().store(access, Ordering::Relaxed);
             return None;
         }
-        self.recount(bucket, |table| {
+        self.recount(bucket, hashed.hash, |table| {
             let packed = table.at_mut(bucket);
             if packed.expires_at_ms().is_some() == expires_at_ms.is_some()
                 && overwrite(packed, value)
@@ -250,7 +258,7 @@ impl SlotData {
     /// Sets or clears the expiry of a key, if it exists.
     pub(crate) fn set_expiry(&mut self, hashed: Hashed<'_>, expires_at_ms: Option<u64>) {
         let Ok(bucket) = self.table.find(hashed.hash, hashed.key) else { return };
-        self.recount(bucket, |table| {
+        self.recount(bucket, hashed.hash, |table| {
             if !table.at_mut(bucket).set_expiry(expires_at_ms) {
                 table.replace_with(bucket, |packed| packed.repacked(hashed.key, expires_at_ms));
             }
@@ -271,7 +279,7 @@ impl SlotData {
         let bucket =
             self.table.find(hashed.hash, hashed.key).expect("inserted just now if missing");
         let len = string_of(self.table.at(bucket))?.len().max(len_min);
-        self.recount(bucket, |table| {
+        self.recount(bucket, hashed.hash, |table| {
             if !resize_in_place(table.at_mut(bucket), len) {
                 let before = table.at(bucket);
                 let expires_at_ms = before.expires_at_ms();
@@ -344,7 +352,7 @@ impl SlotData {
         let packed = self.table.at_mut(bucket);
         access_data::touch(packed.access(), context.now_ms, context.lfu);
         T::of(packed.value()).ok_or(WrongType)?;
-        let edited = self.recount(bucket, |table| {
+        let edited = self.recount(bucket, hashed.hash, |table| {
             let packed = table.at_mut(bucket);
             if let Some(object) = packed.object_mut() {
                 return edit_object(object, edit);
@@ -393,13 +401,29 @@ impl SlotData {
     pub(crate) fn reallocate(&mut self, hash: u32) -> Option<&Packed> {
         let clone = crate::unit::reallocated(self.table.iter_from(hash).next()?.1);
         let bucket = self.table.find(hash, clone.key()).ok()?;
-        self.recount(bucket, |table| table.replace(bucket, clone));
+        self.recount(bucket, hash, |table| table.replace(bucket, clone));
         Some(self.table.at(bucket))
     }
 
-    /// Sets the bound on the next expiry, for a pass over the slot (`expired`).
-    pub(crate) fn set_next_expiry_ms(&mut self, next_expiry_ms: u64) {
-        self.next_expiry_ms = next_expiry_ms;
+    /// Changes the object at a key, expired or not, without counting that as an access. It must not become empty.
+    /// `None`: the key has no object.
+    pub(crate) fn change_object<R>(
+        &mut self,
+        hashed: Hashed<'_>,
+        change: impl FnOnce(&mut Object) -> R,
+    ) -> Option<R> {
+        let bucket = self.table.find(hashed.hash, hashed.key).ok()?;
+        self.recount(bucket, hashed.hash, |table| table.at_mut(bucket).object_mut().map(change))
+    }
+
+    /// [`Table::check_expiries`], whose result becomes the bound on the next expiry.
+    pub(crate) fn check_expiries(
+        &mut self,
+        from: u32,
+        check: &mut ExpiryCheck<'_>,
+    ) -> Result<(), u32> {
+        self.next_expiry_ms = self.table.check_expiries(from, check)?;
+        Ok(())
     }
 
     /// Empties the slot and returns its table.
@@ -409,10 +433,10 @@ impl SlotData {
     }
 
     /// Changes the entry in a bucket, and updates the counts.
-    fn recount<R>(&mut self, bucket: Bucket, change: impl FnOnce(&mut Table) -> R) -> R {
+    fn recount<R>(&mut self, bucket: Bucket, hash: u32, change: impl FnOnce(&mut Table) -> R) -> R {
         self.subtract(Share::of(self.table.at(bucket)));
         let result = change(&mut self.table);
-        self.add(Share::of(self.table.at(bucket)));
+        self.add(hash, Share::of(self.table.at(bucket)));
         result
     }
 
@@ -420,22 +444,20 @@ impl SlotData {
         self.packed_bytes -= share.bytes;
         self.volatile -= u32::from(share.expires_at_ms.is_some());
         self.timed -= u32::from(share.next_field_expiry_ms.is_some());
-        self.note_expiries([None, None]);
-    }
-
-    fn add(&mut self, share: Share) {
-        self.packed_bytes += share.bytes;
-        self.volatile += u32::from(share.expires_at_ms.is_some());
-        self.timed += u32::from(share.next_field_expiry_ms.is_some());
-        self.note_expiries([share.expires_at_ms, share.next_field_expiry_ms]);
-    }
-
-    /// Updates the bound on the next expiry for new ones, after the counts were updated.
-    fn note_expiries(&mut self, times: [Option<u64>; 2]) {
         if self.volatile == 0 && self.timed == 0 {
             self.next_expiry_ms = u64::MAX;
         }
-        self.next_expiry_ms = times.into_iter().flatten().fold(self.next_expiry_ms, u64::min);
+    }
+
+    /// Counts the key with this hash, which is in the table.
+    fn add(&mut self, hash: u32, share: Share) {
+        self.packed_bytes += share.bytes;
+        self.volatile += u32::from(share.expires_at_ms.is_some());
+        self.timed += u32::from(share.next_field_expiry_ms.is_some());
+        if let Some(at_ms) = share.next_expiry_ms() {
+            self.next_expiry_ms = self.next_expiry_ms.min(at_ms);
+            self.table.note_expiry(hash, at_ms);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use crate::slot_data::SlotData;
 
 impl Keyspace {
     /// Moves the keys in these slots here from `from`, replacing those that are here. They keep
-    /// their encodings, and are rehashed. `from` must have as many databases, and nobody else may
+    /// their encodings, and are rehashed if the seeds differ. `from` must have as many databases, and nobody else may
     /// use it.
     pub fn import_slots(&self, slots: &[u16], from: &Keyspace) {
         assert_eq!(self.databases(), from.databases(), "both keyspaces belong to the same cluster");
@@ -34,9 +34,13 @@ impl Keyspace {
                     continue;
                 }
                 let mut held = Held { unit: Unit::new(from_stored, slot), data };
+                let counts = held.data.counts();
                 let table = from.replace(&mut from_writer, &mut held, SlotData::default());
                 drop(held);
-                let taken = SlotData::rehashed(table, self.hash_seed());
+                let taken = match self.hash_seed() == from.hash_seed() {
+                    true => SlotData::with_table(table, counts),
+                    false => SlotData::rehashed(table, self.hash_seed()),
+                };
                 let target = &self.stored(stored).slots_or_make()[usize::from(slot)];
                 let mut held = Held { unit: Unit::new(stored, slot), data: target.data.lock() };
                 tables.push(self.replace(&mut writer, &mut held, taken));

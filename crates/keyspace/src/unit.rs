@@ -188,7 +188,7 @@ impl<'e> SlotEncoder<'e> {
 
 impl KeyVisitor for SlotEncoder<'_> {
     fn small(&mut self, packed: &Packed) {
-        WireWriter::append_to(self.buffer, |out| encode_key(packed, out));
+        WireWriter::append_to(self.buffer, |out| encode_key(packed, Extent::Whole, out));
     }
 
     fn unlocked(&mut self, large: &[Packed]) {
@@ -201,13 +201,21 @@ impl KeyVisitor for SlotEncoder<'_> {
         (self.sink)(self.buffer);
         self.buffer.clear();
         WireWriter::stream(self.sink, |out| {
-            large.iter().for_each(|packed| encode_key(packed, out))
+            large.iter().for_each(|packed| encode_key(packed, Extent::Whole, out))
         });
     }
 }
 
+/// How much of a value is encoded with its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    Whole,
+    /// Of an object, only [what begins its parts](crate::parts::InParts::encode_start).
+    Start,
+}
+
 /// Appends a key with its value.
-fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
+pub(crate) fn encode_key(packed: &Packed, extent: Extent, out: &mut WireWriter<'_>) {
     let expires_at_ms = packed.expires_at_ms();
     let mut form = match packed.value() {
         Value::Int(_) => KIND_INTEGER,
@@ -226,6 +234,9 @@ fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
         put_varint(out, time);
     }
     put_string(out, packed.key());
+    if let (Extent::Start, Some(object)) = (extent, packed.object()) {
+        return object.encode_start(out);
+    }
     match packed.value() {
         Value::Int(number) => out.extend_from_slice(&number.to_le_bytes()),
         Value::Bytes(bytes) => put_string(out, bytes),
@@ -237,19 +248,19 @@ fn encode_key(packed: &Packed, out: &mut WireWriter<'_>) {
 /// One key with its value, for another shard.
 pub(crate) fn encode_one_key(packed: &Packed) -> Vec<u8> {
     let mut bytes = Vec::new();
-    WireWriter::append_to(&mut bytes, |out| encode_key(packed, out));
+    WireWriter::append_to(&mut bytes, |out| encode_key(packed, Extent::Whole, out));
     bytes
 }
 
 /// The length of that.
 pub(crate) fn encoded_len(packed: &Packed) -> usize {
-    WireWriter::count(|out| encode_key(packed, out))
+    WireWriter::count(|out| encode_key(packed, Extent::Whole, out))
 }
 
 /// Decodes that. Fails unless the key has this name.
 pub(crate) fn decode_one_key(bytes: &[u8], name: &[u8]) -> Result<Packed, Fault> {
     let mut reader = WireReader::new(bytes);
-    let packed = decode_key(&mut reader)?;
+    let packed = decode_key(&mut reader, Extent::Whole)?;
     if reader.is_done() && packed.key() == name { Ok(packed) } else { Err("another key") }
 }
 
@@ -281,7 +292,7 @@ pub(crate) fn decode_slot(
     check_version(reader.byte()?, SLOT_VERSION)?;
     let mut keys = Vec::new();
     while !reader.is_done() {
-        let packed = decode_key(&mut reader)?;
+        let packed = decode_key(&mut reader, Extent::Whole)?;
         if slot_of(packed.key()) != slot {
             return Err("a key of another slot");
         }
@@ -295,7 +306,7 @@ pub(crate) fn decode_slot(
     Ok(data)
 }
 
-fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
+pub(crate) fn decode_key(reader: &mut WireReader<'_>, extent: Extent) -> Result<Packed, Fault> {
     let form = reader.byte()?;
     if form & !(KIND_MASK | FLAG_EXPIRES | FLAG_RAW) != 0 {
         return Err("a key of an unknown form");
@@ -320,7 +331,7 @@ fn decode_key(reader: &mut WireReader<'_>) -> Result<Packed, Fault> {
                 .into_iter()
                 .find(|(known, _)| *known == byte)
                 .ok_or("a value of an unknown type")?;
-            NewValue::Object(Object::decode(kind, reader)?)
+            NewValue::Object(Object::decode(kind, extent, reader)?)
         }
     };
     let mut packed = Packed::new(&key, value, expires_at_ms, access);

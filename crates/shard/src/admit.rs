@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record};
-use keyspace::{DATABASES_MAX, Run};
+use keyspace::{DATABASES_MAX, Run, Shortage};
 use proto::forward::ExecuteRequest;
 
 use crate::request::{Part, Request, Segment, Ticket, decode_request};
@@ -38,12 +38,9 @@ impl Shard {
         Ok(segment)
     }
 
-    /// How much of a request allocates memory while this shard is at its limit. The sender checked only its own shard's
-    /// memory.
+    /// How much of a request adds data while this shard refuses that. The sender checked only its own shard's memory.
     pub fn beyond_memory(&self, request: &Request) -> BeyondMemory {
-        if !self.is_out_of_memory() {
-            return BeyondMemory::Nothing;
-        }
+        let Some(shortage) = self.shortage() else { return BeyondMemory::Nothing };
         let (mut allocating, mut others) = (0, 0);
         for part in request.parts() {
             let Part::Record { record, .. } = part else { continue };
@@ -56,13 +53,13 @@ impl Shard {
         }
         match (allocating, others) {
             (0, _) => BeyondMemory::Nothing,
-            (_, 0) => BeyondMemory::All,
+            (_, 0) => BeyondMemory::All(shortage),
             _ => BeyondMemory::Some,
         }
     }
 }
 
-/// Which of a request's commands and transactions `maxmemory` refuses.
+/// Which of a request's commands and transactions a [`Shortage`] refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BeyondMemory {
     /// None of them.
@@ -70,7 +67,7 @@ pub enum BeyondMemory {
     /// Others read or free memory, and must run.
     Some,
     /// Every one.
-    All,
+    All(Shortage),
 }
 
 /// The purpose of records.

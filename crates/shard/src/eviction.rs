@@ -6,8 +6,8 @@
 //! them once the room is used up ([`growth_max`]).
 
 use base::level;
-use keyspace::Keyspace;
 use keyspace::entry::EntryWriter;
+use keyspace::{Keyspace, Shortage};
 
 use base::long_work;
 use settings::Settings;
@@ -82,6 +82,15 @@ impl Evictor<'_> {
             records += 1;
         }
         records
+    }
+}
+
+/// Why a shard refuses the writes that add data, if it does.
+#[inline]
+pub(crate) fn shortage(settings: &Settings, keyspace: &Keyspace) -> Option<Shortage> {
+    match is_full(settings, keyspace, 0) {
+        true => Some(Shortage::Memory),
+        false => keyspace.is_disk_full().then_some(Shortage::Disk),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use cluster::topology::Topology;
 use keyspace::command::Flags;
-use keyspace::{Keyspace, Needs, Pin, Spec};
+use keyspace::{Keyspace, Needs, Pin, Shortage, Spec};
 use metrics::Metrics;
 use raft::Group;
 use resp::Reply;
@@ -16,7 +16,7 @@ use crate::blocked::Blocked;
 use crate::client_events::{ClientNotifier, TrackingProgress};
 use crate::clock::{shard_ms, uptime_ms};
 use crate::consistency::Consistency;
-use crate::eviction::is_full;
+use crate::eviction::shortage;
 use crate::moving::{MoveProgress, MoveTracker};
 use crate::propose::Batcher;
 use crate::psync::{PsyncFeed, PsyncPosition};
@@ -69,6 +69,8 @@ pub struct ShardStatus {
     pub difference: String,
     /// Comparisons with the other replicas that it took part in.
     pub comparisons: u64,
+    /// The time since the last one, or since the start.
+    pub comparison_age_ms: u64,
     /// Slots that it digested for them.
     pub digested_slots: u64,
     /// Memory of the Lua states for scripts and for functions.
@@ -148,6 +150,7 @@ impl Shard {
             foreign_writes: self.slots.refused(),
             difference: self.consistency.difference(),
             comparisons: self.consistency.compared(),
+            comparison_age_ms: self.consistency.age_ms(),
             digested_slots: self.consistency.digested(),
             script_memory_bytes: self.scripts.get().map_or([0; 2], Scripts::memory_bytes),
         }
@@ -211,17 +214,16 @@ impl Shard {
 
 /// Memory and expiry.
 impl Shard {
-    /// The error for a write that is refused because memory is full.
+    /// The error for a write that is refused because memory or disk is full.
     #[inline]
     pub fn refuses_write(&self, spec: &Spec) -> Option<Reply<'static>> {
-        let full = spec.flags.has(Flags::DENYOOM) && self.is_out_of_memory();
-        // Not `then_some`, which would make and drop a reply for every command.
-        if full { Some(keyspace::OUT_OF_MEMORY) } else { None }
+        if spec.flags.has(Flags::DENYOOM) { self.shortage().map(Shortage::reply) } else { None }
     }
 
-    /// Whether writes that take memory are refused.
-    pub fn is_out_of_memory(&self) -> bool {
-        is_full(&self.settings, &self.keyspace, 0)
+    /// Why writes that add data are refused, if they are. Only the leader knows of a full disk.
+    #[inline]
+    pub fn shortage(&self) -> Option<Shortage> {
+        shortage(&self.settings, &self.keyspace)
     }
 
     /// Passes the settings to the parts that keep copies of them.

@@ -82,6 +82,7 @@ pub(super) fn answer(encoded: &Bytes) -> String {
         Status::Conflict => "another batch has a key",
         Status::InDoubt => "a key is locked by a batch in doubt",
         Status::Full => "out of memory",
+        Status::DiskFull => "the disks are full",
         Status::TooLarge => "too large",
         Status::Killed => "the script was killed",
         Status::Aborted => "aborted",

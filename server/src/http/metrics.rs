@@ -46,6 +46,7 @@ pub(super) fn sample(node: &Node) -> Sample {
     let mut metrics = counters(node);
     metrics.extend(gauges(node));
     metrics.extend(accidents(node));
+    metrics.extend(disk(node));
     metrics.extend(certificate(node));
     if node.mode().is_clustered() {
         metrics.extend(topology(node));
@@ -260,6 +261,30 @@ fn accidents(node: &Node) -> [Metric; 4] {
     ]
 }
 
+fn disk(node: &Node) -> [Metric; 4] {
+    let gauge =
+        |name, help, value: u64| Metric { name, kind: Kind::Gauge, help, value: value as f64 };
+    let room = node.shard.group().disk_room();
+    [
+        gauge(
+            "ringfort_disk_free_bytes",
+            "Free bytes on the disk of the data folder.",
+            room.free_bytes,
+        ),
+        gauge(
+            "ringfort_disk_needed_bytes",
+            "Bytes that must be free for the next checkpoints of this process.",
+            room.needed_bytes,
+        ),
+        gauge(
+            "ringfort_disk_low",
+            "Whether the disk is too small for the data to grow much.",
+            room.is_low.into(),
+        ),
+        gauge("ringfort_disk_full", "Whether less is free than is needed.", room.is_full.into()),
+    ]
+}
+
 fn certificate(node: &Node) -> Option<Metric> {
     let ends_at_s = node.config.tls.as_ref()?.ends_at_s()?;
     Some(Metric {
@@ -402,10 +427,17 @@ fn moves(node: &Node) -> Vec<Metric> {
 }
 
 /// Comparisons of this replica's data with the other replicas'.
-fn comparisons(node: &Node) -> [Metric; 3] {
+fn comparisons(node: &Node) -> [Metric; 4] {
     let metric = |kind, name, help, value: u64| Metric { name, kind, help, value: value as f64 };
     let differs = !node.shard.status().difference.is_empty();
+    let has_peers = node.shard.group().status().voters.len() > 1;
     [
+        metric(
+            Kind::Gauge,
+            "ringfort_replica_comparison_age_seconds",
+            "Seconds since this replica's last comparison, or its start; 0 for a shard's only replica.",
+            if has_peers { node.shard.status().comparison_age_ms / 1000 } else { 0 },
+        ),
         metric(
             Kind::Gauge,
             "ringfort_replica_differs",

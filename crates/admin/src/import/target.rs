@@ -25,6 +25,7 @@ const SMALL_COMMANDS_MAX: usize = 2_048;
 /// Errors after which a command is sent again: no leader, no quorum, an unknown outcome, a moving slot.
 const TEMPORARY: [&str; 5] = ["CLUSTERDOWN", "UNKNOWN", "TRYAGAIN", "MOVED", "LOADING"];
 const OUT_OF_MEMORY: &str = "OOM";
+const DISK_FULL: &str = "MISCONF";
 
 /// The cluster that gets the data.
 pub(super) struct Target {
@@ -230,6 +231,9 @@ fn temporary(reply: &Value) -> Option<String> {
     let Value::Error(text) = reply else { return None };
     if text.starts_with(OUT_OF_MEMORY) {
         return Some("it is out of memory: raise maxmemory or add shards".into());
+    }
+    if text.starts_with(DISK_FULL) {
+        return Some("its disks are nearly full: enlarge them".into());
     }
     TEMPORARY.iter().any(|code| text.starts_with(code)).then(|| text.clone())
 }

@@ -59,7 +59,7 @@ pub(super) fn run(remote: &mut Remote, call: &Call<'_>, scratch: &Keyspace, now_
             &mut changes,
         )
     });
-    let (is_full, copies) = (remote.shards.state().is_full, &mut remote.copies);
+    let (is_full, copies) = (remote.shards.state().shortage.is_some(), &mut remote.copies);
     copies.keys.extend(changes.keys.iter().map(|key| (key.clone(), Depth::Whole)));
     (copies.changes, copies.commands) = (changes, copies.commands + 1);
     // RENAME takes no memory in one Redis, but here it moves a value to another shard. No client expects that it

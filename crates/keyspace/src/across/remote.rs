@@ -11,6 +11,7 @@ use crate::entry::EntryWriter;
 use crate::hashing::next_random;
 use crate::importing::several_slots::{unwrap_earlier, wrap_earlier};
 use crate::keyspace::{Call, Keyspace};
+use crate::shortage::Shortage;
 use crate::stream::is_group_read_id;
 
 /// The shards of a batch of transactions. The methods block until the shards have answered. `None`: the batch cannot go
@@ -33,8 +34,8 @@ pub trait Shards: Send {
 pub struct ShardsState {
     /// The size of the whole batch's effects.
     pub effects_bytes: usize,
-    /// A shard of the transaction's keys is at `maxmemory`.
-    pub is_full: bool,
+    /// What a shard of the transaction's keys lacks.
+    pub shortage: Option<Shortage>,
     /// A shard of its last parts is at `once-maxmemory`. ONCE asks right after it has looked for its reply.
     pub keeps_no_replies: bool,
     /// Tokens of ONCE up to this time may have lost their replies.

@@ -6,7 +6,9 @@ use resp::Reply;
 use super::layer::{ItemHash, Layer, Size};
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::sketch::{ITEM_STEPS_FREE, LayerBytes, SKETCH_BYTES_MAX};
+use crate::unit::Extent;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
@@ -186,6 +188,17 @@ impl Data for Bloom {
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Whole, out);
+    }
+
+    fn decode(reader: &mut WireReader<'_>) -> Result<Bloom, Fault> {
+        Bloom::decode_extent(Extent::Whole, reader)
+    }
+}
+
+/// The serialized form. That of a start has zeros in place of its arrays.
+impl Bloom {
+    fn encode_extent(&self, extent: Extent, out: &mut WireWriter<'_>) {
         put_varint(out, self.expansion.unwrap_or(0).into());
         put_varint(out, self.layers.len() as u64);
         for layer in &self.layers {
@@ -194,11 +207,11 @@ impl Data for Bloom {
             out.extend_from_slice(&size.error_rate.to_le_bytes());
             out.extend_from_slice(&size.bits_per_item.to_le_bytes());
             put_varint(out, layer.len());
-            layer.bits().encode(out);
+            layer.bits().encode(extent, out);
         }
     }
 
-    fn decode(reader: &mut WireReader<'_>) -> Result<Bloom, Fault> {
+    fn decode_extent(extent: Extent, reader: &mut WireReader<'_>) -> Result<Bloom, Fault> {
         const DAMAGED: Fault = "a damaged Bloom filter";
         let expansion = u32::try_from(reader.varint()?).map_err(|_| DAMAGED)?;
         let mut layers = Vec::new();
@@ -208,11 +221,30 @@ impl Data for Bloom {
                 error_rate: f64::from_bits(reader.u64()?),
                 bits_per_item: f64::from_bits(reader.u64()?),
             };
-            let (len, bits) = (reader.varint()?, LayerBytes::decode(reader)?);
+            let (len, bits) = (reader.varint()?, LayerBytes::decode(extent, reader)?);
             layers.push(Layer::from_parts(size, len, bits).ok_or(DAMAGED)?);
         }
         Bloom::from_layers(Some(expansion).filter(|expansion| *expansion > 0), layers)
             .ok_or(DAMAGED)
+    }
+}
+
+impl InParts for Bloom {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Start, out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Bloom, Fault> {
+        Bloom::decode_extent(Extent::Start, reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        self.layers.iter().enumerate().for_each(|(at, layer)| layer.bits().write_rest(at, parts));
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let layer = usize::try_from(reader.varint()?).ok().and_then(|at| self.layers.get_mut(at));
+        layer.ok_or(MISPLACED)?.bits_mut().add_part(reader)
     }
 }
 

@@ -5,6 +5,9 @@ use murmur2::murmur2;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::pages::Paged;
+use crate::parts::{InParts, PartWriter};
+use crate::sketch::{read_run, write_runs};
+use crate::unit::Extent;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
@@ -127,22 +130,67 @@ impl Data for CountMin {
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
-        put_varint(out, self.width);
-        put_varint(out, self.depth);
-        out.extend_from_slice(&self.count.to_le_bytes());
-        self.counters.iter().for_each(|counter| put_varint(out, (*counter).into()));
+        self.encode_extent(Extent::Whole, out);
     }
 
     fn decode(reader: &mut WireReader<'_>) -> Result<CountMin, Fault> {
-        const DAMAGED: Fault = "a damaged count-min sketch";
+        CountMin::decode_extent(Extent::Whole, reader)
+    }
+}
+
+/// The serialized form. That of a start has zeros in place of its arrays.
+impl CountMin {
+    fn encode_extent(&self, extent: Extent, out: &mut WireWriter<'_>) {
+        put_varint(out, self.width);
+        put_varint(out, self.depth);
+        out.extend_from_slice(&self.count.to_le_bytes());
+        if extent == Extent::Whole {
+            self.counters.runs().for_each(|run| put_counters(run, out));
+        }
+    }
+
+    fn decode_extent(extent: Extent, reader: &mut WireReader<'_>) -> Result<CountMin, Fault> {
         let (width, depth) = (reader.varint()?, reader.varint()?);
         let count = reader.u64()? as i64;
-        let mut counters = Paged::default();
-        for _ in 0..width.checked_mul(depth).ok_or(DAMAGED)? {
-            counters.push(u32::try_from(reader.varint()?).map_err(|_| DAMAGED)?);
-        }
+        let len = width.checked_mul(depth).ok_or(DAMAGED)?;
+        let counters = match extent {
+            Extent::Whole => (0..len).map(|_| read_counter(reader)).collect::<Result<_, _>>()?,
+            Extent::Start if len > crate::sketch::SKETCH_BYTES_MAX => return Err(DAMAGED),
+            Extent::Start => Paged::filled(len as usize, 0),
+        };
         CountMin::from_parts(width, depth, count, counters).ok_or(DAMAGED)
     }
+}
+
+impl InParts for CountMin {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Start, out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<CountMin, Fault> {
+        CountMin::decode_extent(Extent::Start, reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        write_runs(&self.counters, parts, |_| {}, put_counters);
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        for at in read_run(self.counters.len(), reader)? {
+            self.counters[at] = read_counter(reader)?;
+        }
+        Ok(())
+    }
+}
+
+const DAMAGED: Fault = "a damaged count-min sketch";
+
+fn put_counters(counters: &[u32], out: &mut WireWriter<'_>) {
+    counters.iter().for_each(|counter| put_varint(out, (*counter).into()));
+}
+
+fn read_counter(reader: &mut WireReader<'_>) -> Result<u32, Fault> {
+    u32::try_from(reader.varint()?).map_err(|_| DAMAGED)
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use super::layer::{Layer, Overwritten, Place};
 use crate::budget::{Budget, BudgetExceeded};
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::sketch::{ITEM_STEPS_FREE, LayerBytes, SKETCH_BYTES_MAX, charged_growth};
+use crate::unit::Extent;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
@@ -339,16 +341,27 @@ impl Data for Cuckoo {
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Whole, out);
+    }
+
+    fn decode(reader: &mut WireReader<'_>) -> Result<Cuckoo, Fault> {
+        Cuckoo::decode_extent(Extent::Whole, reader)
+    }
+}
+
+/// The serialized form. That of a start has zeros in place of its arrays.
+impl Cuckoo {
+    fn encode_extent(&self, extent: Extent, out: &mut WireWriter<'_>) {
         let Parts { buckets, bucket_size, iterations_max, expansion, len, deleted } = self.parts;
         let sizes = [bucket_size.into(), iterations_max.into(), expansion.into()];
         for number in [buckets, len, deleted].into_iter().chain(sizes) {
             put_varint(out, number);
         }
         put_varint(out, self.layers.len() as u64);
-        self.layers().for_each(|slots| slots.encode(out));
+        self.layers().for_each(|slots| slots.encode(extent, out));
     }
 
-    fn decode(reader: &mut WireReader<'_>) -> Result<Cuckoo, Fault> {
+    fn decode_extent(extent: Extent, reader: &mut WireReader<'_>) -> Result<Cuckoo, Fault> {
         const DAMAGED: Fault = "a damaged cuckoo filter";
         let (buckets, len, deleted) = (reader.varint()?, reader.varint()?, reader.varint()?);
         let parts = Parts {
@@ -361,9 +374,28 @@ impl Data for Cuckoo {
         };
         let mut layers = Vec::new();
         for _ in 0..reader.varint()? {
-            layers.push(LayerBytes::decode(reader)?);
+            layers.push(LayerBytes::decode(extent, reader)?);
         }
         Cuckoo::from_parts(parts, layers).ok_or(DAMAGED)
+    }
+}
+
+impl InParts for Cuckoo {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Start, out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Cuckoo, Fault> {
+        Cuckoo::decode_extent(Extent::Start, reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        self.layers().enumerate().for_each(|(at, slots)| slots.write_rest(at, parts));
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let layer = usize::try_from(reader.varint()?).ok().and_then(|at| self.layers.get_mut(at));
+        layer.ok_or(MISPLACED)?.slots_mut().add_part(reader)
     }
 }
 

@@ -19,6 +19,7 @@ use crate::members::{Members, Pair};
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::pages::SharedBytes;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::value::{Kind, StringValue, Ttl};
 use crate::wire::{Fault, WireReader, WireWriter};
 
@@ -215,6 +216,11 @@ fn set(members: &mut Members<Pair>, field: &[u8], value: &[u8]) -> bool {
     index.is_none()
 }
 
+fn decode_pair(members: &mut Members<Pair>, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+    let field = SharedBytes::from(reader.string()?);
+    set(members, &field, reader.string()?).then_some(()).ok_or(DUPLICATE)
+}
+
 impl Data for Hash {
     const KIND: Kind = Kind::Hash;
 
@@ -276,10 +282,7 @@ impl Data for Hash {
             TAG_LARGE => {
                 let mut members = Members::new();
                 for _ in 0..reader.varint()? {
-                    let field = SharedBytes::from(reader.string()?);
-                    if !set(&mut members, &field, reader.string()?) {
-                        return Err(DUPLICATE);
-                    }
+                    decode_pair(&mut members, reader)?;
                 }
                 Hash::Large(Box::new(members))
             }
@@ -298,4 +301,44 @@ fn check(listpack: &Listpack) -> Result<(), Fault> {
     let mut fields: Vec<_> = listpack.iter().step_by(2).map(|field| field.to_bytes()).collect();
     fields.sort_unstable();
     if fields.is_sorted_by(|left, right| left < right) { Ok(()) } else { Err(DUPLICATE) }
+}
+
+impl InParts for Hash {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        match self {
+            Hash::Large(members) => HashRef::Large(&members.first_alone()).encode(out),
+            Hash::Timed(timed) if let Timed::Large(large) = &**timed => {
+                Hash::Timed(Box::new(Timed::Large(Box::new(large.first_alone())))).encode(out);
+            }
+            Hash::Small(_) | Hash::Timed(_) => self.encode(out),
+        }
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Hash, Fault> {
+        Hash::decode(reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        match self {
+            Hash::Large(members) => {
+                members.iter().skip(1).for_each(|pair| parts.element(|out| pair.encode(out)))
+            }
+            Hash::Timed(timed) if let Timed::Large(large) = &**timed => {
+                (1..large.len())
+                    .for_each(|position| parts.element(|out| large.encode_field(position, out)));
+            }
+            Hash::Small(_) | Hash::Timed(_) => {}
+        }
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        match self {
+            Hash::Large(members) => decode_pair(members, reader),
+            Hash::Timed(timed) => match &mut **timed {
+                Timed::Large(large) => large.decode_field(reader),
+                Timed::Small(_) => Err(MISPLACED),
+            },
+            Hash::Small(_) => Err(MISPLACED),
+        }
+    }
 }

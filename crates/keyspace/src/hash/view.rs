@@ -7,7 +7,7 @@ use super::timed::{Field, Pairs, SmallRef, TimedRef};
 use crate::listpack::{self, ListpackSlice};
 use crate::members::{Members, Pair, ScanStep};
 use crate::value::StringValue;
-use crate::wire::{WireWriter, put_string, put_varint};
+use crate::wire::{WireWriter, put_varint};
 
 /// Fields with their values. The variants are those of [`Hash`].
 #[derive(Clone, Copy, Debug)]
@@ -170,10 +170,7 @@ impl<'h> HashRef<'h> {
             HashRef::Large(members) => {
                 out.push(super::data::TAG_LARGE);
                 put_varint(out, members.len() as u64);
-                for pair in members.iter() {
-                    put_string(out, pair.field());
-                    put_string(out, pair.value());
-                }
+                members.iter().for_each(|pair| pair.encode(out));
             }
             HashRef::Timed(timed) => {
                 out.push(super::data::TAG_TIMED);

@@ -144,8 +144,8 @@ fn transaction(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
     if position >= (epoch, first) {
         return Err(HALF_DONE);
     }
-    if engine.is_out_of_memory() {
-        return Err(crate::OUT_OF_MEMORY);
+    if let Some(shortage) = engine.shortage() {
+        return Err(shortage.reply());
     }
     let wrapped = wrap_earlier(now_ms, inner);
     let wrapped: Vec<&[u8]> = wrapped.iter().map(Vec::as_slice).collect();

@@ -53,9 +53,10 @@ pub(super) fn read(reader: &mut WireReader<'_>) -> Result<Node, Fault> {
     read_nested(reader, 0)
 }
 
-fn read_nested(reader: &mut WireReader<'_>, depth: usize) -> Result<Node, Fault> {
+/// Reads a value that is within so many arrays and objects.
+pub(super) fn read_nested(reader: &mut WireReader<'_>, depth: usize) -> Result<Node, Fault> {
     let tag = reader.byte()?;
-    if tag >= TAG_ARRAY && depth == DEPTH_MAX {
+    if tag >= TAG_ARRAY && depth >= DEPTH_MAX {
         return Err("a JSON value that is nested too deeply");
     }
     Ok(match tag {
@@ -90,7 +91,8 @@ fn read_nested(reader: &mut WireReader<'_>, depth: usize) -> Result<Node, Fault>
     })
 }
 
-fn read_field(reader: &mut WireReader<'_>, depth: usize) -> Result<Field, Fault> {
+/// The same for a field of an object.
+pub(super) fn read_field(reader: &mut WireReader<'_>, depth: usize) -> Result<Field, Fault> {
     let name = str::from_utf8(reader.string()?).map_err(|_| NOT_UTF8)?.as_bytes().into();
     Ok(Field { name, value: read_nested(reader, depth)? })
 }

@@ -14,9 +14,9 @@ use crate::wire::{Fault, WireReader, WireWriter};
 /// A JSON document.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Document {
-    root: Node,
+    pub(super) root: Node,
     /// The heap bytes of `root`; [`Place`] updates them with every change.
-    heap_bytes: usize,
+    pub(super) heap_bytes: usize,
 }
 
 impl Document {

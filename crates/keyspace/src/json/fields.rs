@@ -76,10 +76,20 @@ impl Fields {
     /// The value of the field with this name, to be changed.
     pub(super) fn value_mut(&mut self, name: &[u8]) -> Option<&mut Node> {
         let position = self.find(name)?;
-        Some(match self {
+        Some(self.value_at_mut(position))
+    }
+
+    /// The value of the last field, to be changed.
+    pub(super) fn last_value_mut(&mut self) -> Option<&mut Node> {
+        let last = self.len().checked_sub(1)?;
+        Some(self.value_at_mut(last))
+    }
+
+    fn value_at_mut(&mut self, position: usize) -> &mut Node {
+        match self {
             Fields::Few(fields) => &mut unshared(fields)[position].value,
             Fields::Many(fields) => &mut Shared::make_mut(fields).get_mut(position).value,
-        })
+        }
     }
 
     /// Appends a field. No other may have its name.

@@ -22,6 +22,7 @@ mod node;
 mod number;
 mod object;
 mod parse;
+mod parts;
 mod path;
 mod place;
 mod print;

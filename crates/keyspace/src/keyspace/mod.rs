@@ -124,6 +124,8 @@ pub struct Keyspace {
     /// same, so SCAN cursors stay valid across leaders; clients cannot know it.
     hash_seed: AtomicU64,
     lfu: AtomicBool,
+    /// Not part of the replicated state.
+    pub(crate) is_disk_full: AtomicBool,
     /// The feature level as of the last entry.
     level: AtomicU32,
     /// Part of the replicated state, as are the next two.
@@ -193,6 +195,7 @@ impl Keyspace {
             last_now_ms: AtomicU64::new(0),
             hash_seed: AtomicU64::new(0),
             lfu: AtomicBool::new(false),
+            is_disk_full: AtomicBool::new(false),
             level: AtomicU32::new(Level::MAX),
             limits: SharedLimits::new(),
             configured_limits: Mutex::default(),
@@ -308,7 +311,7 @@ impl Keyspace {
         loaded.map_err(|what| Corrupt { unit, what: what.to_owned() })
     }
 
-    fn load_meta(&self, writer: &mut Writer, bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn load_meta(&self, writer: &mut Writer, bytes: &[u8]) -> Result<(), Fault> {
         let meta = Meta::decode(bytes, self.databases.len())?;
         // The map may change only while every slot is locked.
         if self.map() != meta.map {
@@ -332,7 +335,7 @@ impl Keyspace {
         reader: WireReader<'_>,
     ) -> Result<(), Fault> {
         let slot_unit = Unit(unit - 1);
-        if slot_unit.0 >= Unit::count(self.databases()) && !slot_unit.is_of_kept_replies() {
+        if !self.has_unit(slot_unit) {
             return Err("an unknown database");
         }
         let database = self.stored(slot_unit.stored());
@@ -345,6 +348,10 @@ impl Keyspace {
         self.replace(writer, &mut held, data);
         self.census.count(slot_unit, &held.data);
         Ok(())
+    }
+
+    pub(crate) fn has_unit(&self, unit: Unit) -> bool {
+        unit.0 < Unit::count(self.databases()) || unit.is_of_kept_replies()
     }
 
     /// Empties every database, before a snapshot is loaded.
@@ -464,7 +471,12 @@ impl Keyspace {
     /// Passes large deleted values to `sink` instead of freeing them under the slot's lock (Redis:
     /// lazyfree). The sink must be quick.
     pub fn discard_to(&self, sink: impl Fn(Discarded) + Send + Sync + 'static) {
-        self.discards.to(Box::new(sink));
+        self.discards.to(Arc::new(sink));
+    }
+
+    /// The same with the sink of another keyspace.
+    pub fn discard_like(&self, other: &Keyspace) {
+        self.discards.like(&other.discards);
     }
 
     /// Sets the classes of keyspace notifications that observers get (`notify-keyspace-events`).
@@ -725,7 +737,7 @@ impl Keyspace {
     }
 
     /// Rehashes every table with another seed. Their contents do not change.
-    fn set_hash_seed(&self, writer: &mut Writer, hash_seed: u64) {
+    pub(crate) fn set_hash_seed(&self, writer: &mut Writer, hash_seed: u64) {
         if self.hash_seed() == hash_seed {
             return;
         }

@@ -7,6 +7,7 @@ use super::quicklist::{self, Quicklist};
 use crate::listpack::Listpack;
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::value::{Kind, StringValue};
 use crate::wire::{Fault, WireReader, WireWriter, put_string};
 
@@ -280,5 +281,27 @@ impl DoubleEndedIterator for Iter<'_> {
             Iter::Small(elements) => elements.next_back(),
             Iter::Quick(elements) => elements.next_back(),
         }
+    }
+}
+
+impl InParts for List {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        let List::Quick(list) = self else { return self.encode(out) };
+        List::Quick(Box::new(list.first_alone())).encode(out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<List, Fault> {
+        List::decode(reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        if let List::Quick(list) = self {
+            list.write_rest(parts);
+        }
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let List::Quick(list) = self else { return Err(MISPLACED) };
+        list.decode_node(reader)
     }
 }

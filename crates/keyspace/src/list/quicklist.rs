@@ -12,6 +12,7 @@ use super::element::{ElementMatcher, End, PoppedElement};
 use super::node::{Elements, Node, NodeLimit};
 use crate::listpack::Listpack;
 use crate::pages::{Items, Sequence};
+use crate::parts::PartWriter;
 use crate::value::StringValue;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
@@ -81,10 +82,28 @@ impl Quicklist {
     /// Decodes what [`Quicklist::encode`] wrote.
     pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Quicklist, Fault> {
         let mut list = Quicklist::new(Listpack::new());
-        for at in 0..reader.varint()? {
-            list.insert_node(at as usize, Node::decode(reader)?);
+        for _ in 0..reader.varint()? {
+            list.decode_node(reader)?;
         }
         if list.nodes.is_empty() { Err("a list without nodes") } else { Ok(list) }
+    }
+
+    /// Appends an encoded node.
+    pub(super) fn decode_node(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        self.insert_node(self.nodes.len(), Node::decode(reader)?);
+        Ok(())
+    }
+
+    /// A list of only the first node.
+    pub(super) fn first_alone(&self) -> Quicklist {
+        let mut first = Quicklist::new(Listpack::new());
+        first.insert_node(0, self.node(0).clone());
+        first
+    }
+
+    /// Writes the other nodes.
+    pub(super) fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        self.nodes.iter().skip(1).for_each(|node| parts.element(|out| node.encode(out)));
     }
 
     fn node(&self, at: usize) -> &Node {

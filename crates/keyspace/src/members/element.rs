@@ -2,6 +2,7 @@
 //! implementations.
 
 use crate::pages::SharedBytes;
+use crate::wire::{WireWriter, put_string};
 
 /// An element that can be found by its name.
 pub(crate) trait Named {
@@ -90,5 +91,13 @@ impl Named for Pair {
 
     fn heap_bytes(&self) -> usize {
         self.0.heap_bytes()
+    }
+}
+
+impl Pair {
+    /// Appends its field and its value.
+    pub(crate) fn encode(&self, out: &mut WireWriter<'_>) {
+        put_string(out, self.field());
+        put_string(out, self.value());
     }
 }

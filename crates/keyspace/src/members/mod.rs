@@ -107,6 +107,13 @@ impl<T: Named + Clone> Members<T> {
         &mut self.elements[position]
     }
 
+    /// A collection of only the first element.
+    pub(crate) fn first_alone(&self) -> Members<T> {
+        let mut first = Members::new();
+        first.insert(self.get(0).clone());
+        first
+    }
+
     /// The position of the element with this name.
     pub(crate) fn find(&self, name: &[u8]) -> Option<usize> {
         self.index.find(index::hash(name), |position| self.get(position).name() == name)

@@ -19,7 +19,6 @@ pub use self::store::{kept_replies_slot, kept_replies_unit};
 pub(crate) use self::token::KEPT_MS;
 use self::token::Token;
 use crate::argument::{Answer, into_reply};
-use crate::budget::OUT_OF_MEMORY;
 use crate::command::{
     AccessRule, Arg, ArgKind, Args, Command, Flags, Group, KeyAccess, Keys, Run, Spec, level,
     lookup,
@@ -91,8 +90,10 @@ fn once(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
     if token.time_ms() <= engine.tokens_lost_ms() {
         return Err(token::EXPIRED);
     }
-    if command.spec.flags.has(Flags::DENYOOM) && engine.is_out_of_memory() {
-        return Err(OUT_OF_MEMORY);
+    if command.spec.flags.has(Flags::DENYOOM)
+        && let Some(shortage) = engine.shortage()
+    {
+        return Err(shortage.reply());
     }
     if !engine.may_keep_reply() {
         return Err(NO_ROOM);

@@ -24,9 +24,6 @@ impl ScriptHost for NoHost {
     fn knows(&self, _: Args<'_>) -> bool {
         false
     }
-    fn is_out_of_memory(&self) -> bool {
-        false
-    }
     fn log(&self, _: u8, _: &str) {}
 }
 

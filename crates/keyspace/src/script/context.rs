@@ -11,6 +11,7 @@ use super::flags::ScriptFlags;
 use super::lua::FIRST_PROTOCOL;
 use crate::command::Args;
 use crate::keyspace::{Call, DATABASES_MAX};
+use crate::shortage::Shortage;
 
 /// What scripts need from the server. The keyspace does not know who owns a slot, and has no
 /// clients and no log file.
@@ -63,8 +64,10 @@ pub trait ScriptHost: Send + Sync {
     /// Whether there is such a command, even if scripts may not call it.
     fn knows(&self, args: Args<'_>) -> bool;
 
-    /// Whether memory is full, so that commands with DENYOOM are refused.
-    fn is_out_of_memory(&self) -> bool;
+    /// Why commands with DENYOOM are refused, if they are.
+    fn shortage(&self) -> Option<Shortage> {
+        None
+    }
 
     /// How many bytes the data may grow by; `None`: there is no limit.
     fn room_bytes(&self) -> Option<i64> {
@@ -154,7 +157,7 @@ pub(crate) struct ScriptRun {
     pub(crate) protocol: Protocol,
     pub(crate) reads_only: bool,
     /// Memory was full when the script started: commands with DENYOOM fail until its first write.
-    pub(crate) memory_was_full: bool,
+    pub(crate) shortage: Option<Shortage>,
     pub(crate) wrote: bool,
     /// In a cluster, the slot of its first declared key.
     pub(crate) declared_slot: Option<u16>,

@@ -23,6 +23,7 @@ use crate::keyspace::{Call, Clock, Keyspace};
 use crate::number::parse_i64;
 use crate::prefetch::PREFETCH_KEYS_MAX;
 use crate::publish::Published;
+use crate::shortage::Shortage;
 use crate::slot::slot_of;
 
 /// How many scripts may stay compiled after the catalog dropped them. To find them, all compiled
@@ -227,9 +228,9 @@ impl Engine {
         self.shards_state().map_or_else(has_room, |shards| !shards.keeps_no_replies)
     }
 
-    /// Whether commands that take memory are refused.
-    pub(crate) fn is_out_of_memory(&self) -> bool {
-        self.context.borrow().host.is_out_of_memory()
+    /// Why commands that take memory are refused, if they are.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.context.borrow().host.shortage()
     }
 
     /// See [`Keyspace::tokens_lost_ms`].
@@ -334,23 +335,26 @@ impl Engine {
             return Some("ERR Can not execute a script with write flag using *_ro command.");
         }
         let takes_memory = writes && !invocation.flags.has(ScriptFlags::ALLOW_OOM);
-        (takes_memory && context.host.is_out_of_memory()).then_some(
-            "OOM allow-oom flag is not set on the script, can not run it when used memory > \
-             'maxmemory'",
-        )
+        Some(match context.host.shortage().filter(|_| takes_memory)? {
+            Shortage::Memory => {
+                "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'"
+            }
+            Shortage::Disk => Shortage::Disk.text(),
+        })
     }
 
     fn enter(&mut self, invocation: &Invocation<'_>, args: Args<'_>, keys: Args<'_>) {
         let mut context = self.context.borrow_mut();
         let eval_compat = invocation.flags.has(ScriptFlags::EVAL_COMPAT);
         let may_fill = !eval_compat && invocation.flags.has(ScriptFlags::ALLOW_OOM);
-        let memory_was_full = !may_fill && context.host.is_out_of_memory();
+        let shortage =
+            context.host.shortage().filter(|shortage| !may_fill || *shortage == Shortage::Disk);
         let first_key = keys.first().filter(|_| context.host.is_cluster());
         context.script = Some(ScriptRun {
             db: self.db,
             protocol: FIRST_PROTOCOL,
             reads_only: invocation.reads_only || invocation.flags.has(ScriptFlags::NO_WRITES),
-            memory_was_full,
+            shortage,
             wrote: false,
             declared_slot: first_key.map(|key| slot_of(key)),
             slot: None,

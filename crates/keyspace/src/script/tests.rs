@@ -33,10 +33,6 @@ impl ScriptHost for Killer {
         false
     }
 
-    fn is_out_of_memory(&self) -> bool {
-        false
-    }
-
     fn log(&self, _: u8, _: &str) {}
 }
 

@@ -13,6 +13,7 @@ use crate::members::{Members, Name, Named, ScanStep};
 use crate::number::parse_i64;
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::value::{Kind, StringValue};
 use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
@@ -430,4 +431,25 @@ fn check_distinct<'m>(members: impl Iterator<Item = StringValue<'m>>) -> Result<
     let mut texts: Vec<_> = members.map(|member| member.to_bytes()).collect();
     texts.sort_unstable();
     if texts.is_sorted_by(|left, right| left < right) { Ok(()) } else { Err(TWICE) }
+}
+
+impl InParts for Set {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        let Set::Large(members) = self else { return self.encode(out) };
+        Set::Large(Box::new(members.first_alone())).encode(out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Set, Fault> {
+        Set::decode(reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        let Set::Large(members) = self else { return };
+        members.iter().skip(1).for_each(|name| parts.element(|out| put_string(out, name.name())));
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let Set::Large(members) = self else { return Err(MISPLACED) };
+        insert(members, StringValue::Bytes(reader.string()?)).then_some(()).ok_or(TWICE)
+    }
 }

@@ -7,7 +7,7 @@
 //! State that commands since Redis 8.6 make has an extended form, which older versions cannot read. Streams without
 //! such state keep the old one.
 
-use super::group::ConsumerNumber;
+use super::group::{Consumer, ConsumerNumber};
 use super::idempotency::Idempotency;
 use super::{Counters, Delivery, Group, Id, Log, Progress, Stream, Times};
 use crate::listpack::Listpack;
@@ -40,6 +40,32 @@ pub(super) fn id(reader: &mut WireReader<'_>) -> Result<Id, Fault> {
     Ok(Id { ms: reader.varint()?, seq: reader.varint()? })
 }
 
+pub(super) fn put_progress(out: &mut WireWriter<'_>, Progress { last_id, entries_read }: Progress) {
+    put_id(out, last_id);
+    put_option(out, entries_read);
+}
+
+pub(super) fn progress(reader: &mut WireReader<'_>) -> Result<Progress, Fault> {
+    Ok(Progress { last_id: id(reader)?, entries_read: option(reader)? })
+}
+
+/// Without its pending entries.
+pub(super) fn put_consumer(out: &mut WireWriter<'_>, consumer: &Consumer) {
+    put_string(out, consumer.name());
+    put_varint(out, consumer.times().seen_ms);
+    put_option(out, consumer.times().active_ms);
+}
+
+/// Adds such a consumer to a group.
+pub(super) fn decode_consumer(
+    group: &mut Group,
+    reader: &mut WireReader<'_>,
+) -> Result<ConsumerNumber, Fault> {
+    let name = &reader.string()?.to_vec();
+    let times = Times { seen_ms: reader.varint()?, active_ms: option(reader)? };
+    group.push_consumer(name, times)
+}
+
 /// Appends the serialized form of a stream.
 pub(super) fn encode(stream: &Stream, out: &mut WireWriter<'_>) {
     let Counters { last_id, max_deleted_id, entries_added } = *stream.log.counters();
@@ -69,14 +95,10 @@ pub(super) fn encode(stream: &Stream, out: &mut WireWriter<'_>) {
 }
 
 fn encode_group(group: &Group, out: &mut WireWriter<'_>) {
-    let Progress { last_id, entries_read } = group.progress();
-    put_id(out, last_id);
-    put_option(out, entries_read);
+    put_progress(out, group.progress());
     put_varint(out, group.consumers().len() as u64);
     for consumer in group.consumers() {
-        put_string(out, consumer.name());
-        put_varint(out, consumer.times().seen_ms);
-        put_option(out, consumer.times().active_ms);
+        put_consumer(out, consumer);
     }
     put_varint(out, (group.len() - group.released().count()) as u64);
     let index_of = group.consumer_indexes();
@@ -133,13 +155,10 @@ pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Stream, Fault> {
 }
 
 fn decode_group(reader: &mut WireReader<'_>) -> Result<Group, Fault> {
-    let progress = Progress { last_id: id(reader)?, entries_read: option(reader)? };
-    let mut group = Group::new(progress);
+    let mut group = Group::new(progress(reader)?);
     let mut numbers: Vec<ConsumerNumber> = Vec::new();
     for _ in 0..reader.varint()? {
-        let name = &reader.string()?.to_vec();
-        let times = Times { seen_ms: reader.varint()?, active_ms: option(reader)? };
-        numbers.push(group.push_consumer(name, times)?);
+        numbers.push(decode_consumer(&mut group, reader)?);
     }
     for _ in 0..reader.varint()? {
         let id = id(reader)?;

@@ -13,6 +13,7 @@ use ring::digest::{Context, SHA256};
 use super::codec::{id, put_id};
 use super::id::Id;
 use crate::pages::{COUNT_BYTES, OrderedMap, Sequence, Shared};
+use crate::parts::PartWriter;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// The limits of XCFGSET, and its defaults, as in Redis.
@@ -137,8 +138,7 @@ impl Idempotency {
 impl Idempotency {
     /// Replaces the settings, and forgets all messages, as in Redis.
     pub(super) fn configure(&mut self, settings: Settings) {
-        let (added, duplicates) = (self.added, self.duplicates);
-        *self = Idempotency { settings, added, duplicates, ..Idempotency::default() };
+        *self = Idempotency { settings, ..self.without_producers() };
     }
 
     /// The entry of a message that was added before, which counts as a duplicate.
@@ -272,14 +272,22 @@ impl Idempotency {
             put_varint(out, number);
         }
         put_varint(out, self.producers.len() as u64);
+        self.producers.iter().for_each(|(name, producer)| producer.encode(*name, out));
+    }
+
+    /// The same settings and counts, without producers.
+    pub(super) fn without_producers(&self) -> Idempotency {
+        let Idempotency { settings, added, duplicates, .. } = *self;
+        Idempotency { settings, added, duplicates, ..Idempotency::default() }
+    }
+
+    /// Writes each producer as an element that begins with `tag`.
+    pub(super) fn write_producers(&self, tag: u8, parts: &mut PartWriter<'_>) {
         for (name, producer) in self.producers.iter() {
-            out.extend_from_slice(&name.to_le_bytes());
-            put_varint(out, producer.by_time.len() as u64);
-            for (at_ms, message) in producer.by_time.iter() {
-                put_varint(out, *at_ms);
-                out.extend_from_slice(&message.to_le_bytes());
-                put_id(out, *producer.entries.get(message).expect("both have the same messages"));
-            }
+            parts.element_of(producer.by_time.len(), |out| {
+                out.push(tag);
+                producer.encode(*name, out);
+            });
         }
     }
 
@@ -292,22 +300,37 @@ impl Idempotency {
         let (added, duplicates) = (reader.varint()?, reader.varint()?);
         let mut decoded = Idempotency { settings, added, duplicates, ..Idempotency::default() };
         for _ in 0..reader.varint()? {
-            let name = digest_of(reader)?;
-            let producer = Producer::decode(reader)?;
-            let len = producer.by_time.len();
-            if len == 0 || len > settings.producer_messages_max as usize {
-                return Err("a producer with an impossible number of messages");
-            }
-            if decoded.producers.get(&name).is_some() || decoded.messages + len > MESSAGES_MAX {
-                return Err("a stream with too many producers, or one of them twice");
-            }
-            decoded.edit(name, |new| *new = producer);
+            decoded.decode_producer(reader)?;
         }
         Ok(decoded)
+    }
+
+    /// Adds an encoded producer.
+    pub(super) fn decode_producer(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let (name, producer) = (digest_of(reader)?, Producer::decode(reader)?);
+        let len = producer.by_time.len();
+        if len == 0 || len > self.settings.producer_messages_max as usize {
+            return Err("a producer with an impossible number of messages");
+        }
+        if self.producers.get(&name).is_some() || self.messages + len > MESSAGES_MAX {
+            return Err("a stream with too many producers, or one of them twice");
+        }
+        self.edit(name, |new| *new = producer);
+        Ok(())
     }
 }
 
 impl Producer {
+    fn encode(&self, name: Digest, out: &mut WireWriter<'_>) {
+        out.extend_from_slice(&name.to_le_bytes());
+        put_varint(out, self.by_time.len() as u64);
+        for (at_ms, message) in self.by_time.iter() {
+            put_varint(out, *at_ms);
+            out.extend_from_slice(&message.to_le_bytes());
+            put_id(out, *self.entries.get(message).expect("both have the same messages"));
+        }
+    }
+
     fn decode(reader: &mut WireReader<'_>) -> Result<Producer, Fault> {
         let mut producer = Producer::default();
         for _ in 0..reader.varint()? {

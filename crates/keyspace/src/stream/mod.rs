@@ -26,6 +26,7 @@ mod info;
 mod log;
 mod nack;
 mod node;
+mod parts;
 mod range;
 mod read;
 mod read_group;

@@ -2,7 +2,8 @@
 //!
 //! Nearly every slot is a single [`Page`]. A hash tag can put millions of keys into one slot, and resizing a page takes
 //! time in proportion to its keys. So a full page is split by the next bit of the hashes (extendible hashing).
-//! Pages are not merged, since an empty one takes only its place in the list.
+//! Pages are not merged, since an empty one takes only its place in the list. Clones of a split table share its
+//! pages.
 //!
 //! Invariant: the parts are in the order of their ranges, which together cover all hashes.
 
@@ -10,6 +11,7 @@ mod page;
 
 use self::page::Page;
 use crate::packed::Packed;
+use crate::pages::Shared;
 
 /// Keys at which a page is split. Resizing it takes some twenty microseconds.
 const PAGE_LEN_MAX: usize = 4096;
@@ -40,7 +42,26 @@ struct Parts {
 struct Part {
     start: u32,
     depth: u32,
-    page: Page,
+    page: Shared<Page>,
+    /// None of its keys expires before this, and none of their fields.
+    next_expiry_ms: u64,
+}
+
+/// A search for expired keys.
+pub(crate) struct ExpiryCheck<'c> {
+    pub(crate) now_ms: u64,
+    /// How many more keys it may look at.
+    pub(crate) keys_left: &'c mut usize,
+    /// Gets keys that may have expired. `false`: the search stops, and will continue with this key.
+    pub(crate) visit: &'c mut dyn FnMut(&Packed) -> bool,
+}
+
+impl ExpiryCheck<'_> {
+    fn key(&mut self, packed: &Packed) -> bool {
+        let Some(left) = self.keys_left.checked_sub(1) else { return false };
+        *self.keys_left = left;
+        (self.visit)(packed)
+    }
 }
 
 /// The place of a key, valid until the table changes.
@@ -75,7 +96,12 @@ impl Table {
             return Table(Form::One(page()));
         }
         let depth = count.ilog2();
-        let part = |number: u32| Part { start: number << (u32::BITS - depth), depth, page: page() };
+        let part = |number: u32| Part {
+            start: number << (u32::BITS - depth),
+            depth,
+            page: Shared::new(page()),
+            next_expiry_ms: u64::MAX,
+        };
         let parts: Vec<Part> = (0..1 << depth).map(part).collect();
         let bytes = parts.iter().map(|part| part.page.heap_bytes()).sum();
         Table(Form::Split(Box::new(Parts { parts, len: 0, bytes })))
@@ -152,13 +178,18 @@ impl Table {
             }
             Form::One(page) => {
                 let (len, bytes) = (page.len(), page.heap_bytes());
-                let parts = vec![Part { start: 0, depth: 0, page: std::mem::take(page) }];
+                let page = Shared::new(std::mem::take(page));
+                let parts = vec![Part { start: 0, depth: 0, page, next_expiry_ms: 0 }];
                 self.0 = Form::Split(Box::new(Parts { parts, len, bytes }));
                 self.insert(bucket, hash, packed);
             }
             Form::Split(split) => {
                 split.edit(bucket.part, |part| {
-                    part.page.insert(bucket.within, hash << part.depth, packed)
+                    Shared::make_mut(&mut part.page).insert(
+                        bucket.within,
+                        hash << part.depth,
+                        packed,
+                    )
                 });
                 split.split_if_full(bucket.part);
             }
@@ -171,7 +202,8 @@ impl Table {
             Form::One(page) => return page.remove(bucket.within),
             Form::Split(split) => split,
         };
-        let packed = split.edit(bucket.part, |part| part.page.remove(bucket.within));
+        let packed =
+            split.edit(bucket.part, |part| Shared::make_mut(&mut part.page).remove(bucket.within));
         if split.len == 0 {
             *self = Table::default();
         }
@@ -185,11 +217,48 @@ impl Table {
             Form::Split(split) => (None, &split.parts[split.part_of(from)..]),
         };
         let pages =
-            one.into_iter().chain(parts.iter().map(|part| (part.start, part.depth, &part.page)));
+            one.into_iter().chain(parts.iter().map(|part| (part.start, part.depth, &*part.page)));
         pages.flat_map(move |(start, depth, page): (u32, u32, &Page)| {
             let entries = page.iter_from(from.saturating_sub(start) << depth);
             entries.map(move |(hash, packed)| (start | hash >> depth, packed))
         })
+    }
+
+    /// Notes when the stored key with this hash expires, or a field of it.
+    pub(crate) fn note_expiry(&mut self, hash: u32, at_ms: u64) {
+        match &mut self.0 {
+            Form::One(page) => page.note_expiry(hash, at_ms),
+            Form::Split(split) => {
+                let number = split.part_of(hash);
+                let part = &mut split.parts[number];
+                part.next_expiry_ms = part.next_expiry_ms.min(at_ms);
+                Shared::make_mut(&mut part.page).note_expiry(hash << part.depth, at_ms);
+            }
+        }
+    }
+
+    /// Visits the keys from a hash on that may have expired, and a few of their neighbours. Returns a time before which
+    /// nothing in the table expires; `Err`: it has stopped, and has to continue from this hash.
+    pub(crate) fn check_expiries(
+        &mut self,
+        from: u32,
+        check: &mut ExpiryCheck<'_>,
+    ) -> Result<u64, u32> {
+        let split = match &mut self.0 {
+            Form::One(page) => return page.check_expiries(from, check),
+            Form::Split(split) => split,
+        };
+        let (first, now_ms) = (split.part_of(from), check.now_ms);
+        for part in split.parts[first..].iter_mut().filter(|part| part.next_expiry_ms < now_ms) {
+            let Part { start, depth, .. } = *part;
+            if *check.keys_left == 0 {
+                return Err(from.max(start));
+            }
+            let page = Shared::make_mut(&mut part.page);
+            let checked = page.check_expiries(from.saturating_sub(start) << depth, check);
+            part.next_expiry_ms = checked.map_err(|hash| start | hash >> depth)?;
+        }
+        Ok(split.parts.iter().map(|part| part.next_expiry_ms).fold(u64::MAX, u64::min))
     }
 
     /// All entries, in the order of hashes.
@@ -201,7 +270,9 @@ impl Table {
     pub(crate) fn into_entries(self) -> impl Iterator<Item = Packed> {
         let pages = match self.0 {
             Form::One(page) => vec![page],
-            Form::Split(split) => split.parts.into_iter().map(|part| part.page).collect(),
+            Form::Split(split) => {
+                split.parts.into_iter().map(|part| Shared::unwrap_or_clone(part.page)).collect()
+            }
         };
         pages.into_iter().flat_map(Page::into_entries).map(|(_, packed)| packed)
     }
@@ -223,7 +294,7 @@ impl Table {
     fn page_mut(&mut self, bucket: Bucket) -> &mut Page {
         match &mut self.0 {
             Form::One(page) => page,
-            Form::Split(split) => &mut split.parts[bucket.part].page,
+            Form::Split(split) => Shared::make_mut(&mut split.parts[bucket.part].page),
         }
     }
 }
@@ -243,22 +314,22 @@ impl Parts {
     }
 
     fn split_if_full(&mut self, number: usize) {
-        let Part { start, depth, ref page } = self.parts[number];
+        let Part { start, depth, ref page, next_expiry_ms } = self.parts[number];
         if page.len() <= PAGE_LEN_MAX || depth >= DEPTH_MAX {
             return;
         }
         const HALF: u32 = 1 << 31;
         let (len, upper_len) = (page.len(), page.iter_from(HALF).count());
-        let mut entries = self.edit(number, |part| std::mem::take(&mut part.page)).into_entries();
-        let upper = Part { start: start | HALF >> depth, depth, page: Page::default() };
+        let page = self.edit(number, |part| std::mem::take(&mut part.page));
+        let mut entries = Shared::unwrap_or_clone(page).into_entries();
+        let upper =
+            Part { start: start | HALF >> depth, depth, page: Shared::default(), next_expiry_ms };
         self.parts.insert(number + 1, upper);
         for (number, len) in [(number, len - upper_len), (number + 1, upper_len)] {
             self.edit(number, |part| {
                 part.depth += 1;
-                part.page = Page::from_sorted(
-                    len,
-                    entries.by_ref().map(|(hash, packed)| (hash << 1, packed)),
-                );
+                let entries = entries.by_ref().map(|(hash, packed)| (hash << 1, packed));
+                part.page = Shared::new(Page::from_sorted(len, entries));
             });
         }
     }

@@ -10,9 +10,13 @@
 //! buckets share a cache line: their 32-bit hashes, which are all that most misses read, and their
 //! pointers. So a lookup in a cold table costs one cache miss, and another for the entry.
 //!
+//! A line's last four bytes say when the first of the keys that are at home in it can expire. So the search for expired
+//! keys reads the lines, and only a few keys for each one that it finds.
+//!
 //! Invariants: an entry is in its home bucket or after it, with no empty bucket in between; hashes
 //! never decrease from left to right; the last bucket is empty, so that every probe ends.
 
+use super::ExpiryCheck;
 use crate::packed::Packed;
 
 /// Marks an empty bucket; greater than every hash.
@@ -29,8 +33,31 @@ const DISPLACEMENT_MAX: usize = 256;
 /// is displaced past the last home.
 const TAIL_MIN: usize = 2;
 
-/// Buckets in a cache line: five hashes of 4 bytes and five pointers of 8, and 4 bytes unused.
+/// Buckets in a cache line: five hashes of 4 bytes and five pointers of 8.
 const LINE_BUCKETS: usize = 5;
+
+/// Lines that are read in the time of one key.
+const LINES_PER_KEY: usize = 8;
+
+/// A Unix time, rounded down to 1,024 ms so that it fits into a line. Times after the year 2109 count as that.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct CoarseTime(u32);
+
+impl CoarseTime {
+    const NEVER: CoarseTime = CoarseTime(u32::MAX);
+    const DROPPED_BITS: u32 = 10;
+
+    fn of(ms: u64) -> CoarseTime {
+        match ms {
+            u64::MAX => CoarseTime::NEVER,
+            _ => CoarseTime((ms >> Self::DROPPED_BITS).min(u64::from(u32::MAX - 1)) as u32),
+        }
+    }
+
+    fn ms(self) -> u64 {
+        if self == CoarseTime::NEVER { u64::MAX } else { u64::from(self.0) << Self::DROPPED_BITS }
+    }
+}
 
 /// Keys, sorted by hash.
 #[derive(Clone, Default)]
@@ -46,6 +73,8 @@ pub(super) struct Page {
 struct Line {
     /// For each bucket the hash of its entry, or `EMPTY`.
     hashes: [u32; LINE_BUCKETS],
+    /// No key whose home is one of these buckets expires before this, and none of its fields.
+    next_expiry: CoarseTime,
     entries: [Option<Packed>; LINE_BUCKETS],
 }
 
@@ -71,7 +100,9 @@ impl Page {
         page.reserve(len);
         for (hash, packed) in entries.take(len) {
             let bucket = page.find(hash, packed.key()).expect_err("keys are unique");
+            let next_expiry_ms = packed.next_expiry_ms();
             page.insert(bucket, hash, packed);
+            page.note_expiry(hash, next_expiry_ms);
         }
         page
     }
@@ -189,6 +220,51 @@ impl Page {
         (start..self.buckets()).filter_map(|index| Some((self.hash(index), self.entry(index)?)))
     }
 
+    /// Notes when the stored key with this hash expires, or a field of it.
+    pub(super) fn note_expiry(&mut self, hash: u32, at_ms: u64) {
+        let number = self.home(hash) / LINE_BUCKETS;
+        let line = &mut self.lines[number];
+        line.next_expiry = line.next_expiry.min(CoarseTime::of(at_ms));
+    }
+
+    /// [`Table::check_expiries`](super::Table::check_expiries) for this page.
+    pub(super) fn check_expiries(
+        &mut self,
+        from: u32,
+        check: &mut ExpiryCheck<'_>,
+    ) -> Result<u64, u32> {
+        let (first, mut of_page) = (self.home(from) / LINE_BUCKETS, u64::MAX);
+        for number in 0..self.lines.len() {
+            let mut of_line = self.lines[number].next_expiry.ms();
+            if of_line < check.now_ms && number >= first {
+                of_line = u64::MAX;
+                for (hash, packed) in self.at_home_in(number) {
+                    if hash >= from && !check.key(packed) {
+                        return Err(hash);
+                    }
+                    // Also of what has expired, since its deletion may fail.
+                    of_line = of_line.min(packed.next_expiry_ms());
+                }
+                self.lines[number].next_expiry = CoarseTime::of(of_line);
+            }
+            of_page = of_page.min(of_line);
+        }
+        *check.keys_left = check.keys_left.saturating_sub(self.lines.len().div_ceil(LINES_PER_KEY));
+        Ok(of_page)
+    }
+
+    /// The entries whose home is in a line.
+    fn at_home_in(&self, number: usize) -> impl Iterator<Item = (u32, &Packed)> {
+        let (start, end) = (number * LINE_BUCKETS, (number + 1) * LINE_BUCKETS);
+        let may_follow = move |index: &usize| match self.hash(*index) {
+            EMPTY => *index < end,
+            hash => self.home(hash) < end,
+        };
+        let buckets = (start..self.buckets()).take_while(may_follow);
+        let entries = buckets.filter_map(|index| Some((self.hash(index), self.entry(index)?)));
+        entries.filter(move |(hash, _)| self.home(*hash) >= start)
+    }
+
     /// All entries with their hashes, taken out.
     pub(super) fn into_entries(self) -> impl Iterator<Item = (u32, Packed)> {
         let buckets =
@@ -278,15 +354,21 @@ impl Page {
     }
 
     fn rebuild(&mut self, homes: usize, buckets_min: usize) {
-        let before = std::mem::take(&mut self.lines);
+        let (before, homes_before) = (std::mem::take(&mut self.lines), self.homes as usize);
         self.homes = u32::try_from(homes).expect("a table of 2^32 entries needs 64 GiB");
         // Entries are sorted, so each goes to its home or right after the previous one. The size is
         // computed before allocating, since the last cluster may need a longer tail.
         let hashes = before.iter().flat_map(|line| line.hashes).filter(|hash| *hash != EMPTY);
-        let end = hashes.fold(0, |end, hash| end.max(self.home(hash)) + 1);
+        let end = hashes.clone().fold(0, |end, hash| end.max(self.home(hash)) + 1);
         let buckets = buckets_min.max(end + TAIL_MIN);
         self.lines =
             std::iter::repeat_with(Line::empty).take(buckets.div_ceil(LINE_BUCKETS)).collect();
+        if before.iter().any(|line| line.next_expiry != CoarseTime::NEVER) {
+            for hash in hashes {
+                let line = &before[home(hash, homes_before) / LINE_BUCKETS];
+                self.note_expiry(hash, line.next_expiry.ms());
+            }
+        }
         let mut next = 0;
         for (hash, entry) in
             before.into_iter().flat_map(|line| line.hashes.into_iter().zip(line.entries))
@@ -302,7 +384,11 @@ impl Page {
 
 impl Line {
     fn empty() -> Line {
-        Line { hashes: [EMPTY; LINE_BUCKETS], entries: Default::default() }
+        Line {
+            hashes: [EMPTY; LINE_BUCKETS],
+            next_expiry: CoarseTime::NEVER,
+            entries: Default::default(),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use crate::number::ln;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::pages::{COUNT_BYTES, Paged, Shared};
+use crate::parts::InParts;
 use crate::sketch::SKETCH_BYTES_MAX;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_varint};
@@ -300,6 +301,17 @@ impl Data for Tdigest {
         digest.merged = Shared::new(sorted);
         digest.unmerged = (merged..count).map(centroid).collect::<Result<_, Fault>>()?;
         Ok(digest)
+    }
+}
+
+/// It moves whole: its commands, too, take time in proportion to all of its centroids.
+impl InParts for Tdigest {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        self.encode(out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Tdigest, Fault> {
+        Tdigest::decode(reader)
     }
 }
 

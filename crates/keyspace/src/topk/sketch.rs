@@ -11,7 +11,10 @@ use crate::hashing::next_random;
 use crate::object::{Data, Object};
 use crate::packed::Value;
 use crate::pages::{Paged, Shared};
+use crate::parts::{InParts, PartWriter};
 use crate::sketch::{ITEM_STEPS_FREE, SKETCH_BYTES_MAX, row_steps};
+use crate::sketch::{read_run, write_runs};
+use crate::unit::Extent;
 use crate::value::Kind;
 use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
@@ -275,12 +278,22 @@ impl Data for TopK {
     }
 
     fn encode(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Whole, out);
+    }
+
+    fn decode(reader: &mut WireReader<'_>) -> Result<TopK, Fault> {
+        TopK::decode_extent(Extent::Whole, reader)
+    }
+}
+
+/// The serialized form. That of a start has zeros in place of its arrays.
+impl TopK {
+    fn encode_extent(&self, extent: Extent, out: &mut WireWriter<'_>) {
         let Shape { k, width, depth, decay } = self.shape;
         [k, width, depth].into_iter().for_each(|number| put_varint(out, number));
         out.extend_from_slice(&decay.to_le_bytes());
-        for bucket in self.buckets.iter() {
-            put_varint(out, bucket.count.into());
-            out.extend_from_slice(&bucket.fingerprint.to_le_bytes());
+        if extent == Extent::Whole {
+            self.buckets.runs().for_each(|run| put_buckets(run, out));
         }
         for entry in self.list.entries().iter() {
             out.push(entry.item.is_some().into());
@@ -291,32 +304,68 @@ impl Data for TopK {
         }
     }
 
-    fn decode(reader: &mut WireReader<'_>) -> Result<TopK, Fault> {
-        const DAMAGED: Fault = "a damaged top-k";
+    fn decode_extent(extent: Extent, reader: &mut WireReader<'_>) -> Result<TopK, Fault> {
         let (k, width, depth) = (reader.varint()?, reader.varint()?, reader.varint()?);
         let shape = Shape { k, width, depth, decay: f64::from_bits(reader.u64()?) };
         if !shape.is_valid() {
             return Err(DAMAGED);
         }
-        let count = |reader: &mut WireReader<'_>| {
-            reader.varint().and_then(|count| u32::try_from(count).map_err(|_| DAMAGED))
+        let buckets = match extent {
+            Extent::Whole => {
+                (0..width * depth).map(|_| read_bucket(reader)).collect::<Result<_, _>>()?
+            }
+            Extent::Start => Paged::filled((width * depth) as usize, Bucket::default()),
         };
-        let mut buckets = Paged::default();
-        for _ in 0..width * depth {
-            buckets.push(Bucket { count: count(reader)?, fingerprint: reader.u32()? });
-        }
         let mut entries = Paged::default();
         for _ in 0..k {
             entries.push(match reader.byte()? {
                 0 => Entry::default(),
                 _ => {
-                    let count = count(reader)?;
+                    let count = read_count(reader)?;
                     Entry::new(reader.string()?, count)
                 }
             });
         }
         TopK::from_parts(shape, buckets, entries).ok_or(DAMAGED)
     }
+}
+
+impl InParts for TopK {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        self.encode_extent(Extent::Start, out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<TopK, Fault> {
+        TopK::decode_extent(Extent::Start, reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        write_runs(&self.buckets, parts, |_| {}, put_buckets);
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        for at in read_run(self.buckets.len(), reader)? {
+            self.buckets[at] = read_bucket(reader)?;
+        }
+        Ok(())
+    }
+}
+
+const DAMAGED: Fault = "a damaged top-k";
+
+fn put_buckets(buckets: &[Bucket], out: &mut WireWriter<'_>) {
+    for bucket in buckets {
+        put_varint(out, bucket.count.into());
+        out.extend_from_slice(&bucket.fingerprint.to_le_bytes());
+    }
+}
+
+fn read_bucket(reader: &mut WireReader<'_>) -> Result<Bucket, Fault> {
+    Ok(Bucket { count: read_count(reader)?, fingerprint: reader.u32()? })
+}
+
+fn read_count(reader: &mut WireReader<'_>) -> Result<u32, Fault> {
+    u32::try_from(reader.varint()?).map_err(|_| DAMAGED)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::limits::{Limit, Limits};
 use crate::members::ScanStep;
 use crate::object::{Data, Object};
 use crate::packed::Value;
+use crate::parts::{InParts, MISPLACED, PartWriter};
 use crate::value::{Kind, StringValue};
 use crate::wire::{Fault, WireReader, WireWriter};
 
@@ -327,5 +328,27 @@ impl<'z> Iterator for Pairs<'z> {
             Pairs::Small(pairs) => pairs.size_hint(),
             Pairs::Large(pairs) => pairs.size_hint(),
         }
+    }
+}
+
+impl InParts for Zset {
+    fn encode_start(&self, out: &mut WireWriter<'_>) {
+        let Zset::Large(large) = self else { return self.encode(out) };
+        Zset::Large(Box::new(large.first_alone())).encode(out);
+    }
+
+    fn decode_start(reader: &mut WireReader<'_>) -> Result<Zset, Fault> {
+        Zset::decode(reader)
+    }
+
+    fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        if let Zset::Large(large) = self {
+            large.write_rest(parts);
+        }
+    }
+
+    fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let Zset::Large(large) = self else { return Err(MISPLACED) };
+        large.add_part(reader)
     }
 }

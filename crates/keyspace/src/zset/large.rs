@@ -8,6 +8,7 @@ use std::ops::Range;
 use super::ranks::{Entries, Entry, Ranks};
 use crate::members::{Members, Named, ScanStep};
 use crate::pages::SharedBytes;
+use crate::parts::PartWriter;
 use crate::value::StringValue;
 use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
 
@@ -23,6 +24,25 @@ pub(crate) struct Large {
 struct Scored {
     score: f64,
     name: SharedBytes,
+}
+
+impl Scored {
+    fn encode(&self, out: &mut WireWriter<'_>) {
+        out.extend_from_slice(&self.score.to_bits().to_le_bytes());
+        put_string(out, &self.name);
+    }
+
+    /// Decodes a member that is none of the `others`.
+    fn decode(others: &Members<Scored>, reader: &mut WireReader<'_>) -> Result<Scored, Fault> {
+        let (score, name) = (f64::from_bits(reader.u64()?), reader.string()?);
+        if score.is_nan() {
+            return Err("a sorted set's score that is not a number");
+        }
+        if others.find(name).is_some() {
+            return Err("a sorted set with a duplicate member");
+        }
+        Ok(Scored { score, name: name.into() })
+    }
 }
 
 impl Named for Scored {
@@ -137,24 +157,33 @@ impl Large {
     /// In the order of positions, on which ZSCAN depends.
     pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.members.len() as u64);
-        for member in self.members.iter() {
-            out.extend_from_slice(&member.score.to_bits().to_le_bytes());
-            put_string(out, &member.name);
-        }
+        self.members.iter().for_each(|member| member.encode(out));
+    }
+
+    /// A sorted set of only the member at the first position.
+    pub(super) fn first_alone(&self) -> Large {
+        let first = self.members.get(0);
+        Large::from_sorted(&[(StringValue::Bytes(&first.name), first.score)])
+    }
+
+    /// Writes the other members, in the order of their positions.
+    pub(super) fn write_rest(&self, parts: &mut PartWriter<'_>) {
+        self.members.iter().skip(1).for_each(|member| parts.element(|out| member.encode(out)));
+    }
+
+    /// Adds the next of them.
+    pub(super) fn add_part(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let member = Scored::decode(&self.members, reader)?;
+        let (score, name) = (member.score, member.name.clone());
+        let position = self.members.insert(member);
+        self.insert_rank(score, &name, position);
+        Ok(())
     }
 
     pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Large, Fault> {
         let mut members = Members::new();
         for _ in 0..reader.varint()? {
-            let score = f64::from_bits(reader.u64()?);
-            let name = reader.string()?;
-            if score.is_nan() {
-                return Err("a sorted set's score that is not a number");
-            }
-            if members.find(name).is_some() {
-                return Err("a sorted set with a duplicate member");
-            }
-            members.insert(Scored { score, name: name.into() });
+            members.insert(Scored::decode(&members, reader)?);
         }
         let mut entries: Vec<Entry> = members
             .iter()

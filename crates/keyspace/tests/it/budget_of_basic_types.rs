@@ -5,7 +5,7 @@
 //! the same for several words, `#N` the words from 0 to N-1, `x:N` a word of N bytes, `V+W` one word of both, and `""`
 //! the empty word.
 
-use keyspace::{Allowance, OUT_OF_MEMORY};
+use keyspace::{Allowance, Shortage};
 use resp::Reply;
 
 use crate::world::World;
@@ -207,7 +207,7 @@ fn a_pipeline_of_commands_that_expand_stops_at_the_limit() {
         world.keyspace.begin_entry(Some(world.keyspace.growth() + 10_000));
         assert_eq!(error(&world.entry(std::slice::from_ref(&args))[0]), None, "{case}");
         args[destination] = b"e".to_vec();
-        assert_eq!(world.entry(&[args]), [OUT_OF_MEMORY], "{case}");
+        assert_eq!(world.entry(&[args]), [Shortage::Memory.reply()], "{case}");
     };
     for case in cases {
         let (mut world, last) = prepared(case);

@@ -18,6 +18,7 @@ mod large;
 mod levels;
 mod long_strings;
 mod moves;
+mod parts;
 mod payloads;
 mod pins;
 mod random_log;

@@ -125,32 +125,72 @@ fn the_expiry_cycle_finds_every_expired_key_in_steps() {
 }
 
 #[test]
+fn keys_that_last_do_not_delay_the_search_for_expired_ones() {
+    for (tag, lasting) in [("", ""), ("{t}", ""), ("", " ex 9999"), ("{t}", " ex 9999")] {
+        let mut world = World::new(1);
+        for n in 0..100_000 {
+            world.words(&format!("set {tag}{n} 1{lasting}"));
+            // While the tables grow and split.
+            if n % 200 == 0 {
+                world.words(&format!("set {tag}over{n} 1 px 5000"));
+            }
+        }
+        world.now_ms += 6_000;
+        let mut found = Vec::new();
+        assert!(
+            world.keyspace.expired(world.now_ms, 1_000, &|_| true, &mut found),
+            "{tag}{lasting}"
+        );
+        assert_eq!(found.len(), 500, "{tag}{lasting}");
+    }
+}
+
+#[test]
 fn the_expiry_cycle_checks_a_large_slot_in_parts() {
     let mut world = World::new(1);
-    for n in 0..25_000 {
-        world.words(&format!("set {{t}}{n} 1"));
-    }
-    for n in 0..300 {
-        world.words(&format!("set {{t}}over{n} 1 px 1"));
+    for n in 0..9_000 {
+        world.words(&format!("set {{t}}{n} 1 px 1"));
     }
     world.now_ms += 2;
     let mut found = Vec::new();
     let search = |world: &World, found: &mut _| {
-        world.keyspace.expired(world.now_ms, 1_000, &|_| true, found)
+        world.keyspace.expired(world.now_ms, 5_000, &|_| true, found)
     };
     assert!(!search(&world, &mut found));
     world.words("set other 1 px 1");
     world.words("set {t}later 1 px 50");
     world.now_ms += 2;
-    let before = found.len();
     assert!(search(&world, &mut found));
-    assert_eq!((found.len(), &found[before].key[..]), (301, &b"other"[..]), "others do not wait");
+    assert_eq!((found.len(), &found[5_000].key[..]), (9_001, &b"other"[..]), "others do not wait");
 
-    assert_eq!(world.sweep(1_000).len(), 301);
-    world.sweep(1_000);
+    assert_eq!(world.sweep(1_000).len(), 9_001);
     assert!(search(&world, &mut Vec::new()), "the slot is not searched for ever");
     world.now_ms += 50;
     assert_eq!(world.sweep(1_000).len(), 1, "a key that came during a pass is not forgotten");
+}
+
+#[test]
+fn every_expired_key_is_found_while_tables_grow_and_shrink() {
+    let (mut world, mut random) = (World::new(1), fastrand::Rng::with_seed(1));
+    let mut expiries = std::collections::BTreeMap::new();
+    for round in 0..60 {
+        for _ in 0..if round < 30 { 900 } else { 20 } {
+            let key = format!("{{{}}}{}", random.u8(..2), random.u32(..30_000));
+            let life_ms = random.u64(1..60_000);
+            let has_life = match random.u8(..4) {
+                0 => world.words(&format!("set {key} 1")) == Reply::Null,
+                1 => world.words(&format!("pexpire {key} {life_ms}")) == Reply::Integer(1),
+                _ => world.words(&format!("set {key} 1 px {life_ms}")) == Reply::OK,
+            };
+            match has_life {
+                true => expiries.insert(key, world.now_ms + life_ms),
+                false => expiries.remove(&key),
+            };
+        }
+        world.now_ms += random.u64(..4_000);
+        let expired = expiries.extract_if(.., |_, at_ms| *at_ms < world.now_ms).count();
+        assert_eq!(world.sweep(300).len(), expired, "round {round}");
+    }
 }
 
 #[test]

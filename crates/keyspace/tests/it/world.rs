@@ -46,10 +46,6 @@ impl ScriptHost for TestScriptHost {
         false
     }
 
-    fn is_out_of_memory(&self) -> bool {
-        false
-    }
-
     fn log(&self, level: u8, text: &str) {
         println!("script, level {level}: {text}");
     }

@@ -227,7 +227,7 @@ pub struct Answer {
     /// With `Run.locks_all`: how many slots the shard serves.
     #[prost(uint32, tag = "7")]
     pub slots: u32,
-    /// The shard is at `maxmemory`, or at `once-maxmemory`.
+    /// The shard refuses writes that add data, or is at `once-maxmemory`.
     #[prost(bool, tag = "8")]
     pub is_full: bool,
     #[prost(bool, tag = "9")]
@@ -258,6 +258,9 @@ pub struct Answer {
     /// The session's effects publish something. Since 0.4.0.
     #[prost(bool, tag = "18")]
     pub has_messages: bool,
+    /// With `is_full`: it lacks room on disk, not memory. Since 0.4.0.
+    #[prost(bool, tag = "19")]
+    pub is_disk_full: bool,
 }
 /// What an entry has before its commands. In a checkpoint: the prepared batches and the outcomes, without home's effects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -366,6 +369,8 @@ pub enum Status {
     Pending = 10,
     /// A long script has a key, or keeps the shard from writing. Since 0.4.0.
     Busy = 11,
+    /// As FULL, for lack of room on disk. From feature level 4 on.
+    DiskFull = 12,
 }
 impl Status {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -386,6 +391,7 @@ impl Status {
             Self::Aborted => "STATUS_ABORTED",
             Self::Pending => "STATUS_PENDING",
             Self::Busy => "STATUS_BUSY",
+            Self::DiskFull => "STATUS_DISK_FULL",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -403,6 +409,7 @@ impl Status {
             "STATUS_ABORTED" => Some(Self::Aborted),
             "STATUS_PENDING" => Some(Self::Pending),
             "STATUS_BUSY" => Some(Self::Busy),
+            "STATUS_DISK_FULL" => Some(Self::DiskFull),
             _ => None,
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use keyspace::Shortage;
 use keyspace::across::{KeyId, Reach, ShardsState, decode_replies};
 use keyspace::command::Flags;
 use keyspace::entry::EntryWriter;
@@ -28,7 +29,7 @@ pub(super) struct Session {
     pub(super) has_messages: bool,
     pub(super) level: Level,
     /// As when the session was opened, so that nothing is refused in the middle of a transaction.
-    pub(super) is_full: bool,
+    pub(super) shortage: Option<Shortage>,
     /// No mirror can have the state of its draft.
     pub(super) is_unmirrored: bool,
     keeps_no_replies: bool,
@@ -276,7 +277,9 @@ impl<'r> Attempt<'r> {
         }
         let session = self.sessions.entry(shard).or_default();
         if self.coordinator.session(shard).is_none() {
-            (session.is_full, session.level) = (answer.is_full, answer.level.max(session.level));
+            let shortage = if answer.is_disk_full { Shortage::Disk } else { Shortage::Memory };
+            session.shortage = answer.is_full.then_some(shortage);
+            session.level = answer.level.max(session.level);
         }
         self.coordinator.ran(shard, SessionId::decode(answer.session), answer.effects_bytes > 0);
         let is_served = |key: &u64| answer.unserved.binary_search(key).is_err();
@@ -315,12 +318,12 @@ impl Attempt<'_> {
             ShardsState { effects_bytes: self.effects_bytes(), ..ShardsState::default() };
         for key in &reach.keys {
             let Some(session) = self.sessions.get(&self.router.owner(key.slot())) else { continue };
-            state.is_full |= session.is_full;
+            state.shortage = state.shortage.or(session.shortage);
             state.keeps_no_replies |= session.keeps_no_replies;
             state.tokens_lost_ms = state.tokens_lost_ms.max(session.tokens_lost_ms);
         }
         if Flaw::FullForAll.is_planted() {
-            state.is_full = self.sessions.values().any(|session| session.is_full);
+            state.shortage = self.sessions.values().find_map(|session| session.shortage);
         }
         state
     }

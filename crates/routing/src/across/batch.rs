@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join;
-use keyspace::OUT_OF_MEMORY;
+use keyspace::Shortage;
 use keyspace::across::Reach;
 use metrics::stats::count;
 use proto::transaction::Status;
@@ -153,13 +153,13 @@ fn verdict_after(router: &Router, trouble: Trouble, place: &mut Place, is_alone:
     let has_met = met.is_all || met.keys.iter().any(|key| router.owner(key.slot()) == shard);
     let is_contended = has_met && matches!(status, Status::Conflict | Status::Moved);
     member.learn(&met.keys, met.is_all, is_contended);
+    let adds_data = shards.contains(&shard) && member.needs_memory;
     match status {
         Status::TooLarge if is_alone && member.may_divide() => Verdict::Apart,
         Status::TooLarge if is_alone => Verdict::Refused(Reply::error(TOO_MANY_BYTES)),
-        Status::Full if shards.contains(&shard) && member.needs_memory => {
-            Verdict::Refused(OUT_OF_MEMORY)
-        }
-        Status::Conflict | Status::TooLarge | Status::Full => {
+        Status::Full if adds_data => Verdict::Refused(Shortage::Memory.reply()),
+        Status::DiskFull if adds_data => Verdict::Refused(Shortage::Disk.reply()),
+        Status::Conflict | Status::TooLarge | Status::Full | Status::DiskFull => {
             member.waits |= status == Status::Conflict;
             member.is_alone |= status != Status::Conflict;
             Verdict::Again

@@ -129,7 +129,7 @@ impl Attempt<'_> {
         let session = self.sessions.get(&shard);
         self.predictor
             .as_ref()
-            .filter(|_| !session.is_some_and(|it| it.is_unmirrored || it.is_full))?;
+            .filter(|_| !session.is_some_and(|it| it.is_unmirrored || it.shortage.is_some()))?;
         self.router.siblings.replica(shard).filter(|replica| replica.can_mirror())
     }
 

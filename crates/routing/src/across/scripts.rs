@@ -7,10 +7,10 @@ use std::time::Duration;
 use base::random::random_u64;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use keyspace::Clock;
 use keyspace::Published;
 use keyspace::across::{KeyId, Reach, ShardsState};
 use keyspace::entry::EntryWriter;
-use keyspace::{Clock, OUT_OF_MEMORY};
 use proto::transaction::{KeepAlive, Status};
 use resp::{Reply, Value};
 use shard::{Predict, Ran, Runner, RunnerEvent, Segment, TaskReplySink, each_key};
@@ -71,9 +71,12 @@ impl Script<'_, '_> {
         let (router, index) = (self.attempt.router, self.index);
         let state = self.attempt.state_of(&self.member.reach);
         let (records, may_divide) = (self.member.records(), self.member.may_divide());
-        if state.is_full && self.member.writes && records > 1 {
+        if let Some(shortage) = state.shortage
+            && self.member.writes
+            && records > 1
+        {
             // It then runs command by command, each under the limits of its own shards.
-            return Err(Stop::Member(index, Verdict::Refused(OUT_OF_MEMORY)));
+            return Err(Stop::Member(index, Verdict::Refused(shortage.reply())));
         }
         let predict = self.attempt.predictor.clone().map(|predictor| {
             predictor.begin_member(index);
@@ -97,7 +100,7 @@ impl Script<'_, '_> {
             }
             (_, Some(Stop::Member(_, verdict))) => verdict,
             (Ran::TooLarge, _) => Verdict::Refused(Reply::error(TOO_MANY_BYTES)),
-            (Ran::OutOfMemory, _) => Verdict::Refused(OUT_OF_MEMORY),
+            (Ran::OutOfMemory, _) => Verdict::Refused(state.shortage.unwrap_or_default().reply()),
             (Ran::Stopped(killed), _) => Verdict::Killed(killed),
             (Ran::Whole(published), _) => return Ok(published),
         };
@@ -182,11 +185,11 @@ impl Script<'_, '_> {
         }
         let replies = self.attempt.run_met(parts, &reach).await?;
         let of_parts = self.attempt.state_of(&reach);
-        if of_parts.is_full && !state.is_full && self.member.writes {
+        if of_parts.shortage.is_some() && state.shortage.is_none() && self.member.writes {
             // `maxmemory` stops a script only before its first write, so it has to begin again.
             return Err(Trouble { shard: self.attempt.home, status: Status::Conflict }.into());
         }
-        *state = ShardsState { is_full: state.is_full, ..of_parts };
+        *state = ShardsState { shortage: state.shortage, ..of_parts };
         Ok(replies)
     }
 

@@ -31,10 +31,11 @@ impl Router {
             let reply = undone.first_reply();
             let is_error =
                 |code| matches!(&reply, Some(Value::Error(text)) if text.starts_with(code));
-            is_full |= is_error("OOM ");
+            let lacks_room = is_error("OOM ") || is_error("MISCONF ");
+            is_full |= lacks_room;
             // For a moment after a quorum has returned, commands are still refused.
             let is_refused =
-                undone.outcome == Outcome::Unavailable || is_error("OOM ") || is_error("BUSY ");
+                undone.outcome == Outcome::Unavailable || lacks_room || is_error("BUSY ");
             if !is_refused || Instant::now() >= deadline || self.shard.is_stopping() {
                 break undone;
             }

@@ -352,8 +352,8 @@ async fn answer(
         }
     };
     match router.shard.beyond_memory(&segment.request) {
-        BeyondMemory::All => {
-            segment.refuse(Outcome::Done, &keyspace::OUT_OF_MEMORY, &router.metrics.errors);
+        BeyondMemory::All(shortage) => {
+            segment.refuse(Outcome::Done, &shortage.reply(), &router.metrics.errors);
             return ExecuteResponse { replies: segment.response.out.freeze(), ..done };
         }
         // That is refused as a whole, and then sent command by command.

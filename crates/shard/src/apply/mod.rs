@@ -137,13 +137,21 @@ impl Machine for ShardMachine {
             }
             if unit >= SLOTS_UNIT {
                 let databases = self.keyspace.databases();
-                self.slots.restore_unit(&mut restoring, unit, bytes.join()?, databases)?;
+                self.slots.restore_unit(&mut restoring, unit, bytes, databases)?;
                 continue;
             }
             self.keyspace.load_pieces(unit, bytes.len, &mut bytes.pieces).map_err(of_unit)?;
         }
         self.slots.restored(restoring)?;
         Ok(())
+    }
+
+    fn bytes(&self) -> u64 {
+        (self.keyspace.memory_bytes() + self.slots.staging_bytes()) as u64
+    }
+
+    fn set_disk_full(&self, is_full: bool) {
+        self.keyspace.set_disk_full(is_full);
     }
 
     fn restored(&self, last: u64) {

@@ -138,6 +138,14 @@ impl Machine for SkippingMachine {
         self.machine.restored(last);
     }
 
+    fn bytes(&self) -> u64 {
+        self.machine.bytes()
+    }
+
+    fn set_disk_full(&self, is_full: bool) {
+        self.machine.set_disk_full(is_full);
+    }
+
     fn set_level(&self, level: Level) {
         self.machine.set_level(level);
     }

@@ -55,8 +55,10 @@ const ATTEMPTS_MAX: usize = 8;
 /// How long the log may take to reach the chosen index.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longest wait for a replica's digests. It may lag, and the first time it digests all units.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longest wait for a replica's digests: a time for which it may lag, and that for all data at a fiftieth of the usual
+/// rate. A replica that is gone is noticed by its connection.
+const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+const BYTES_PER_S_MIN: u64 = 2 << 20;
 
 /// Longest wait for a replica to receive the result.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -206,7 +208,9 @@ async fn ask(here: &ComparedReplica, node: NodeId, index: u64) -> Result<Digests
     let request = DigestRequest { shard: here.group.id(), index };
     let mut client = ConsistencyClient::new(channel);
     let asked = client.digest(here.identity.request(node, request));
-    match timeout(ANSWER_TIMEOUT, asked).await {
+    let wait_max = ANSWER_TIMEOUT_MIN
+        + Duration::from_secs(here.keyspace.memory_bytes() as u64 / BYTES_PER_S_MIN);
+    match timeout(wait_max, asked).await {
         Ok(Ok(response)) => match response.into_inner().answer {
             Some(Answer::Digests(digests)) => decode(digests).ok_or(PinError::Replaced),
             Some(Answer::Passed(passed)) => Err(PinError::Passed(passed.last)),
@@ -216,7 +220,13 @@ async fn ask(here: &ComparedReplica, node: NodeId, index: u64) -> Result<Digests
             tracing::debug!(node, "asking for digests failed: {status}");
             Err(PinError::Replaced)
         }
-        Err(_) => Err(PinError::Replaced),
+        Err(_) => {
+            tracing::warn!(
+                node,
+                "the replica is left out of a comparison: it has not answered in {wait_max:?}"
+            );
+            Err(PinError::Replaced)
+        }
     }
 }
 

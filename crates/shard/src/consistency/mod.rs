@@ -30,6 +30,7 @@ pub(crate) use self::access_reports::report_accesses;
 use self::digester::Digester;
 pub(crate) use self::driver::run;
 pub(crate) use self::service::ConsistencyService;
+use crate::clock::uptime_ms;
 use crate::propose::Batcher;
 use crate::slots::Slots;
 
@@ -40,6 +41,8 @@ pub(crate) struct Consistency {
     difference: Mutex<String>,
     /// Comparisons that it took part in since the process started.
     compared: AtomicU64,
+    /// When the last one ended, or the replica started, by [`uptime_ms`].
+    compared_at_ms: AtomicU64,
 }
 
 impl Consistency {
@@ -49,6 +52,7 @@ impl Consistency {
             digester: Digester::new(keyspace, slots),
             difference: Mutex::default(),
             compared: AtomicU64::new(0),
+            compared_at_ms: AtomicU64::new(uptime_ms()),
         }
     }
 
@@ -79,6 +83,11 @@ impl Consistency {
         self.compared.load(Ordering::Relaxed)
     }
 
+    /// The time since its last comparison, or since its start.
+    pub(crate) fn age_ms(&self) -> u64 {
+        uptime_ms().saturating_sub(self.compared_at_ms.load(Ordering::Relaxed))
+    }
+
     /// Slots that were digested for comparisons, because they had changed.
     pub(crate) fn digested(&self) -> u64 {
         self.digester.digested.load(Ordering::Relaxed)
@@ -86,6 +95,7 @@ impl Consistency {
 
     fn note(&self, difference: String) {
         self.compared.fetch_add(1, Ordering::Relaxed);
+        self.compared_at_ms.store(uptime_ms(), Ordering::Relaxed);
         *self.difference.lock() = difference;
     }
 }

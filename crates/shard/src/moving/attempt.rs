@@ -25,13 +25,16 @@ const FREEZE_BYTES_MAX: usize = CHUNK_BYTES;
 /// Steps that may still be unanswered when the slots are frozen; they delay the last one.
 const FREEZE_STEPS_MAX: usize = 2;
 
-/// If so much is still captured this long after the state was sent, that will not change. The slots are then
-/// frozen anyway, after which nothing is added.
+/// If the captured writes have not become fewer for this long after the state was sent, that will not change. The slots
+/// are then frozen anyway, after which nothing is added.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If more than this is captured, writes to the slots are throttled. A target imports it in some tenths of a
 /// second.
 const THROTTLE_BYTES: usize = 8 << 20;
+
+/// While the state is being sent, so much of the shard's data may be captured instead, if that is more.
+const THROTTLE_ONE_IN: usize = 32;
 
 /// How long throttled writes wait at a time, and how long they run in between: a sixth of the full rate, and no
 /// stall longer than a slow disk's.
@@ -160,8 +163,8 @@ struct Copying<'a> {
     taken: u64,
     /// From `Copying` to `Activating`.
     stage: Stage,
-    /// At this time the slots are frozen even if much is captured.
-    freeze_by: Option<Instant>,
+    /// Once the state is sent: when to freeze the slots even if much is captured, and the least that was captured.
+    freeze_by: Option<(Instant, usize)>,
     /// Holds writes back, then commits `Freeze`.
     freezing: Option<BoxFuture<'a, Result<TimedHold, MoveError>>>,
     /// The next chunk, being encoded on another thread. The flag says whether the slots were already frozen
@@ -267,9 +270,11 @@ impl Copying<'_> {
         if self.stage != Stage::Copying || self.next.is_some() || !self.export.is_pin_done() {
             return;
         }
-        let by = *self.freeze_by.get_or_insert_with(|| Instant::now() + CATCH_UP_TIMEOUT);
-        let has_caught_up = self.export.pending_bytes() <= FREEZE_BYTES_MAX
-            && self.sender.len() <= FREEZE_STEPS_MAX;
+        let pending = self.export.pending_bytes();
+        self.freeze_by.take_if(|(_, least)| pending + FREEZE_BYTES_MAX <= *least);
+        let (by, _) =
+            *self.freeze_by.get_or_insert_with(|| (Instant::now() + CATCH_UP_TIMEOUT, pending));
+        let has_caught_up = pending <= FREEZE_BYTES_MAX && self.sender.len() <= FREEZE_STEPS_MAX;
         if !has_caught_up && Instant::now() < by {
             return;
         }
@@ -304,15 +309,19 @@ impl Copying<'_> {
             return Err(MoveError::Cancelled);
         }
         let pending = self.export.pending_bytes();
+        let bytes_max = match self.freeze_by {
+            None => THROTTLE_BYTES.max(self.export.data_bytes() / THROTTLE_ONE_IN),
+            Some(_) => THROTTLE_BYTES,
+        };
         match &self.throttled {
             Throttled::Go(since) => {
-                if pending > THROTTLE_BYTES && since.elapsed() >= THROTTLE_GO {
+                if pending > bytes_max && since.elapsed() >= THROTTLE_GO {
                     let held = TimedHold::start(self.host, &self.what.slots).await?;
                     self.throttled = Throttled::Hold(held);
                 }
             }
             Throttled::Hold(held) => {
-                if pending < THROTTLE_BYTES / 2 || held.since.elapsed() >= THROTTLE_HOLD {
+                if pending < bytes_max / 2 || held.since.elapsed() >= THROTTLE_HOLD {
                     self.throttled = Throttled::Go(Instant::now());
                 }
             }

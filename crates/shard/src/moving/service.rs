@@ -90,7 +90,7 @@ async fn propose(
     caller: NodeId,
     request: StepRequest,
 ) -> Pin<Box<dyn Future<Output = Answer> + Send>> {
-    let (id, begins) = match check(local.shard, &request) {
+    let (id, step) = match check(local.shard, &request) {
         Ok(checked) => checked,
         Err(why) => {
             tracing::warn!(node = caller, "refused a step of a move: {why}");
@@ -101,8 +101,12 @@ async fn propose(
         return futures::future::ready(not_leader(local.group.leader())).boxed();
     }
     // Check the memory now: every replica has to import what is in the log.
+    let begins = matches!(step, Step::Open { .. });
     if begins && is_full(&local.settings, &local.keyspace, local.slots.staging_bytes()) {
         return futures::future::ready(Answer::Refused(FULL.into())).boxed();
+    }
+    if (begins || matches!(step, Step::Import { .. })) && local.keyspace.is_disk_full() {
+        return futures::future::ready(Answer::Refused("its disks are nearly full".into())).boxed();
     }
     match local.group.submit(local.payload(request.step)).await {
         Err(why) => futures::future::ready(failed(&why)).boxed(),
@@ -130,8 +134,8 @@ enum BadStep {
     Invalid(&'static str),
 }
 
-/// Checks that a step is valid for a target. Returns its attempt, and whether the step begins it.
-fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), BadStep> {
+/// Checks that a step is valid for a target. Returns it with its attempt.
+fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, Step), BadStep> {
     if request.shard != shard {
         return Err(BadStep::OtherShard { meant: request.shard, own: shard });
     }
@@ -139,16 +143,18 @@ fn check(shard: u32, request: &StepRequest) -> Result<(MoveId, bool), BadStep> {
         return Err(BadStep::Invalid("it is no step"));
     }
     let step = Step::decode(&request.step).map_err(|bad| BadStep::Undecodable(bad.to_string()))?;
-    match step {
-        Step::Open { from, .. } if from == shard => {
+    match &step {
+        Step::Open { from, .. } if *from == shard => {
             Err(BadStep::Invalid("a shard gives no slots to itself"))
         }
         Step::Open { slots, .. } if slots.is_empty() => Err(BadStep::Invalid("it moves no slots")),
         Step::Import { body, .. } if body.is_empty() => {
             Err(BadStep::Invalid("it is an empty chunk"))
         }
-        Step::Open { id, .. } => Ok((id, true)),
-        Step::Import { id, .. } | Step::Activate { id, .. } | Step::Abort { id } => Ok((id, false)),
+        Step::Open { id, .. }
+        | Step::Import { id, .. }
+        | Step::Activate { id, .. }
+        | Step::Abort { id } => Ok((*id, step)),
         Step::Claim { .. }
         | Step::Reclaim { .. }
         | Step::Export { .. }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use base::level;
 use base::random::random_u64;
 use keyspace::across::{KeyId, PartDraft, Reach};
 use keyspace::entry::{Record, RecordReader};
-use keyspace::{Clock, DATABASES_MAX};
+use keyspace::{Clock, DATABASES_MAX, Shortage};
 use proto::transaction::{self as message, Answer, Run, Status, Watched};
 use tokio::time::Instant;
 use transaction::{Envelope, Mode, Patience, Refusal, Scope, SessionId};
@@ -147,12 +148,19 @@ impl Shard {
         draft: &mut PartDraft,
         answer: &mut Answer,
     ) -> Result<(), Status> {
-        answer.is_full = self.is_out_of_memory();
+        let shortage = self.shortage();
+        (answer.is_full, answer.is_disk_full) =
+            (shortage.is_some(), shortage == Some(Shortage::Disk));
         answer.keeps_no_replies =
             self.keyspace.kept_replies_bytes() as u64 >= self.settings.once_maxmemory_bytes();
         answer.tokens_lost_ms = self.keyspace.tokens_lost_ms();
         if run.needs_memory && answer.is_full {
-            return Err(Status::Full);
+            let is_known = self.group.level() >= level::INCARNATIONS;
+            return Err(if answer.is_disk_full && is_known {
+                Status::DiskFull
+            } else {
+                Status::Full
+            });
         }
         self.check_locked(step, &run.commands)?;
         let holds = |(watched, flag): (&Watched, &Arc<WatchFlag>)| {

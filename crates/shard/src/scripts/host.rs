@@ -8,14 +8,14 @@ use keyspace::Published;
 use keyspace::across::{Reach, ShardsState};
 use keyspace::script::ScriptHost;
 use keyspace::slot::slot_of;
-use keyspace::{Args, Call, DATABASES_MAX, Keyspace};
+use keyspace::{Args, Call, DATABASES_MAX, Keyspace, Shortage};
 use parking_lot::Mutex;
 use resp::Reply;
 use transaction::Mode;
 
 use super::touched::Touched;
 use crate::across::Across;
-use crate::eviction::{is_full, room_bytes};
+use crate::eviction::{room_bytes, shortage};
 use crate::request::{Outcome, ScriptUser};
 use crate::slots::{SlotState, Slots};
 use metrics::report;
@@ -254,10 +254,10 @@ impl ScriptHost for ShardScriptHost {
         self.server.knows(args)
     }
 
-    fn is_out_of_memory(&self) -> bool {
+    fn shortage(&self) -> Option<Shortage> {
         self.shards.as_ref().map_or_else(
-            || is_full(&self.settings, &self.keyspace, 0),
-            |shards| shards.lock().is_full,
+            || shortage(&self.settings, &self.keyspace),
+            |shards| shards.lock().shortage,
         )
     }
 

@@ -179,9 +179,6 @@ mod tests {
         fn knows(&self, _: Args<'_>) -> bool {
             false
         }
-        fn is_out_of_memory(&self) -> bool {
-            false
-        }
         fn log(&self, _: u8, _: &str) {}
     }
 

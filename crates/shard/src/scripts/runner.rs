@@ -41,7 +41,7 @@ pub enum Ran {
     Stopped(Reply<'static>),
     /// It exceeded its limit of bytes.
     TooLarge,
-    /// It would have moved a value while one of its shards is at `maxmemory`.
+    /// It would have moved a value while one of its shards refuses more data.
     OutOfMemory,
 }
 

@@ -5,31 +5,28 @@
 //! cannot keep up with the writes.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use cluster::migration::{MoveId, SlotSet};
-use keyspace::{Pin, UnitId};
+use keyspace::Keyspace;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::staging::{piece_body, put_unit, records_body, units_body};
+use super::source::Source;
+use super::staging::records_body;
 
-/// Limit of captured writes that the target has not taken yet. Writes must be throttled long before.
-const CAPTURED_BYTES_MAX: usize = 256 << 20;
+/// Limit of captured writes that the target has not taken yet: an eighth of the shard's data, which take longer to send
+/// the more they are, but at least so many bytes. Writes must be throttled long before.
+const CAPTURED_ONE_IN: usize = 8;
+const CAPTURED_BYTES_MIN: usize = 256 << 20;
 
 /// See the module's documentation.
 pub(crate) struct Export {
     id: MoveId,
-    /// The pinned state. Its lock is held while a slot is encoded, so apply must not need it.
-    pinned: Mutex<Pinned>,
+    /// The pinned state until it is sent. Its lock is held while a chunk is encoded, so apply must not need it.
+    pinned: Mutex<Option<Source>>,
     captured: Mutex<Captured>,
     changed: Notify,
-}
-
-#[derive(Default)]
-struct Pinned {
-    pin: Option<Pin>,
-    /// The unit being sent, and the offset up to which it was sent.
-    unit: Option<(UnitId, Vec<u8>, usize)>,
 }
 
 #[derive(Default)]
@@ -38,6 +35,8 @@ struct Captured {
     open: Option<(u64, SlotSet)>,
     records: VecDeque<Vec<u8>>,
     bytes: usize,
+    /// The size of the shard's data when the export began.
+    data_bytes: usize,
     is_frozen: bool,
     is_lost: bool,
 }
@@ -63,15 +62,23 @@ impl Export {
         self.id
     }
 
-    /// The next chunk, of about `bytes_max` bytes; a single write may be longer. May encode a slot, which takes
-    /// some milliseconds.
+    /// The next chunk, of about `bytes_max` bytes; a single write may be longer. Blocks while it is encoded.
     pub(crate) fn next_chunk(&self, bytes_max: usize) -> Next {
         if self.is_lost() {
             return Next::Lost;
         }
-        if let Some(chunk) = self.pinned.lock().next_chunk(bytes_max) {
-            return Next::Chunk(chunk);
+        let mut pinned = self.pinned.lock();
+        match pinned.as_mut().map(|source| source.next_chunk(bytes_max)) {
+            Some(Ok(Some(chunk))) => return Next::Chunk(chunk),
+            Some(Err(error)) => {
+                tracing::warn!("move {} is aborted: {error}", self.id);
+                self.lose();
+            }
+            // Without the pin, writes stop copying what they change.
+            Some(Ok(None)) => *pinned = None,
+            None => {}
         }
+        drop(pinned);
         let mut captured = self.captured.lock();
         if captured.is_lost {
             return Next::Lost;
@@ -92,11 +99,16 @@ impl Export {
         self.captured.lock().bytes
     }
 
+    /// The size of the shard's data when the export began.
+    pub(crate) fn data_bytes(&self) -> usize {
+        self.captured.lock().data_bytes
+    }
+
     /// Whether the pinned state was sent, so that only writes are left.
     pub(crate) fn is_pin_done(&self) -> bool {
         let pinned = self.pinned.lock();
         let begun = self.captured.lock().open.is_some();
-        begun && pinned.pin.is_none() && pinned.unit.is_none()
+        begun && pinned.is_none()
     }
 
     /// Whether `Freeze` was applied: nothing is captured any more.
@@ -115,9 +127,11 @@ impl Export {
     }
 
     /// `Export` was applied in `term`.
-    pub(super) fn open(&self, term: u64, slots: SlotSet, pin: Pin) {
-        self.pinned.lock().pin = Some(pin);
-        self.captured.lock().open = Some((term, slots));
+    pub(super) fn open(&self, term: u64, slots: SlotSet, keyspace: &Arc<Keyspace>) {
+        *self.pinned.lock() = Some(Source::pin(keyspace, &slots));
+        let mut captured = self.captured.lock();
+        (captured.open, captured.data_bytes) = (Some((term, slots)), keyspace.data_bytes());
+        drop(captured);
         self.changed.notify_one();
     }
 
@@ -145,7 +159,8 @@ impl Export {
         let mut captured = self.captured.lock();
         captured.bytes += record.len();
         captured.records.push_back(record.to_vec());
-        let too_many = captured.bytes > CAPTURED_BYTES_MAX;
+        let too_many =
+            captured.bytes > CAPTURED_BYTES_MIN.max(captured.data_bytes / CAPTURED_ONE_IN);
         drop(captured);
         if too_many {
             tracing::warn!(
@@ -169,39 +184,5 @@ impl Export {
         captured.bytes = 0;
         drop(captured);
         self.changed.notify_one();
-    }
-}
-
-impl Pinned {
-    /// Whole slots, as many as fit; a slot that does not fit alone is cut into pieces.
-    fn next_chunk(&mut self, bytes_max: usize) -> Option<Vec<u8>> {
-        let mut units = Vec::new();
-        loop {
-            if self.unit.is_none() {
-                self.unit = self.pin.as_mut()?.next_unit().map(|(unit, bytes)| (unit, bytes, 0));
-            }
-            let Some((unit, bytes, from)) = &mut self.unit else {
-                // Every slot was sent. Without the pin, writes stop copying what they change.
-                self.pin = None;
-                break;
-            };
-            if *from == 0 && units.len() + bytes.len() <= bytes_max {
-                put_unit(&mut units, *unit, bytes);
-                self.unit = None;
-                continue;
-            }
-            if !units.is_empty() {
-                break;
-            }
-            let to = bytes.len().min(*from + bytes_max.max(1));
-            let is_last = to == bytes.len();
-            let body = piece_body(*unit, is_last, &bytes[*from..to]);
-            *from = to;
-            if is_last {
-                self.unit = None;
-            }
-            return Some(body);
-        }
-        (!units.is_empty()).then(|| units_body(&units))
     }
 }

@@ -9,6 +9,7 @@
 
 mod export;
 mod gate;
+mod source;
 mod staging;
 #[cfg(test)]
 mod tests;
@@ -202,7 +203,7 @@ impl Slots {
         {
             let staging =
                 inner.staging.get_mut(id).expect("an open attempt has a staging keyspace");
-            if let Err(bad) = staging.import(body) {
+            if let Err(bad) = staging.import(body, keyspace) {
                 // Every replica fails alike, and the chunk does not count as imported: the proposer will abort.
                 tracing::error!("cannot import chunk {chunk} of move {id}: {bad}");
                 return Ok(Effect::Nothing);
@@ -218,9 +219,8 @@ impl Slots {
                 inner.staging.retain(|id, _| inner.group.incoming().contains_key(id));
             }
             Effect::Exporting(id, slots) => {
-                let list: Vec<u16> = slots.iter().collect();
                 if let Some(export) = self.export(*id) {
-                    export.open(term, slots.clone(), keyspace.pin_slots(&list));
+                    export.open(term, slots.clone(), keyspace);
                 }
             }
             Effect::Frozen(id, slots) => {
@@ -253,7 +253,9 @@ impl Slots {
                 }
                 self.gate.set(slots, SlotState::Served);
             }
-            Effect::Aborted(id) => drop(inner.staging.remove(id)),
+            Effect::Aborted(id) => {
+                inner.staging.remove(id).into_iter().for_each(|staging| staging.discard(keyspace))
+            }
         }
         Ok(effect)
     }

@@ -1,10 +1,13 @@
 //! Incoming slots: a keyspace that no client sees, filled chunk by chunk.
 //!
-//! A chunk's body: a kind, then either whole pinned units (each its number, length, bytes), or a
-//! piece of a long one (its number, whether it is the last piece, bytes), or recorded writes.
+//! A chunk's body: a kind, then a piece of a part of the pinned slots (whether it is the last piece, bytes), or
+//! recorded writes. Below feature level 4, slots come as units, which are decoded at once: whole ones (each its number,
+//! length, bytes), or a piece of a long one (its number, whether it is the last piece, bytes).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use keyspace::slot::SLOTS;
 use keyspace::{Keyspace, UnitId};
 use raft::Unreadable;
 
@@ -19,6 +22,9 @@ const RECORDS: u8 = 2;
 /// The body is whole units.
 const UNITS: u8 = 3;
 
+/// The body is a piece of a part; see [`Keyspace::load_part`].
+const PART: u8 = 4;
+
 /// Limit of the pieces that are kept until a unit is complete. A unit is a slot with all its keys, so this is
 /// more than a node can hold.
 const UNIT_BYTES_MAX: usize = 1 << 40;
@@ -28,8 +34,13 @@ pub(super) struct Staging {
     /// Distinguishes its units in checkpoints from those of other moves.
     index: u32,
     keyspace: Arc<Keyspace>,
-    /// The pieces received so far of an incomplete unit.
+    /// The pieces received so far of an incomplete unit or part.
     partial: Vec<u8>,
+}
+
+/// The body of a part's piece.
+pub(super) fn part_body(is_last: bool, piece: &[u8]) -> Vec<u8> {
+    [&[PART, is_last.into()], piece].concat()
 }
 
 /// The body of a unit's piece.
@@ -91,28 +102,42 @@ impl Staging {
         self.keyspace.memory_bytes() + self.partial.len()
     }
 
-    /// Imports a chunk. After an error, which is the same on every replica, the move can only be aborted.
-    /// Earlier chunks stay as they were.
-    pub(super) fn import(&mut self, body: &[u8]) -> Result<(), Unreadable> {
+    /// Has `heir`'s thread free what was imported.
+    pub(super) fn discard(self, heir: &Keyspace) {
+        self.keyspace.discard_like(heir);
+        self.keyspace.drop_slots(&(0..SLOTS).collect::<Vec<u16>>());
+    }
+
+    /// Keeps a piece. Returns all of them with the last one.
+    fn join<'p>(
+        &mut self,
+        is_last: bool,
+        piece: &'p [u8],
+    ) -> Result<Option<Cow<'p, [u8]>>, Unreadable> {
+        if self.partial.len() + piece.len() > UNIT_BYTES_MAX {
+            return Err("a unit is too large".into());
+        }
+        if is_last && self.partial.is_empty() {
+            return Ok(Some(piece.into()));
+        }
+        self.partial.extend_from_slice(piece);
+        Ok(is_last.then(|| std::mem::take(&mut self.partial).into()))
+    }
+
+    /// Imports a chunk for the keyspace `heir`. After an error, which is the same on every replica, the move can only
+    /// be aborted.
+    pub(super) fn import(&mut self, body: &[u8], heir: &Keyspace) -> Result<(), Unreadable> {
+        self.keyspace.discard_like(heir);
         match body {
+            [PART, is_last @ (0 | 1), piece @ ..] => {
+                let Some(part) = self.join(*is_last == 1, piece)? else { return Ok(()) };
+                self.keyspace.load_part(&part, heir).map_err(|bad| bad.to_string().into())
+            }
             [PIECE, a, b, c, d, is_last @ (0 | 1), piece @ ..] => {
-                let unit = UnitId::from_le_bytes([*a, *b, *c, *d]);
-                if self.partial.len() + piece.len() > UNIT_BYTES_MAX {
-                    return Err("a unit is too large".into());
-                }
-                if *is_last == 0 {
-                    self.partial.extend_from_slice(piece);
-                    return Ok(());
-                }
-                let whole = if self.partial.is_empty() {
-                    piece
-                } else {
-                    self.partial.extend_from_slice(piece);
-                    &self.partial
-                };
-                let loaded = self.keyspace.load_unit(unit, whole);
-                self.partial = Vec::new();
-                loaded.map_err(of_unit)
+                let Some(bytes) = self.join(*is_last == 1, piece)? else { return Ok(()) };
+                self.keyspace
+                    .load_unit(UnitId::from_le_bytes([*a, *b, *c, *d]), &bytes)
+                    .map_err(of_unit)
             }
             [UNITS, units @ ..] => {
                 let mut rest = units;

@@ -132,6 +132,28 @@ fn slots_move_while_they_are_written_and_checkpoints_are_taken() {
 }
 
 #[test]
+fn a_large_value_is_decoded_chunk_by_chunk_once_all_nodes_can() {
+    for (level, is_in_parts) in [(level::TRANSACTIONS, false), (level::INCARNATIONS, true)] {
+        let (source, target) = pair();
+        source.set_level(level);
+        (0..3_000)
+            .for_each(|number| write(&source, TERM, &format!("zadd {{a}}z {number} m{number}")));
+        write(&source, TERM, &format!("hset {{a}}h long {}", "x".repeat(1_000)));
+        let (export, mut chunks, mut undecoded_max) = (begin(&source, &target), 0, 0);
+        while let Next::Chunk(body) = export.next_chunk(100) {
+            assert!(body.len() < 500);
+            step(&target, Step::Import { id: ID, chunk: chunks, body });
+            chunks += 1;
+            undecoded_max =
+                undecoded_max.max(target.slots.inner.lock().staging[&ID].partial().len());
+        }
+        assert_eq!(undecoded_max < 2_000, is_in_parts, "{undecoded_max}");
+        step(&target, Step::Activate { id: ID, chunks });
+        assert_eq!(digest(&target, "a"), digest(&source, "a"));
+    }
+}
+
+#[test]
 fn every_database_of_a_slot_moves_also_from_checkpoints() {
     const LAST: u8 = DATABASES_MAX - 1;
     let (source, mut target) = pair();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::migration::{GroupSlots, MoveId};
 use keyspace::slot::SLOTS;
 use keyspace::{DATABASES_MAX, Keyspace, Pin, kept_replies_slot, kept_replies_unit};
-use raft::{UnitId, Unreadable};
+use raft::{UnitBytes, UnitId, Unreadable};
 
 use super::staging::Staging;
 use super::{Inner, Ordering, Slots, UsedUnits};
@@ -88,8 +88,7 @@ pub(crate) struct Restoring {
 }
 
 impl Slots {
-    /// Pins the state between two entries. Returns every unit each time, since incoming data are small compared
-    /// with the shard's.
+    /// Pins the state between two entries. Returns every unit each time, since incoming data do not stay.
     pub(crate) fn pin(&self) -> PinnedSlots {
         let mut pinned = PinnedSlots { ready: Vec::new(), pins: Vec::new() };
         if self.is_standalone() {
@@ -121,21 +120,20 @@ impl Slots {
         &self,
         restoring: &mut Restoring,
         unit: UnitId,
-        bytes: Vec<u8>,
+        mut bytes: UnitBytes<'_>,
         databases: u8,
     ) -> Result<(), Unreadable> {
-        if bytes.is_empty() {
+        if bytes.len == 0 {
             return Ok(());
         }
         if unit == SLOTS_UNIT {
-            restoring.group = Some(bytes);
+            restoring.group = Some(bytes.join()?);
             return Ok(());
         }
         let (index, unit) = unstaged_unit(unit).ok_or("a unit with an unused number")?;
         let keyspace =
             restoring.keyspaces.entry(index).or_insert_with(|| Arc::new(Keyspace::new(databases)));
-        let loaded = keyspace.load_unit(unit, &bytes);
-        loaded.map_err(of_unit)
+        keyspace.load_pieces(unit, bytes.len, &mut bytes.pieces).map_err(of_unit)
     }
 
     /// Notes that the data of all slots are about to be replaced.

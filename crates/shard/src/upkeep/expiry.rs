@@ -55,10 +55,10 @@ async fn delete_some(shard: &Shard, count_max: usize) -> bool {
     // A key in a slot that is about to move would delay the deletion of all others.
     let may_delete = |slot| shard.slots.gate().takes_writes(slot, NEXT_BATCH);
     let mut found = Vec::new();
-    shard.keyspace.expired(shard.now_ms(), count_max, &may_delete, &mut found);
+    let has_come_round = shard.keyspace.expired(shard.now_ms(), count_max, &may_delete, &mut found);
     found.retain(|expired| !shard.across.blocks_write(&expired.key, &[]));
     if found.is_empty() {
-        return false;
+        return !has_come_round;
     }
     found.sort();
     let mut segment = Box::<Segment>::default();
@@ -79,7 +79,7 @@ async fn delete_some(shard: &Shard, count_max: usize) -> bool {
         count(&shard.metrics.stats.expired, keys as u64);
         count(&shard.metrics.stats.expired_fields, fields as u64);
     }
-    found.iter().map(Expired::count).sum::<usize>() >= COUNT_PER_COMMAND
+    !has_come_round
 }
 
 /// How many of the first keys one command deletes, at least one: as many as have [`COUNT_PER_COMMAND`] keys and fields

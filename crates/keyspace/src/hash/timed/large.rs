@@ -6,7 +6,7 @@ use super::{DUPLICATE, EXPIRY_MS_MAX, Field, Pairs, is_live};
 use crate::members::{Members, Pair, ScanStep};
 use crate::pages::SharedBytes;
 use crate::value::StringValue;
-use crate::wire::{Fault, WireReader, WireWriter, put_string, put_varint};
+use crate::wire::{Fault, WireReader, WireWriter, put_varint};
 
 /// Fields with their values and expiries.
 #[derive(Clone, Debug, Default)]
@@ -117,24 +117,36 @@ impl Large {
     /// In the order of positions, on which HSCAN and HRANDFIELD depend.
     pub(super) fn encode(&self, out: &mut WireWriter<'_>) {
         put_varint(out, self.len() as u64);
-        for (position, pair) in self.members.iter().enumerate() {
-            put_string(out, pair.field());
-            put_string(out, pair.value());
-            put_varint(out, self.times.get(position).unwrap_or(0));
+        (0..self.len()).for_each(|position| self.encode_field(position, out));
+    }
+
+    /// Appends the field at a position, with its value and its expiry.
+    pub(crate) fn encode_field(&self, position: usize, out: &mut WireWriter<'_>) {
+        self.members.get(position).encode(out);
+        put_varint(out, self.times.get(position).unwrap_or(0));
+    }
+
+    /// Adds what that has encoded.
+    pub(crate) fn decode_field(&mut self, reader: &mut WireReader<'_>) -> Result<(), Fault> {
+        let name = SharedBytes::from(reader.string()?);
+        let (value, time) = (SharedBytes::from(reader.string()?), reader.varint()?);
+        if time > EXPIRY_MS_MAX {
+            return Err("the expiry of a field is out of range");
         }
+        self.set(&name, &value, Some(time).filter(|time| *time > 0)).then_some(()).ok_or(DUPLICATE)
+    }
+
+    /// A hash of only the first field.
+    pub(crate) fn first_alone(&self) -> Large {
+        let (mut first, pair) = (Large::default(), self.members.get(0));
+        first.set(pair.field(), pair.value(), self.times.get(0));
+        first
     }
 
     pub(super) fn decode(reader: &mut WireReader<'_>) -> Result<Large, Fault> {
         let mut large = Large::default();
         for _ in 0..reader.varint()? {
-            let name = SharedBytes::from(reader.string()?);
-            let (value, time) = (SharedBytes::from(reader.string()?), reader.varint()?);
-            if time > EXPIRY_MS_MAX {
-                return Err("the expiry of a field is out of range");
-            }
-            if !large.set(&name, &value, Some(time).filter(|time| *time > 0)) {
-                return Err(DUPLICATE);
-            }
+            large.decode_field(reader)?;
         }
         Ok(large)
     }

@@ -196,10 +196,12 @@ fn run(
         return Err(READ_ONLY.into());
     }
     let call = Call { command, args, db: script.db };
-    let lacks_memory = script.memory_was_full && !script.wrote && spec.flags.has(Flags::DENYOOM);
+    let shortage = script.shortage.filter(|_| !script.wrote && spec.flags.has(Flags::DENYOOM));
     // With a key of another shard the script begins again, under the limits of the shards that it uses.
-    if lacks_memory && !host.interrupts(&call) {
-        return Err(OUT_OF_MEMORY.into());
+    if let Some(shortage) = shortage
+        && !host.interrupts(&call)
+    {
+        return Err(shortage.text().into());
     }
     if writes && is_full {
         return Err(TOO_MUCH.into());
@@ -220,7 +222,6 @@ fn run(
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const NOT_FROM_SCRIPTS: &str = "ERR This Redis command is not allowed from script";
-pub(crate) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Refuses keys of a second slot, unless the script's flags or the host allow them.
 fn stay_in_slot(
