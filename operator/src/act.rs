@@ -190,14 +190,14 @@ impl StepExecutor<'_> {
             let request = claims.as_ref()?.first()?.spec.as_ref()?.resources.as_ref()?;
             request.requests.as_ref()?.get("storage").cloned()
         };
-        let wanted = objects::bytes(&self.store.spec.storage.size);
+        let wanted = objects::bytes(&objects::volume_size(&self.store.spec));
         let params = PatchParams::apply(FIELD_MANAGER).force().validation_strict();
         let before = existing.and_then(size).filter(|size| objects::bytes(&size.0) != wanted);
         if let Some(before) = before {
             // Dry-run with the old size first: if the new spec is invalid for another reason, the
             // existing StatefulSet must not be lost.
             let mut dry_run_store = self.store.clone();
-            dry_run_store.spec.storage.size = before.0;
+            dry_run_store.spec.storage.size = Some(before.0);
             let objects = self.manifests(&dry_run_store, shard, replicas, existing);
             self.apply(objects.last().expect("the StatefulSet comes last"), &params.dry_run())
                 .await?;
@@ -245,7 +245,7 @@ impl StepExecutor<'_> {
 
     async fn expand_claim(&self, pod_id: PodId) -> Result<(), OperatorError> {
         let Some(claim) = self.snapshot.claims.get(&pod_id) else { return Ok(()) };
-        let requests = json!({ "storage": self.store.spec.storage.size });
+        let requests = json!({ "storage": objects::volume_size(&self.store.spec) });
         let patch = Patch::Merge(json!({ "spec": { "resources": { "requests": requests } } }));
         let claims = self.api::<PersistentVolumeClaim>();
         claims.patch(&claim.name_any(), &PatchParams::default(), &patch).await?;

@@ -133,7 +133,7 @@ fn undersized_claims(store: &KVStore, snapshot: &ClusterSnapshot) -> BTreeSet<Po
     };
     let is_terminating =
         |claim: &PersistentVolumeClaim| claim.metadata.deletion_timestamp.is_some();
-    let required = bytes(&store.spec.storage.size);
+    let required = bytes(&crate::objects::volume_size(&store.spec));
     let small = snapshot.claims.iter().filter(|(_, claim)| {
         !is_terminating(claim)
             && requested_size(claim).is_some_and(|size| bytes(&size.0) < required)

@@ -350,10 +350,11 @@ fn authority_volume(authority: &CertificateAuthority) -> Value {
 fn spool(store: &KVStore) -> Value {
     let storage = &store.spec.storage;
     let count = store.spec.shards().div_ceil(SHARDS_PER_VOLUME);
-    let bytes = objects::bytes(&storage.size).map(|bytes| (bytes * u64::from(count)).to_string());
+    let size = objects::volume_size(&store.spec);
+    let bytes = objects::bytes(&size).map(|bytes| (bytes * u64::from(count)).to_string());
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
-        "resources": { "requests": { "storage": bytes.as_ref().unwrap_or(&storage.size) } },
+        "resources": { "requests": { "storage": bytes.as_ref().unwrap_or(&size) } },
     });
     if let Some(class) = &storage.class {
         spec["storageClassName"] = json!(class);

@@ -294,28 +294,18 @@ impl fmt::Display for SettingValue {
 
 /// A pod's volume. It holds the log and up to two checkpoints, so it should be at least four times
 /// as large as the data.
-#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[derive(KubeSchema, Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Storage {
-    /// The size of the volume.
-    #[serde(default = "ten_gibibytes")]
+    /// The size of the volume [default: four times `maxmemory`, and at least 10Gi].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('512Mi'))")
         .message("storage.size must be a quantity above 512Mi, such as 10Gi"))]
-    pub size: String,
+    pub size: Option<String>,
     /// The storage class [default: the Kubernetes cluster's].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class: Option<String>,
-}
-
-fn ten_gibibytes() -> String {
-    "10Gi".into()
-}
-
-impl Default for Storage {
-    fn default() -> Storage {
-        Storage { size: ten_gibibytes(), class: None }
-    }
 }
 
 /// Where the password is stored.

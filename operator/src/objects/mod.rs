@@ -12,12 +12,14 @@
 //! network (`plan`).
 
 mod pod;
+mod sizes;
 
 use kube::{Client, Resource, ResourceExt};
 use serde_json::{Value, json};
 
 pub use self::pod::{PASSWORD_SETTING, SETTINGS_FILE, has_password, template_digest};
 pub(crate) use self::pod::{SECRET_MODE, resources, restricted, security_context, set_given};
+pub use self::sizes::volume_size;
 use crate::crd::KVStore;
 use crate::outside;
 use crate::plan::PodId;
@@ -253,7 +255,7 @@ fn stateful_set(store: &KVStore, shard: u32, defaults: &Defaults) -> Value {
         "metadata": { "name": "data", "labels": labels(store, Some(shard)) },
         "spec": {
             "accessModes": ["ReadWriteOnce"],
-            "resources": { "requests": { "storage": storage.size } },
+            "resources": { "requests": { "storage": volume_size(&store.spec) } },
         },
     });
     if let Some(class) = &storage.class {

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
+use super::sizes;
 use super::{
-    CLIENT_PORT, Defaults, HTTP_PORT, OUTSIDE_PORT, PEER_PORT, SHARD_LABEL, TEMPLATE_DIGEST, bytes,
+    CLIENT_PORT, Defaults, HTTP_PORT, OUTSIDE_PORT, PEER_PORT, SHARD_LABEL, TEMPLATE_DIGEST,
     digest, labels, merged, settings_secret, tls_secret,
 };
 use crate::crd::KVStore;
@@ -268,14 +269,10 @@ fn arguments(store: &KVStore, defaults: &Defaults) -> Vec<String> {
         arguments.push(format!("--config=/settings/{SETTINGS_FILE}"));
     }
     let mut set = |name: &str, value: &str| arguments.push(format!("--set={name}={value}"));
-    let limit = spec.resources.as_ref().and_then(|resources| {
-        match resources.pointer("/limits/memory")? {
-            Value::String(text) => bytes(text),
-            other => bytes(&other.to_string()),
-        }
-    });
-    if let Some(limit) = limit.filter(|_| !spec.config.contains_key("maxmemory")) {
-        set("maxmemory", &(limit / 4 * 3).to_string());
+    if let Some(bytes) =
+        sizes::maxmemory_of_limit(spec).filter(|_| !spec.config.contains_key("maxmemory"))
+    {
+        set("maxmemory", &bytes.to_string());
     }
     if spec.single_redis && !spec.config.contains_key("single-redis") {
         set("single-redis", "yes");

@@ -49,6 +49,25 @@ fn manifests_of_an_empty_spec() {
 }
 
 #[test]
+fn a_volume_is_sized_by_the_memory_unless_it_has_a_size() {
+    let limit = json!({ "limits": { "memory": "16Gi" } });
+    for (spec, size) in [
+        (json!({ "resources": { "limits": { "memory": "1Gi" } } }), "10Gi"),
+        (json!({ "resources": limit }), "48Gi"),
+        (json!({ "resources": limit, "config": { "maxmemory": "5GB" } }), "20Gi"),
+        (json!({ "resources": limit, "config": { "maxmemory": 0 } }), "48Gi"),
+        (json!({ "config": { "maxmemory": 8_000_000_000_u64 } }), "30Gi"),
+        (json!({ "resources": limit, "storage": { "size": "2Gi" } }), "2Gi"),
+    ] {
+        let set = stateful_set(spec);
+        assert_eq!(
+            set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"],
+            size
+        );
+    }
+}
+
+#[test]
 fn manifests_of_a_full_spec() {
     let spec = json!({
         "image": "registry/ringfort:2",
