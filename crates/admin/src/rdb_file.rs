@@ -1,10 +1,12 @@
 //! Reads RDB files record by record, and checks them.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use keyspace::{RdbChecksum, RdbReader, RdbTarget, Record};
+use keyspace::slot::slot_of;
+use keyspace::{RdbChecksum, RdbReader, RdbTarget, Record, digest_of};
 
 use super::names::NameList;
 use crate::error::{Error, Result};
@@ -18,7 +20,10 @@ pub(super) struct Content {
     pub(super) keys: u64,
     /// The highest database with a key in it.
     pub(super) database_max: u64,
-    pub(super) has_library: bool,
+    /// The slots with a key.
+    pub(super) slots: BTreeSet<u16>,
+    /// A digest of each function library.
+    pub(super) libraries: BTreeSet<u64>,
     /// What cannot be loaded, and why.
     pub(super) unreadable: NameList,
     /// What is wrong with the file, and where.
@@ -44,10 +49,11 @@ pub(super) fn check(path: &Path) -> Result<Content> {
             Record::Key { database, key, .. } => {
                 content.keys += 1;
                 content.database_max = content.database_max.max(database);
+                content.slots.insert(slot_of(&key));
                 last = Some(key);
             }
             Record::Skipped { what, why, .. } => content.unreadable.push(format!("{what}: {why}")),
-            Record::Library(_) => content.has_library = true,
+            Record::Library(text) => drop(content.libraries.insert(digest_of(&text))),
             Record::End => break,
         }
     }

@@ -1,10 +1,13 @@
 //! `ringfort admin restore`: loads the keys of RDB files while the cluster serves.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{Admin, proto};
+use cluster::survey::{Survey, Surveyed};
 use futures::StreamExt;
 use keyspace::Record;
 use keyspace::slot::{SLOTS, slot_of};
@@ -28,6 +31,8 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 16 * BATCH_BYTES;
 /// Calls in flight: while one is being replicated, the next is read and sent.
 const BATCHES_MAX: usize = 4;
+/// Files that are restored at once, if the cluster has so many shards. Each has a thread and its calls.
+const FILES_AT_ONCE_MAX: usize = 32;
 
 /// Fails if the target does not have the databases of some keys.
 fn expect_databases(path: &Path, content: &Content, target: &proto::Topology) -> Result<()> {
@@ -59,6 +64,13 @@ pub(super) struct Part {
     pub(super) path: PathBuf,
     /// The slots whose keys are restored from it.
     pub(super) slots: Box<[bool]>,
+}
+
+impl Part {
+    /// The slots of the keys that are restored.
+    fn slots_of(&self, content: &Content) -> impl Iterator<Item = u16> {
+        content.slots.iter().copied().filter(|slot| self.slots[usize::from(*slot)])
+    }
 }
 
 /// Runs the command: from files, or from an archive.
@@ -127,7 +139,7 @@ fn rdb_files(named: &[PathBuf]) -> Result<Vec<PathBuf>> {
 }
 
 /// Restores the keys of all files, on the shards that own them now. `configure` runs once the files are found to be
-/// good, and before the keys, which may need its `maxmemory`. They are sent to the node `through`, or to any ready one.
+/// good, and before the keys, which may need its `maxmemory`. They are sent to the node `through`, or to their leaders.
 pub(super) async fn restore(
     args: &AdminArgs,
     files: &[Part],
@@ -148,39 +160,32 @@ pub(super) async fn restore(
     for (Part { path, .. }, content) in files.iter().zip(&contents) {
         expect_databases(path, content, &survey.topology)?;
     }
-    let node = survey
-        .nodes
-        .iter()
-        .find(|node| through.map_or(node.is_ready(), |id| id == node.node_id))
-        .ok_or_else(|| Error::Unavailable("no node is ready".into()))?;
-    let admin = survey.connect(node).await?;
+    let files: Vec<(&Part, &Content)> = files.iter().zip(&contents).collect();
+    let mut admins = Vec::new();
+    for (file, content) in &files {
+        admins.push(
+            survey.connect(receiver(&survey, file.slots_of(content).next(), through)?).await?,
+        );
+    }
     configure.await?;
     let mut leaders = survey.nodes.iter().filter(|node| node.leads()).flat_map(|node| &node.answer);
     let has_parts = leaders.all(|status| status.level >= base::level::INCARNATIONS);
     let (how, mut too_large) = (Sending { replace: options.replace, has_parts }, 0);
-    for (file, content) in files.iter().zip(&contents) {
-        let path = &file.path;
-        let bar = Bar::new(args.json, format!("restoring {}", path.display()));
-        let show = |keys| bar.set(keys, content.keys);
-        let tally = restore_file(&admin, file, how, show).await?;
-        drop(bar);
-        too_large += tally.too_large.count();
-        if args.json {
-            super::print_json(&serde_json::json!({
-                "file": path, "restored": tally.restored, "existing": tally.existing,
-                "expired": tally.expired, "too_large": tally.too_large.first(),
-                "unreadable": content.unreadable.first(),
-                "unreadable_count": content.unreadable.count(), "damage": content.damage,
-            }));
-        } else {
-            tally.print(path);
-            content.unreadable.print("left out: ");
-            if let Some(damage) = &content.damage {
-                println!("  {damage}. What follows was not restored: get it from another copy");
-            }
+    let (mut rest, mut admins) = (&files[..], admins.into_iter());
+    while !rest.is_empty() {
+        let count = independent(rest).min(survey.topology.shards.len().clamp(1, FILES_AT_ONCE_MAX));
+        let files = rest.split_off(..count).expect("they are among them");
+        for ((file, content), tally) in
+            files.iter().zip(restore_files(args, files, &mut admins, how).await?)
+        {
+            too_large += tally.too_large.count();
+            report(args, &file.path, content, &tally);
         }
     }
-    if !options.replace && !args.json && contents.iter().any(|content| content.has_library) {
+    if !options.replace
+        && !args.json
+        && contents.iter().any(|content| !content.libraries.is_empty())
+    {
         println!("any existing function libraries were kept: --replace overwrites them");
     }
     crate::evictions::expect_none_since(&survey).await?;
@@ -190,6 +195,64 @@ pub(super) async fn restore(
             "{too_large} keys are too large for a cluster whose upgrade is not finished; the others were restored: \
              run `ringfort admin upgrade --finish`, and restore again"
         ))),
+    }
+}
+
+/// The node that gets a file with this slot: `through`, or the slot's leader, or any that is ready.
+fn receiver(survey: &Survey, slot: Option<u16>, through: Option<u64>) -> Result<&Surveyed> {
+    let has_slot = |range: &proto::SlotRange| {
+        slot.is_some_and(|slot| (range.first..=range.last).contains(&slot.into()))
+    };
+    let owner = survey.topology.shards.iter().find(|shard| shard.slots.iter().any(has_slot));
+    let allowed =
+        survey.nodes.iter().filter(|node| through.map_or(node.is_ready(), |id| id == node.node_id));
+    let best = allowed
+        .min_by_key(|node| !(node.leads() && owner.is_some_and(|shard| shard.id == node.shard)));
+    best.ok_or_else(|| Error::Unavailable("no node is ready".into()))
+}
+
+/// How many of the first files can be restored in any order: they share no slot, and have the same libraries.
+fn independent(files: &[(&Part, &Content)]) -> usize {
+    let mut taken = BTreeSet::new();
+    let is_independent = |(file, content): &&(&Part, &Content)| {
+        content.libraries == files[0].1.libraries
+            && file.slots_of(content).all(|slot| taken.insert(slot))
+    };
+    files.iter().take_while(is_independent).count()
+}
+
+/// Restores files at once, each through the next of `admins`.
+async fn restore_files(
+    args: &AdminArgs,
+    files: &[(&Part, &Content)],
+    admins: &mut impl Iterator<Item = Admin>,
+    how: Sending,
+) -> Result<Vec<Tally>> {
+    let more =
+        if files.len() > 1 { format!(" and {} more", files.len() - 1) } else { String::new() };
+    let bar = Bar::new(args.json, format!("restoring {}{more}", files[0].0.path.display()));
+    let (done, total) = (AtomicU64::new(0), files.iter().map(|(_, content)| content.keys).sum());
+    let show = &|keys| bar.set(done.fetch_add(keys, Ordering::Relaxed) + keys, total);
+    let all = files
+        .iter()
+        .zip(admins)
+        .map(|((file, _), admin)| async move { restore_file(&admin, file, how, show).await });
+    futures::future::try_join_all(all).await
+}
+
+fn report(args: &AdminArgs, path: &Path, content: &Content, tally: &Tally) {
+    if args.json {
+        return super::print_json(&serde_json::json!({
+            "file": path, "restored": tally.restored, "existing": tally.existing,
+            "expired": tally.expired, "too_large": tally.too_large.first(),
+            "unreadable": content.unreadable.first(),
+            "unreadable_count": content.unreadable.count(), "damage": content.damage,
+        }));
+    }
+    tally.print(path);
+    content.unreadable.print("left out: ");
+    if let Some(damage) = &content.damage {
+        println!("  {damage}. What follows was not restored: get it from another copy");
     }
 }
 
@@ -277,7 +340,7 @@ struct Sending {
     has_parts: bool,
 }
 
-/// `show` gets the number of keys that are done, after each batch.
+/// `show` gets the number of keys in each batch that is done.
 async fn restore_file(
     admin: &Admin,
     file: &Part,
@@ -311,8 +374,9 @@ async fn restore_file(
     let mut answers = std::pin::pin!(sent.buffer_unordered(BATCHES_MAX));
     let mut all = Tally::default();
     while let Some(tally) = answers.next().await {
-        all.add(tally?);
-        show(all.restored + all.existing + all.expired);
+        let tally = tally?;
+        show(tally.restored + tally.existing + tally.expired);
+        all.add(tally);
     }
     Ok(all)
 }
@@ -414,6 +478,24 @@ mod tests {
                 .unwrap()
                 .unwrap();
         assert_eq!(request.keys.len(), 1);
+    }
+
+    #[test]
+    fn files_are_restored_at_once_unless_their_order_matters() {
+        let part = Part { path: PathBuf::new(), slots: (0..SLOTS).map(|slot| slot != 9).collect() };
+        let count = |files: &[(&[u16], &[u64])]| {
+            let content = |(slots, libraries): &(&[u16], &[u64])| {
+                let mut content = Content::default();
+                content.slots.extend(*slots);
+                content.libraries.extend(*libraries);
+                content
+            };
+            let contents: Vec<Content> = files.iter().map(content).collect();
+            independent(&contents.iter().map(|content| (&part, content)).collect::<Vec<_>>())
+        };
+        assert_eq!(count(&[(&[1, 9], &[7]), (&[2, 9], &[7]), (&[], &[7])]), 3);
+        assert_eq!(count(&[(&[1], &[]), (&[2], &[]), (&[1, 3], &[]), (&[4], &[])]), 2);
+        assert_eq!(count(&[(&[1], &[7]), (&[2], &[8])]), 1);
     }
 
     #[test]
