@@ -1,6 +1,7 @@
 //! Machines that run `ringfort start` on the loopback interface, with TLS between them.
 //! Unlike [`crate::machines`], they need no root.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -21,38 +22,90 @@ pub struct Fleet {
     pub machines: Vec<(u16, Process)>,
     /// How long `ringfort admin init` has run.
     pub init_took: Duration,
-    _dir: TempDir,
+    /// The words of `ringfort start` that all have in common.
+    start: String,
+    dir: TempDir,
 }
 
 impl Fleet {
     /// Starts the machines, and runs `init` with these flags. The file `password` has [`PASSWORD`].
     pub fn start(count: u16, shards: u16, flags: &str) -> Fleet {
         let dir = tempfile::tempdir().expect("a temporary folder");
+        let mut fleet = Fleet::prepare(dir, count, shards, "", |_| {});
+        fleet.init(shards, flags);
+        fleet
+    }
+
+    /// Starts machines in `dir` with ports for so many shards, and these flags, each after a space. `make_folder` gets
+    /// each one's data folder before.
+    pub fn prepare(
+        dir: TempDir,
+        count: u16,
+        shards: u16,
+        flags: &str,
+        mut make_folder: impl FnMut(&Path),
+    ) -> Fleet {
         std::fs::write(dir.path().join("password"), PASSWORD).expect("the folder is writable");
-        let command = |words: &str| {
-            let mut command = Command::new(program());
-            command.args(words.split(' ')).current_dir(dir.path());
-            command
-        };
-        let run = |words: &str| {
-            let output = command(words).output().expect("the server's program runs");
-            assert!(output.status.success(), "{words}: {}", output.stderr.escape_ascii());
-        };
-        run("admin certs tls --machine 127.0.0.1");
         // A machine also has the port below its first.
         let firsts: Vec<u16> = (0..count).map(|_| ports::free_block(shards + 1) + 1).collect();
         let join: Vec<String> = firsts.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let common =
-            format!("start --join {} --host 127.0.0.1 --tls-dir tls/127.0.0.1", join.join(","));
-        let start = |port: u16| {
-            let mut start = command(&format!("{common} --port {port} --data-dir {port}"));
-            let machine = Process::start(&format!("machine-{port}"), &mut start, dir.path());
+        let start = format!(
+            "start --join {} --host 127.0.0.1 --tls-dir tls/127.0.0.1{flags}",
+            join.join(",")
+        );
+        let mut fleet = Fleet { machines: Vec::new(), init_took: Duration::ZERO, start, dir };
+        fleet.run("admin certs tls --machine 127.0.0.1");
+        for port in firsts {
+            make_folder(&fleet.path(port));
+            let machine = fleet.spawn(port);
             wait::until_true("a machine", LIMIT, || machine.log().contains("waiting for"));
-            (port, machine)
-        };
-        let (machines, begun) = (firsts.iter().copied().map(start).collect(), Instant::now());
-        run(&format!("admin --dir {} init --shards {shards} {flags}", firsts[0]));
-        Fleet { machines, init_took: begun.elapsed(), _dir: dir }
+            fleet.machines.push((port, machine));
+        }
+        fleet
+    }
+
+    /// Forms the cluster.
+    pub fn init(&mut self, shards: u16, flags: &str) {
+        let begun = Instant::now();
+        self.admin(0, &format!("init --shards {shards} {flags}"));
+        self.init_took = begun.elapsed();
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = Command::new(program());
+        command.args(words.split(' ')).current_dir(self.dir.path());
+        command
+    }
+
+    fn run(&self, words: &str) -> String {
+        let output = self.command(words).output().expect("the server's program runs");
+        assert!(output.status.success(), "{words}: {}", output.stderr.escape_ascii());
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    fn spawn(&self, port: u16) -> Process {
+        let mut start = self.command(&format!("{} --port {port} --data-dir {port}", self.start));
+        Process::start(&format!("machine-{port}"), &mut start, self.dir.path())
+    }
+
+    /// Runs `ringfort admin WORDS` as on a machine, and returns its output. It has to succeed.
+    pub fn admin(&self, machine: usize, words: &str) -> String {
+        self.run(&format!("admin --dir {} {words}", self.machines[machine].0))
+    }
+
+    /// A file beside the machines' data folders, whose names are their ports.
+    pub fn path(&self, name: impl ToString) -> PathBuf {
+        self.dir.path().join(name.to_string())
+    }
+
+    /// Starts a machine again that has ended, and waits until it is ready.
+    pub fn start_again(&mut self, machine: usize, limit: Duration) {
+        let port = self.machines[machine].0;
+        self.machines[machine].1 = self.spawn(port);
+        wait::until_true("a machine to be ready", limit, || {
+            self.machines[machine].1.expect_running();
+            crate::http::get(port - 1, "/readyz").is_some_and(|page| page.contains(" 200 "))
+        });
     }
 
     /// Three machines with three shards, and a load balancer in front of them.

@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: builds the programs and runs the benchmarks in `compat-tests`.
 
 use std::path::PathBuf;
+use std::process::Command;
 
 use crate::shell::{TaskResult, cargo, run as run_program, server, target};
 use crate::tools::{self, Tool};
@@ -35,11 +36,30 @@ pub(crate) fn run(arguments: &[String]) -> TaskResult {
     if QUEUES.into_iter().any(is_wanted) {
         clients::install_named(&["BullMQ", "Sidekiq"])?;
     }
+    run_program(measuring("bench", arguments)?.env("PATH", path))
+}
+
+/// `cargo xtask capacity`.
+pub(crate) fn capacity(arguments: &[String]) -> TaskResult {
+    run_program(&mut measuring("capacity", arguments)?)
+}
+
+/// Builds the server, and returns the command for a program that measures it.
+fn measuring(program: &str, arguments: &[String]) -> TaskResult<Command> {
     verify::build_programs()?;
-    let mut bench = cargo();
-    bench.args(["run", "--release", "--quiet", "--package", "compat-tests"]);
-    bench.args(["--bin", "bench", "--"]).args(arguments);
-    run_program(bench.env("RINGFORT_BIN", server()).env("PATH", path))
+    let mut command = cargo();
+    command.args([
+        "run",
+        "--release",
+        "--quiet",
+        "--package",
+        "compat-tests",
+        "--bin",
+        program,
+        "--",
+    ]);
+    command.args(arguments).env("RINGFORT_BIN", server());
+    Ok(command)
 }
 
 /// Returns the path of a crate's program, and installs it in the build folder if it is missing. It

@@ -150,6 +150,11 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Takes three machines through gigabytes of data, and an hour of work; needs 18 GB of memory and 50 GB of disk.
+    Capacity {
+        /// `sizes [GB GB]` or `soak [MINUTES]` [default: both].
+        arguments: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -173,6 +178,7 @@ fn main() -> ExitCode {
         Task::Images { tag, quick } => images::build(&tag, quick),
         Task::Kind { kind_command, quick, dry_run } => kind::execute(kind_command, quick, dry_run),
         Task::Bench { arguments } => bench::run(&arguments),
+        Task::Capacity { arguments } => bench::capacity(&arguments),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -7,6 +7,7 @@ mod backup;
 mod balanced;
 mod blocking;
 mod caching;
+mod capacity;
 mod clients;
 mod cluster;
 mod comparison;

@@ -11,6 +11,7 @@ use compat_tests::wait;
 
 use crate::case::{BenchResult, Case, Measure, is_wanted};
 use crate::patterns::{Endpoint, Pattern};
+use crate::redis_benchmark::Load;
 use crate::replicas::Replicas;
 use crate::rivals::Rivals;
 use crate::server::{Server, WITH_FSYNC};
@@ -50,7 +51,13 @@ fn one_node(rivals: &mut Rivals) -> BenchResult {
             pattern.run(at[side], CLIENTS, None, &[servers[side].process().id()])
         })?;
     }
-    Ok(())
+    // Users measure with it, and it takes less of the processors than most programs.
+    let load = Load::new("SET", CLIENTS, 1, 60_000);
+    rivals.measure(
+        "One node, turns/s: SET from redis-benchmark",
+        &[(Measure::PerSecond, 1.1)],
+        |side| servers[side].measure(&load),
+    )
 }
 
 fn three_replicas(rivals: &mut Rivals) -> BenchResult {
