@@ -29,6 +29,8 @@ use crate::progress::Bar;
 
 /// Longest wait for the next piece of a backup.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How much of a file is written between syncs: a larger one would delay those of a node with the same disk.
+const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
 
 const SLOTS_MOVING: &str = "slots are moving: wait until they have moved";
 
@@ -174,6 +176,9 @@ async fn receive_into(
                 file.write_all(&piece.data).map_err(write)?;
                 progress(piece.keys.saturating_sub(keys));
                 keys = piece.keys;
+                if bytes % UNSYNCED_BYTES_MAX + piece.data.len() as u64 >= UNSYNCED_BYTES_MAX {
+                    file.sync_data().map_err(write)?;
+                }
                 bytes += piece.data.len() as u64;
                 piece.left_out.into_iter().for_each(|what| left_out.push(what));
             }

@@ -9,6 +9,7 @@
 //! stuck does not stop the shard.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::long_work;
@@ -30,8 +31,8 @@ const WAITS_MAX: usize = 32;
 /// The resident memory is looked at after this many bytes of entries.
 const CHECK_BYTES: usize = 1 << 20;
 
-/// Defragmentation begins when the process exceeds `maxmemory` by this share and by what an empty node takes under
-/// load, and has grown by a hundredth of it since the last sweep.
+/// Defragmentation begins when the process exceeds the `maxmemory` of all its replicas by this share and by what an
+/// empty node takes under load, and has grown by a hundredth of it since the last sweep.
 const EXCESS_ONE_IN: u64 = 10;
 const EXCESS_BYTES_MIN: u64 = 40 << 20;
 const GROWTH_ONE_IN: u64 = 100;
@@ -39,6 +40,9 @@ const GROWTH_ONE_IN: u64 = 100;
 /// Bytes of keys that a sweep passes for each byte written, and at most after one entry: some ten milliseconds.
 const SWEPT_PER_BYTE: usize = 32;
 const SWEPT_BYTES_MAX: usize = 32 << 20;
+
+/// The replicas of this process, which all have the same `maxmemory` as a rule.
+static REPLICAS: AtomicU64 = AtomicU64::new(0);
 
 /// See the module's documentation.
 pub(crate) struct Pacing {
@@ -62,6 +66,7 @@ struct State {
 
 impl Pacing {
     pub(super) fn new(settings: Arc<Settings>) -> Pacing {
+        REPLICAS.fetch_add(1, Ordering::Relaxed);
         Pacing { settings, state: Mutex::default() }
     }
 
@@ -71,8 +76,18 @@ impl Pacing {
         if limit > 0 {
             let mut state = self.state.lock();
             state.wait_for_pins(keyspace, entry_bytes, limit);
-            state.defragment(keyspace, entry_bytes, limit);
+            state.defragment(
+                keyspace,
+                entry_bytes,
+                limit.saturating_mul(REPLICAS.load(Ordering::Relaxed)),
+            );
         }
+    }
+}
+
+impl Drop for Pacing {
+    fn drop(&mut self) {
+        REPLICAS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

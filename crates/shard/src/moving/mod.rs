@@ -55,8 +55,8 @@ const MOVES_IN_FLIGHT_MAX: usize = 4;
 /// Unanswered steps of one move: enough that each sync of the target's log has some to write.
 const STEPS_IN_FLIGHT_MAX: usize = 32;
 
-/// Bytes of those steps; a single longer one goes alone.
-const STEP_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
+/// Bytes of those steps; a single longer one goes alone. The handover of another move waits behind them.
+const STEP_BYTES_IN_FLIGHT_MAX: usize = 256 << 10;
 
 /// A chunk of slots or writes: some 500 small keys, which the target imports in half a millisecond, so that its
 /// other entries do not wait long.
