@@ -99,7 +99,20 @@ impl Disk {
         while file.write_all(&[0]).is_ok() {}
     }
 
-    /// Frees the space that [`Disk::fill`] took.
+    /// Takes what is free now at once. Unlike [`Disk::fill`], it leaves what others free meanwhile.
+    pub fn take_free_space(&self) {
+        let file = File::create(self.filler()).expect("a file on the disk");
+        let space = rustix::fs::fstatvfs(&file).expect("a mounted disk");
+        // If that is a little too much, it keeps what it got.
+        let _ = rustix::fs::fallocate(
+            &file,
+            rustix::fs::FallocateFlags::empty(),
+            0,
+            space.f_bavail * space.f_frsize,
+        );
+    }
+
+    /// Frees the space that was taken.
     pub fn free(&self) {
         std::fs::remove_file(self.filler()).expect("the disk was filled");
     }

@@ -98,14 +98,18 @@ impl Fleet {
         self.dir.path().join(name.to_string())
     }
 
-    /// Starts a machine again that has ended, and waits until it is ready.
-    pub fn start_again(&mut self, machine: usize, limit: Duration) {
-        let port = self.machines[machine].0;
-        self.machines[machine].1 = self.spawn(port);
-        wait::until_true("a machine to be ready", limit, || {
-            self.machines[machine].1.expect_running();
-            crate::http::get(port - 1, "/readyz").is_some_and(|page| page.contains(" 200 "))
-        });
+    /// Starts machines again that have ended, and waits until they are ready.
+    pub fn start_again(&mut self, machines: &[usize], limit: Duration) {
+        for machine in machines {
+            self.machines[*machine].1 = self.spawn(self.machines[*machine].0);
+        }
+        for machine in machines {
+            let (port, process) = &mut self.machines[*machine];
+            wait::until_true("a machine to be ready", limit, || {
+                process.expect_running();
+                crate::http::get(*port - 1, "/readyz").is_some_and(|page| page.contains(" 200 "))
+            });
+        }
     }
 
     /// Three machines with three shards, and a load balancer in front of them.

@@ -1,5 +1,7 @@
 //! Disks that fill up, and keys that are too large to move at once.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use compat_tests::client::Client;
 use compat_tests::disk::Disk;
 use compat_tests::fleet::{AS_DEPLOYED, Fleet};
@@ -33,14 +35,16 @@ fn is_refusal(reply: &Value) -> bool {
 fn metric(port: u16, name: &str) -> f64 {
     let page = http::get(port - 1, "/metrics").expect("the machine answers");
     let lines = page.lines().filter(|line| line.split('{').next() == Some(name));
-    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 fn on_small_disks() -> (Fleet, Vec<Disk>) {
     let mut disks = Vec::new();
-    let mut fleet = Fleet::prepare(tempfile::tempdir().unwrap(), 3, 3, "", |folder| {
-        let name = folder.file_name().unwrap().to_str().unwrap();
-        disks.push(Disk::create(folder.parent().unwrap(), name, DISK_MIB));
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let parent = dir.path().to_owned();
+    let mut fleet = Fleet::prepare(dir, 3, 3, "", |folder| {
+        let name = folder.file_name().expect("it is named by its port").to_string_lossy();
+        disks.push(Disk::create(&parent, &name, DISK_MIB));
     });
     fleet.init(3, AS_DEPLOYED);
     (fleet, disks)
@@ -50,6 +54,24 @@ fn expect_no_replica_stopped(fleet: &Fleet) {
     for (_, machine) in &fleet.machines {
         assert!(!machine.log().contains("stopped"), "{}", machine.log());
     }
+}
+
+/// Neither a script that deletes first nor a kept reply gets around the refusal.
+fn expect_growth_refused_whole(client: &mut Client, number: usize) {
+    let key = format!("key:{number}");
+    let script = "redis.call('DEL', KEYS[1]) return redis.pcall('SET', KEYS[2], 1)";
+    for other in [&key, "a", "b", "c"] {
+        let reply = client.call(&["EVAL", script, "2", &key, other]);
+        assert!(is_refusal(&reply), "{reply}");
+    }
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("a right clock").as_millis();
+    let reply = client.call(&["ONCE", &key, &format!("{now_ms}-5f0c1b7e"), "GETDEL", &key]);
+    assert!(is_refusal(&reply), "{reply}");
+    assert!(client.call(&["GET", &key]) == Value::Bulk(value(number)));
+    assert_eq!(
+        client.call(&["EVAL", "return redis.call('DEL', KEYS[1])", "1", "none"]),
+        Value::Integer(0)
+    );
 }
 
 #[test]
@@ -67,7 +89,7 @@ fn data_that_outgrow_their_disks_raise_an_alert_and_then_stop_growing() {
         } else if number > last + 300 {
             break;
         } else {
-            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::thread::sleep(Duration::from_millis(10));
         }
         if number % 50 == 0 && metric(ports[0], "ringfort_disk_low") > 0.0 {
             stored_at_alert.get_or_insert(stored.len());
@@ -89,10 +111,13 @@ fn data_that_outgrow_their_disks_raise_an_alert_and_then_stop_growing() {
         ])));
         assert!(is_refusal(&client.call(&["MSET", "a", "1", "b", "2", "c", "3", "d", "4"])));
     }
+    for (at, number) in stored.iter().take(12).enumerate() {
+        expect_growth_refused_whole(&mut clients[at % 3], *number);
+    }
     expect_no_replica_stopped(&fleet);
 
     fleet.machines[0].1.kill();
-    fleet.start_again(0, LIMIT);
+    fleet.start_again(&[0], LIMIT);
     let mut client = log_in(ports[0]).unwrap();
     for number in &stored {
         let key = format!("key:{number}");
@@ -108,16 +133,23 @@ fn data_that_outgrow_their_disks_raise_an_alert_and_then_stop_growing() {
 #[test]
 #[ignore = "cargo xtask test: root"]
 fn disks_that_another_program_fills_still_take_deletions() {
-    let (fleet, disks) = on_small_disks();
+    let (mut fleet, disks) = on_small_disks();
     let ports = fleet.ports();
     let mut client = log_in(ports[1]).unwrap();
     assert!((0..300).all(|number| set(&mut client, number)));
-    disks.iter().for_each(Disk::fill);
+    disks.iter().for_each(Disk::take_free_space);
     wait::until_true("refusals", LIMIT, || (1000..1020).all(|number| !set(&mut client, number)));
     for number in 0..200 {
         assert_eq!(client.call(&["DEL", &format!("key:{number}")]), Value::Integer(1));
     }
     assert!(client.call(&["GET", "key:200"]) == Value::Bulk(value(200)));
+    fleet.machines.iter_mut().for_each(|(_, machine)| machine.kill());
+    fleet.start_again(&[0, 1, 2], LIMIT);
+    let mut client = log_in(ports[1]).unwrap();
+    assert!(client.call(&["GET", "key:200"]) == Value::Bulk(value(200)));
+    assert!(!client.call(&["FLUSHALL"]).is_error());
+    // One that began before may still fail.
+    wait::until_true("a small checkpoint", LIMIT, || !client.call(&["SAVE"]).is_error());
     disks.iter().for_each(Disk::free);
     wait::until_true("room", LIMIT, || (0..20).all(|number| set(&mut client, number)));
     expect_no_replica_stopped(&fleet);

@@ -88,9 +88,10 @@ impl Evictor<'_> {
 /// Why a shard refuses the writes that add data, if it does.
 #[inline]
 pub(crate) fn shortage(settings: &Settings, keyspace: &Keyspace) -> Option<Shortage> {
-    match is_full(settings, keyspace, 0) {
-        true => Some(Shortage::Memory),
-        false => keyspace.is_disk_full().then_some(Shortage::Disk),
+    // The disk first, since it refuses more.
+    match keyspace.is_disk_full() {
+        true => Some(Shortage::Disk),
+        false => is_full(settings, keyspace, 0).then_some(Shortage::Memory),
     }
 }
 

@@ -112,12 +112,15 @@ impl Volume {
         *self.ballast.lock() = None;
     }
 
-    /// Fails as a full disk does, unless half of the margin is left for the logs. For work that can be given up.
-    pub(crate) fn expect_room(&self, directory: &Path) -> io::Result<()> {
+    /// Fails as a full disk does unless so many bytes are free, given the margin. For work that can be given up.
+    pub(crate) fn expect_room(
+        &self,
+        directory: &Path,
+        wanted: impl Fn(u64) -> u64,
+    ) -> io::Result<()> {
         let freeing = self.freeing.load(Ordering::Relaxed);
-        let lacks = system::space(directory)
-            .is_some_and(|space| space.free_bytes + freeing < space.margin_bytes / 2);
-        if lacks { Err(system::no_space()) } else { Ok(()) }
+        let lacks = |space: Space| space.free_bytes + freeing < wanted(space.margin_bytes);
+        if system::space(directory).is_some_and(lacks) { Err(system::no_space()) } else { Ok(()) }
     }
 
     fn measure(&self, directory: &Path) -> Option<DiskRoom> {

@@ -26,7 +26,7 @@ const FILES_BEFORE_COPY: usize = 4;
 const COPY_DIVISOR: u64 = 8;
 /// How much is copied at once, while writes wait.
 const COPY_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// While room is short, a file is ended for this many bytes that are no longer needed, and copied for this few that are.
+/// While room is short, a file is ended for so many dead bytes, and copied for so few live ones.
 const SHORT_DEAD_BYTES_MIN: u64 = 2 * 1024 * 1024;
 const SHORT_COPY_BYTES_MAX: u64 = 1024 * 1024;
 

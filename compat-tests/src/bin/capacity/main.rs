@@ -1,7 +1,7 @@
 //! `capacity [sizes [GB GB] | soak [MINUTES]]`: what much data and much time do to three machines.
 //!
-//! Prints a table, and fails if it shows a pause, too much memory, or growth. With `RINGFORT_BLESS=1` it also writes the
-//! table into the manual. `cargo xtask capacity` builds the server, and passes it in `RINGFORT_BIN`.
+//! Prints a table, and fails if it shows a pause, too much memory, or growth. With `RINGFORT_BLESS=1` it also writes
+//! the table into the manual. `cargo xtask capacity` builds the server, and passes it in `RINGFORT_BIN`.
 
 mod sizes;
 mod soak;

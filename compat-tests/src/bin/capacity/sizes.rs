@@ -27,6 +27,10 @@ struct Step {
     name: &'static str,
     took: Duration,
     longest_wait: Duration,
+    /// The longest that a small write and sync took meanwhile, on the same disk but without Ringfort.
+    longest_sync: Duration,
+    /// Of each machine. Each has its own limit of memory.
+    replicas: u64,
     /// The most of any machine.
     memory_bytes: u64,
     disk_bytes: u64,
@@ -36,6 +40,7 @@ struct Run {
     fleet: Fleet,
     data: Data,
     writers: Vec<Writer>,
+    shards: u64,
     steps: Vec<Step>,
 }
 
@@ -43,7 +48,7 @@ pub(crate) fn run(gigabytes: [f64; 2]) -> Outcome {
     let [small, large] = gigabytes.map(steps);
     let [few, many] = gigabytes;
     let mut table = format!(
-        "| {few} GB / {many} GB | seconds | longest wait, ms | memory, GB | disk, GB |\n|---|--:|--:|--:|--:|\n"
+        "| {few} GB / {many} GB | seconds | longest wait, ms | bare sync, ms | memory, GB | disk, GB |\n|---|--:|--:|--:|--:|--:|\n"
     );
     let mut faults = Vec::new();
     for (a, b) in small.iter().zip(&large) {
@@ -53,6 +58,7 @@ pub(crate) fn run(gigabytes: [f64; 2]) -> Outcome {
         let cells = [
             both(1, |step| step.took.as_secs_f64()),
             both(0, |step| step.longest_wait.as_secs_f64() * 1e3),
+            both(0, |step| step.longest_sync.as_secs_f64() * 1e3),
             both(2, |step| step.memory_bytes as f64 / 1e9),
             both(1, |step| step.disk_bytes as f64 / 1e9),
         ];
@@ -64,14 +70,14 @@ pub(crate) fn run(gigabytes: [f64; 2]) -> Outcome {
                     step.name, step.longest_wait
                 ));
             }
-            if step.memory_bytes > maxmemory(gigabytes) / 3 * 4 + 30_000_000 {
+            if step.memory_bytes > step.replicas * (maxmemory(gigabytes) / 3 * 4 + 30_000_000) {
                 faults.push(format!("{} of {gigabytes} GB took too much memory", step.name));
             }
         }
     }
     let [short, long] =
         [small, large].map(|steps| steps.iter().map(|step| step.took.as_secs_f64()).sum::<f64>());
-    table += &format!("| all | {short:.1} / {long:.1} | | | |\n");
+    table += &format!("| all | {short:.1} / {long:.1} | | | | |\n");
     if long / short > many / few * GROWTH_MAX {
         faults.push(format!(
             "{:.0} times the data took {:.1} times as long",
@@ -103,8 +109,13 @@ fn steps(gigabytes: f64) -> Vec<Step> {
     let (staying, ports) = ((leaving + 1) % 3, fleet.ports());
     let writer = |number| Writer::connect(number, ports[(leaving + 1 + number % 2) % 3]);
     let data = Data::new((gigabytes * 1e9 / KEY_BYTES) as usize);
-    let mut run =
-        Run { fleet, data, writers: (0..WRITERS).map(writer).collect(), steps: Vec::new() };
+    let mut run = Run {
+        fleet,
+        data,
+        writers: (0..WRITERS).map(writer).collect(),
+        shards: 1,
+        steps: Vec::new(),
+    };
 
     run.step("writing the data", |_, data| data.fill(ports[leaving]));
     run.step("a checkpoint on each machine", |_, _| {
@@ -112,16 +123,17 @@ fn steps(gigabytes: f64) -> Vec<Step> {
     });
     run.step("a restart of the leader", |fleet, _| {
         assert!(fleet.machines[leaving].1.terminate().success());
-        fleet.start_again(leaving, STEP_LIMIT);
+        fleet.start_again(&[leaving], STEP_LIMIT);
     });
     run.step("a replaced replica", |fleet, _| {
         assert!(fleet.machines[leaving].1.terminate().success());
         // Not deleted, which would stall the disk of the others.
         std::fs::rename(fleet.path(ports[leaving]), fleet.path("replaced"))
             .expect("its folder is there");
-        fleet.start_again(leaving, STEP_LIMIT);
+        fleet.start_again(&[leaving], STEP_LIMIT);
         wait_until_settled(fleet, staying);
     });
+    run.shards = 2;
     run.step("a second shard", |fleet, _| drop(fleet.admin(staying, "scale --shards 2 --wait")));
     run.data.check(ports[leaving], WRITERS);
     run.step("a backup", |fleet, _| drop(fleet.admin(staying, "backup backup")));
@@ -161,10 +173,11 @@ impl Drop for Stopper<'_> {
 
 impl Run {
     fn step(&mut self, name: &'static str, work: impl FnOnce(&mut Fleet, &Data)) {
-        let Run { fleet, data, writers, steps } = self;
+        let Run { fleet, data, writers, shards, steps } = self;
         let (is_stopped, data) = (&AtomicBool::new(false), &*data);
         let folders: Vec<_> = fleet.ports().into_iter().map(|port| fleet.path(port)).collect();
-        let (took, longest_wait, disk_bytes) = std::thread::scope(|scope| {
+        let probe = fleet.path("probe");
+        let (took, longest_wait, longest_sync, disk_bytes) = std::thread::scope(|scope| {
             let stopper = Stopper(is_stopped);
             let writers: Vec<_> = writers
                 .iter_mut()
@@ -179,6 +192,7 @@ impl Run {
                 }
                 most
             });
+            let sync = scope.spawn(|| usage::longest_sync(&probe, is_stopped));
             let begun = Instant::now();
             work(fleet, data);
             let took = begun.elapsed();
@@ -186,13 +200,27 @@ impl Run {
             drop(stopper);
             let waits =
                 writers.into_iter().map(|writer| writer.join().expect("every reply is right"));
-            (took, waits.max().unwrap_or_default(), disk.join().expect("it only looks"))
+            let longest_wait = waits.max().unwrap_or_default();
+            (
+                took,
+                longest_wait,
+                sync.join().expect("the disk works"),
+                disk.join().expect("it only looks"),
+            )
         });
         let memory_bytes = fleet.ids().into_iter().map(usage::peak_memory_bytes).max().unwrap_or(0);
         eprintln!(
             "{name}: {took:.1?}, longest wait {longest_wait:.0?}, {} MB of memory",
             memory_bytes / 1_000_000
         );
-        steps.push(Step { name, took, longest_wait, memory_bytes, disk_bytes });
+        steps.push(Step {
+            name,
+            took,
+            longest_wait,
+            longest_sync,
+            replicas: *shards,
+            memory_bytes,
+            disk_bytes,
+        });
     }
 }

@@ -10,11 +10,11 @@ use compat_tests::resp;
 
 use crate::{Outcome, usage};
 
-const CLIENTS: u64 = 12;
+const CLIENTS: u64 = 120;
 const KEYS: u64 = 20_000;
 /// Turns in one pipeline, and pipelines on one connection.
 const TURNS: usize = 8;
-const PIPELINES: usize = 500;
+const PIPELINES: usize = 100;
 /// Rows of the table. The first half is for reaching the steady state.
 const PERIODS: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);

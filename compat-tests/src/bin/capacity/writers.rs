@@ -17,7 +17,7 @@ const PIPELINE: usize = 100;
 /// Between a client's turns, each of which has two writes and a read.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Keys with random hexadecimal values, which can be compressed to a half.
+/// Keys with values that can be compressed to a half.
 pub(crate) struct Data {
     pub(crate) keys: usize,
     text: Vec<u8>,
@@ -26,12 +26,10 @@ pub(crate) struct Data {
 impl Data {
     pub(crate) fn new(keys: usize) -> Data {
         let mut random = Random::new(1);
-        Data {
-            keys,
-            text: (0..TEXT_BYTES / 16)
-                .flat_map(|_| format!("{:016x}", random.bits()).into_bytes())
-                .collect(),
-        }
+        let word = |number: usize| {
+            if number % 64 < 32 { random.bits().to_le_bytes() } else { *b"the same" }
+        };
+        Data { keys, text: (0..TEXT_BYTES / 8).flat_map(word).collect() }
     }
 
     fn pair(&self, number: usize) -> (String, &[u8]) {

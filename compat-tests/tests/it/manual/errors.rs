@@ -12,7 +12,7 @@ const BEGIN: &str = "<!-- generated from compat-tests/tests/it/manual/errors.rs:
 
 /// Each code, its cause, and what to do.
 #[rustfmt::skip]
-const ERRORS: [(&str, &str, &str); 23] = [
+const ERRORS: [(&str, &str, &str); 24] = [
     ("UNKNOWN", "The command may or may not have been executed: the leader or its quorum was lost, only some shards answered, or the token of ONCE has expired.", "Read the data before you resend it, or resend it with its unexpired ONCE token."),
     ("CLUSTERDOWN", "The shard has no leader with a quorum, or a key is locked by a transaction that needs such a shard. The command was not executed.", "Retry. If it persists, [recover the shard](../operate/recover.md#lost-majority)."),
     ("TRYAGAIN", "The key's slot is moving to another shard.", "Retry."),
@@ -20,6 +20,7 @@ const ERRORS: [(&str, &str, &str); 23] = [
     ("CROSSSLOT", "The keys are in different hash slots.", "Use [a hash tag](../concepts/redirects.md#keys-of-several-slots), or forwarding."),
     ("BUSY", "A write waited too long for [a running script](../develop/transactions-and-scripts.md#slow-scripts). It was not executed.", "Retry, or send SCRIPT KILL or FUNCTION KILL."),
     ("OOM", "`maxmemory` or `once-maxmemory` is reached.", "Delete keys, raise the limit, or set an eviction policy."),
+    ("MISCONF", "The shard's [disks are nearly full](../operate/capacity.md#when-a-disk-fills). The command was not executed.", "Delete keys, or free or enlarge the disks."),
     ("NOAUTH", "The client has not logged in.", "Send AUTH, or HELLO with AUTH."),
     ("WRONGPASS", "The user does not exist or is off, or the password is wrong.", "Check the [user](../operate/users.md)."),
     ("NOPERM", "The user may not use this command, key or channel.", "Look it up in ACL LOG, and add a rule."),

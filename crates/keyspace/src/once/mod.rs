@@ -25,6 +25,7 @@ use crate::command::{
 };
 use crate::keyspace::Call;
 use crate::script::Engine;
+use crate::shortage::Shortage;
 
 /// The index of the inner command's name.
 const INNER: usize = 3;
@@ -90,8 +91,9 @@ fn once(engine: &mut Engine, args: Args<'_>) -> Answer<'static> {
     if token.time_ms() <= engine.tokens_lost_ms() {
         return Err(token::EXPIRED);
     }
-    if command.spec.flags.has(Flags::DENYOOM)
-        && let Some(shortage) = engine.shortage()
+    // A kept reply has its own limit in memory, but not on disk.
+    if let Some(shortage) = engine.shortage()
+        && (command.spec.flags.has(Flags::DENYOOM) || shortage == Shortage::Disk)
     {
         return Err(shortage.reply());
     }

@@ -105,9 +105,9 @@ impl Engine {
         self.context.borrow().draft.is_too_large()
     }
 
-    /// Whether they were interrupted because of `maxmemory`.
-    pub fn lacks_memory(&self) -> bool {
-        self.context.borrow().draft.lacks_memory()
+    /// Whether they were interrupted because they would have added data.
+    pub fn lacks_room(&self) -> bool {
+        self.context.borrow().draft.lacks_room()
     }
 
     /// Starts a draft of the keyspace's current state, with the time and the seed of `clock`.

@@ -1,5 +1,5 @@
-//! A stream in parts, for a move. It starts with its counters. Each element has a tag, and those about a group then have
-//! its name.
+//! A stream in parts, for a move. It starts with its counters. Each element has a tag, and those about a group then
+//! have its name.
 
 use super::codec::{decode_consumer, id, progress, put_consumer, put_id, put_progress};
 use super::{Delivery, Group, Id, Log, Stream};

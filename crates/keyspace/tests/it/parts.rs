@@ -64,11 +64,9 @@ fn every_type_arrives_in_small_parts_also_through_a_checkpoint_of_the_target() {
         let parts = parts_of(&source, &[slot], 1024);
         // The first megabyte of a string is not divided.
         let is_string = value.0.starts_with("setrange") || value.0.starts_with("setbit");
+        let is_compact = value.0.starts_with("tdigest") || value.0.contains("intset");
         let longest = parts.iter().skip(is_string.into()).map(Vec::len).max().unwrap();
-        assert!(
-            longest < 70_000 && (parts.len() > 1 || value.0.starts_with("tdigest")),
-            "{value:?}: {longest}"
-        );
+        assert!(longest < 70_000 && (parts.len() > 1 || is_compact), "{value:?}: {longest}");
         let mut staging = World::new(2);
         for (number, part) in parts.iter().enumerate() {
             staging.keyspace.load_part(part, &target.keyspace).unwrap();

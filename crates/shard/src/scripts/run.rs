@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keyspace::entry::{Record, RecordReader};
 use keyspace::script::Engine;
-use keyspace::{Call, PREFETCH_KEYS_MAX};
+use keyspace::{Call, PREFETCH_KEYS_MAX, Shortage};
 use metrics::{Meter, Metrics};
 use raft::Unreadable;
 use resp::Reply;
@@ -26,8 +26,8 @@ const EFFECTS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A script on the draft was killed or has to wait, so the draft cannot be used.
 struct DraftKilled;
 
-/// Runs a job. If a script is killed, its segment has no effects, and the others run again on a new
-/// draft.
+/// Runs a job. If a script is killed, or stopped by a full disk, its segment has no effects, and the others run again
+/// on a new draft.
 pub(super) fn run(
     engine: &mut Engine,
     job: Job,
@@ -63,7 +63,7 @@ pub(super) fn run(
             segment.met.get_or_insert_default().add(&met);
             interrupted.push(segment);
             engine.begin_after(clock, &before);
-        } else if engine.must_wait() {
+        } else if engine.must_wait() && !engine.lacks_room() {
             // A script met a key that it had not declared. The draft has a part of its writes.
             engine.begin(clock);
             ran = 0;
@@ -72,7 +72,8 @@ pub(super) fn run(
             let mut segment = segments.remove(std::mem::take(&mut ran));
             // The script may have finished before it was killed, or be part of a transaction: replace
             // all replies.
-            segment.refuse(Outcome::Done, &KILLED, &metrics.errors);
+            let refusal = if engine.lacks_room() { Shortage::Disk.reply() } else { KILLED };
+            segment.refuse(Outcome::Done, &refusal, &metrics.errors);
             killed.push(segment);
             lacks_earlier = false;
             engine.begin_after(clock, &before);

@@ -41,7 +41,7 @@ pub enum Ran {
     Stopped(Reply<'static>),
     /// It exceeded its limit of bytes.
     TooLarge,
-    /// It would have moved a value while one of its shards refuses more data.
+    /// It would have moved or added a value while one of its shards refuses more data.
     OutOfMemory,
 }
 
@@ -110,7 +110,7 @@ fn run(engine: &mut Engine, job: &mut Job, host: &ShardScriptHost, metrics: &Arc
     match is_whole {
         true => Ran::Whole(published),
         false if engine.is_too_large() => Ran::TooLarge,
-        false if engine.lacks_memory() => Ran::OutOfMemory,
+        false if engine.lacks_room() => Ran::OutOfMemory,
         false => Ran::Stopped(KILLED),
     }
 }

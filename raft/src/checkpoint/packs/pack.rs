@@ -284,7 +284,9 @@ impl Writer {
 
     fn write(&mut self) -> StorageResult<()> {
         let Pack { disk, file, written, .. } = &*self.pack;
-        let room = disk.volume().map_or(Ok(()), |volume| volume.expect_room(&disk.path("")));
+        // Half of the margin is left to the log, but a small pack may be what frees the disk.
+        let left = |margin: u64| self.offset.min(margin / 2) + self.buffer.len() as u64;
+        let room = disk.volume().map_or(Ok(()), |volume| volume.expect_room(&disk.path(""), left));
         room.and_then(|()| file.write_at(&self.buffer, self.offset))
             .map_err(|error| self.cannot(error))?;
         self.offset += self.buffer.len() as u64;

@@ -92,10 +92,12 @@ impl Journal {
             Place::Disk(disk, bytes) => (Arc::clone(disk), *bytes),
         };
         self.delete_unneeded();
+        disk.volume()
+            .map_or(Ok(()), |volume| volume.expect_room(&disk.path(""), |margin| bytes + margin))?;
         let id = random_u64().max(1);
         let file = disk.create(&file_name(id))?;
         // Later writes then change no metadata.
-        file.write_zeros(0, bytes)?;
+        file.write_zeros(0, bytes).inspect_err(|_| self.delete_unneeded())?;
         file.sync_data()?;
         disk.sync_dir()?;
         let half_bytes = bytes / 2;

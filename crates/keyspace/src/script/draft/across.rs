@@ -64,9 +64,9 @@ impl Draft {
         self.remote.as_ref().is_some_and(|remote| remote.bytes_left.is_none())
     }
 
-    /// Whether they were interrupted because of `maxmemory`.
-    pub(crate) fn lacks_memory(&self) -> bool {
-        self.remote.as_ref().is_some_and(|remote| remote.lacks_memory)
+    /// Whether they were interrupted because they would have added data.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.lacks_disk || self.remote.as_ref().is_some_and(|remote| remote.lacks_memory)
     }
 
     /// Runs a command on the shards.

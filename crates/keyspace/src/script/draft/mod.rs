@@ -62,6 +62,8 @@ pub(crate) struct Draft {
     is_ahead: bool,
     /// A command needed data that are known only when those entries are applied. The draft is useless then.
     must_wait: bool,
+    /// It is useless because a script that had written would have added data to a full disk.
+    lacks_disk: bool,
     /// At the coordinator of transactions across shards: where the data are.
     remote: Option<Remote>,
     /// SCRIPT FLUSH has run on it, so the scripts that other shards still have do not count.
@@ -117,6 +119,7 @@ impl Draft {
             changed: ChangedKeys::default(),
             is_ahead: false,
             must_wait: false,
+            lacks_disk: false,
             remote: None,
             has_flushed_scripts: false,
         }
@@ -131,7 +134,7 @@ impl Draft {
         in_flight: &EntriesInFlight,
     ) {
         self.clear();
-        (self.is_ahead, self.must_wait) = (!in_flight.0.is_empty(), false);
+        (self.is_ahead, self.must_wait, self.lacks_disk) = (!in_flight.0.is_empty(), false, false);
         let after = match self.is_ahead {
             true => self.repeat(in_flight),
             false => {
@@ -161,6 +164,11 @@ impl Draft {
     /// Makes the draft useless, since a command cannot run on it.
     pub(crate) fn interrupt(&mut self) {
         self.must_wait = true;
+    }
+
+    /// The same because the disk is full.
+    pub(crate) fn interrupt_for_disk(&mut self) {
+        (self.must_wait, self.lacks_disk) = (true, true);
     }
 
     /// Whether a command with this key would have to wait for the entries in flight.

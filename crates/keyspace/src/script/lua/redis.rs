@@ -22,6 +22,7 @@ use crate::script::WRONG_COUNT;
 use crate::script::context::{EngineContext, RegisteredFunction, ScriptRun};
 use crate::script::flags::ScriptFlags;
 use crate::script::sha1::sha1_hex;
+use crate::shortage::Shortage;
 use crate::slot::slot_of;
 
 type Shared = Rc<RefCell<EngineContext>>;
@@ -202,6 +203,10 @@ fn run(
         && !host.interrupts(&call)
     {
         return Err(shortage.text().into());
+    }
+    // Redis lets a script go on after its first write. That would use up the room that deletions need.
+    if script.shortage == Some(Shortage::Disk) && script.wrote && spec.flags.has(Flags::DENYOOM) {
+        draft.interrupt_for_disk();
     }
     if writes && is_full {
         return Err(TOO_MUCH.into());
