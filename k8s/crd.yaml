@@ -578,8 +578,7 @@ spec:
                   A change restarts the pods one by one.
                 type: boolean
               storage:
-                default:
-                  size: 10Gi
+                default: {}
                 description: |-
                   Each pod's volume. It can be expanded if its storage class allows that. A smaller size only
                   applies to new volumes.
@@ -589,9 +588,9 @@ spec:
                     nullable: true
                     type: string
                   size:
-                    default: 10Gi
-                    description: The size of the volume.
+                    description: "The size of the volume [default: four times `maxmemory`, and at least 10Gi]."
                     maxLength: 32
+                    nullable: true
                     type: string
                     x-kubernetes-validations:
                     - message: storage.size must be a quantity above 512Mi, such as 10Gi

@@ -85,6 +85,13 @@ spec:
             description: >-
               This is a bug in Ringfort or a hardware fault. ringfort admin status shows the difference.
               Please report it with the logs of the shard's pods.
+        - alert: RingfortReplicaNotCompared
+          expr: ringfort_replica_comparison_age_seconds > 3600
+          for: 15m
+          labels: { severity: warning }
+          annotations:
+            summary: The data of pod {{ $labels.pod }} were not compared for {{ $value | humanizeDuration }}
+            description: A difference from the other replicas would go unnoticed. Check the log of the shard's leader.
         - alert: RingfortClockWrong
           expr: abs(ringfort_clock_offset_seconds) > 0 or ringfort_log_time_ahead_seconds > 0
           for: 1m
@@ -99,6 +106,21 @@ spec:
           annotations:
             summary: The disk of pod {{ $labels.pod }} hangs
             description: The shard continues without this replica, and tolerates fewer failures. Check the volume.
+        - alert: RingfortDiskLow
+          expr: ringfort_disk_low == 1
+          for: 1m
+          labels: { severity: warning }
+          annotations:
+            summary: The volume of pod {{ $labels.pod }} is too small for its data to grow much
+            description: Writes that add data will be refused. Raise storage.size, add shards, or delete keys.
+        - alert: RingfortDiskFull
+          expr: max_over_time(ringfort_disk_full[1m]) == 1
+          labels: { severity: critical }
+          annotations:
+            summary: The volume of pod {{ $labels.pod }} is nearly full
+            description: >-
+              Unless most replicas of its shard have room, writes that add data are refused. Raise storage.size, or
+              delete keys.
         - alert: RingfortWrongDataFolder
           expr: ringfort_foreign_nodes > 0
           labels: { severity: critical }
