@@ -518,7 +518,7 @@ impl Connection {
             Box::pin(self.flush_in_pieces(&mut segment, records_max)).await?;
         }
         if segment.response.outcome != Outcome::Done {
-            self.close_if_single_redis().await?;
+            self.close_if_single_redis(why_unanswered(segment.response.outcome)).await?;
         }
         self.finished(segment, exec);
         Ok(())
@@ -527,13 +527,22 @@ impl Connection {
     /// Called instead of replying UNKNOWN or CLUSTERDOWN. Programs for a single Redis know neither, and some exit at
     /// them. They do know a connection that closes, as when Redis restarts.
     #[cold]
-    async fn close_if_single_redis(&mut self) -> Result<(), End> {
+    async fn close_if_single_redis(&mut self, why: &str) -> Result<(), End> {
         if !self.dispatch.node.mode().is_single_redis() {
             return Ok(());
         }
         // The replies to earlier commands are certain.
         self.write().await?;
-        Err(End::Closed)
+        Err(self.close_unanswered(why))
+    }
+
+    /// The client sees only a closed connection, so the log has to say why.
+    #[cold]
+    fn close_unanswered(&self, why: &str) -> End {
+        if !self.client().has_left() {
+            tracing::warn!(client = self.client().id, "closed a client without a reply: {why}");
+        }
+        End::Closed
     }
 
     /// Takes over a finished segment's replies.
@@ -589,4 +598,12 @@ async fn readable(stream: &ClientStream, client: &Client) -> io::Result<bool> {
         false => readable.as_mut().poll(context).map_ok(|()| true),
     })
     .await
+}
+
+/// Why a request that ended in this way has no replies.
+fn why_unanswered(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Unknown(cause) => cause.text(),
+        _ => "no leader took its command in time, or the keys stayed locked",
+    }
 }

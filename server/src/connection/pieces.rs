@@ -26,7 +26,7 @@ impl Connection {
                     left.extend(piece.request.pieces(records_max as usize).into_iter().rev());
                     continue;
                 }
-                _ => self.close_if_single_redis().await?,
+                outcome => self.close_if_single_redis(super::why_unanswered(outcome)).await?,
             }
             self.take_replies(&mut piece, None);
             if self.dispatch.out.len() > OUTPUT_HIGH_BYTES {

@@ -27,7 +27,7 @@ impl Connection {
         };
         self.dispatch.check_lease();
         if !is_ready {
-            self.close_if_single_redis().await?;
+            self.close_if_single_redis(CUT_OFF).await?;
             self.dispatch.leave_multi();
             self.dispatch.reply(&Reply::error(CUT_OFF));
         }
@@ -51,6 +51,6 @@ impl Connection {
         }
         let confirmed = self.dispatch.node.pubsub.post.confirm(std::mem::take(unconfirmed));
         // The replies are encoded already, and some subscribers may have the messages.
-        Box::pin(confirmed).await.map_err(|_| End::Closed)
+        Box::pin(confirmed).await.map_err(|_| self.close_unanswered(CUT_OFF))
     }
 }

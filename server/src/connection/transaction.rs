@@ -96,7 +96,7 @@ impl Connection {
             session.watches.drain(..).for_each(|watch| node.router.forget_watch(&watch));
             // An earlier watch is lost too, so EXEC has to abort.
             session.watches.extend(had_watch.then(|| Watch::lost(client.id, shard)));
-            self.close_if_single_redis().await?;
+            self.close_if_single_redis(routing::NO_LEADER).await?;
             return Ok(Reply::error(routing::NO_LEADER));
         }
         client.note_watched(session.watches.iter().map(|watch| watch.keys.len()).sum());

@@ -103,7 +103,12 @@ fn client(port: u16, mut random: Random, end: Instant, counts: &Counts) {
         for _ in (0..PIPELINES).take_while(|_| Instant::now() < end) {
             let mut requests = Vec::new();
             let count = (0..TURNS).map(|_| turn(&mut random, &mut requests)).sum();
-            let replies = client.pipeline(&requests, count).expect("the machine answers");
+            let sent = Instant::now();
+            let Ok(replies) = client.pipeline(&requests, count) else {
+                counts.errors.fetch_add(1, Ordering::Relaxed);
+                eprintln!("port {port} closed a connection after {:.1?}", sent.elapsed());
+                break;
+            };
             for error in replies.iter().filter(|reply| reply.starts_with(b"-")) {
                 if counts.errors.fetch_add(1, Ordering::Relaxed) == 0 {
                     eprintln!("{}", error.escape_ascii());

@@ -186,6 +186,9 @@ fn a_job_that_is_popped_when_killed_followers_return_is_put_back() {
     followers.iter().for_each(|index| cluster.kill_node(*index));
     worker.send(b"BRPOP jobs 0.1\r\n").expect("it is connected");
     writer.try_call(&["INCR", "n"]).expect_err("the leader gives up, and closes the connection");
+    wait::until_true("the cause in the log", LIMIT, || {
+        cluster.log(leader).contains("closed a client without a reply")
+    });
     followers.iter().for_each(|index| cluster.start_node(*index));
     cluster.wait_until_ready();
     // If another node leads now, the connection may close instead.

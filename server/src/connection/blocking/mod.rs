@@ -73,14 +73,16 @@ impl Connection {
             return Err(End::Moves);
         }
         let has_left = matches!(ticket.ending(), Some(Ending::Gone | Ending::Stopping));
-        // If the leader was lost, it may have served this client. Its own clients learn that from their
-        // closed connections, at which workers reconnect; at an error reply, Celery's workers exit.
-        let is_outcome_unknown = matches!(segment.response.outcome, Outcome::Unknown(_));
-        if (has_left && segment.response.out.is_empty()) || is_outcome_unknown {
+        if has_left && segment.response.out.is_empty() {
             return Err(End::Closed);
         }
+        // If the leader was lost, it may have served this client. Its own clients learn that from their
+        // closed connections, at which workers reconnect; at an error reply, Celery's workers exit.
+        if let Outcome::Unknown(cause) = segment.response.outcome {
+            return Err(self.close_unanswered(cause.text()));
+        }
         if segment.response.outcome != Outcome::Done {
-            self.close_if_single_redis().await?;
+            self.close_if_single_redis(super::why_unanswered(segment.response.outcome)).await?;
         }
         self.finished(segment, None);
         Ok(())

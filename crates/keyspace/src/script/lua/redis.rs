@@ -149,38 +149,13 @@ fn run(
 ) -> Answer {
     let is_full = context.has_written_too_much();
     let EngineContext { draft, host, script, .. } = context;
-    let script = script
-        .as_mut()
-        .ok_or("ERR redis.call/pcall can only be called inside a script invocation")?;
+    let script = script.as_mut().ok_or(OUTSIDE_SCRIPT)?;
     let command = lookup(args).filter(|command| {
         let is_too_new = command.spec.is_too_new(args, draft.overlay().level());
         !is_too_new && !command.spec.flags.has(Flags::INTERNAL)
     });
     let Some(command) = command.filter(|command| !matches!(command.run, Run::Container(_))) else {
-        if let Some(refusal) = host.denies(args, false) {
-            return Err(refusal);
-        }
-        let name = args[0].to_ascii_lowercase();
-        match (&name[..], args.len()) {
-            (b"select", 2) => {
-                let databases = host.databases().min(draft.overlay().databases());
-                return answer(select(script, args[1], databases));
-            }
-            (b"publish" | b"spublish", 3) if script.reads_only => return Err(READ_ONLY.into()),
-            (b"publish" | b"spublish", 3) if is_full => return Err(TOO_MUCH.into()),
-            (b"publish" | b"spublish", 3) => {
-                let (channel, message) = (args[1].to_vec(), args[2].to_vec());
-                publish(context, Published { channel, message, to_shard: name[0] == b's' });
-                // A node that has just stopped has no subscribers.
-                return answer(context.host.answer(args).unwrap_or(Reply::Integer(0)));
-            }
-            _ => {}
-        }
-        return match host.answer(args) {
-            Some(reply) => answer(reply),
-            None if host.knows(args) => Err(NOT_FROM_SCRIPTS.into()),
-            None => Err("ERR Unknown Redis command called from script".into()),
-        };
+        return run_without_keys(context, args, answer);
     };
     let spec = &command.spec;
     if !spec.accepts(args.len()) {
@@ -225,6 +200,42 @@ fn run(
     answered
 }
 
+/// Runs a command that is the node's, and not the keyspace's.
+fn run_without_keys(
+    context: &mut EngineContext,
+    args: &[&[u8]],
+    answer: &mut dyn FnMut(Reply<'_>) -> Answer,
+) -> Answer {
+    let is_full = context.has_written_too_much();
+    let EngineContext { draft, host, script, .. } = context;
+    let script = script.as_mut().ok_or(OUTSIDE_SCRIPT)?;
+    if let Some(refusal) = host.denies(args, false) {
+        return Err(refusal);
+    }
+    let name = args[0].to_ascii_lowercase();
+    match (&name[..], args.len()) {
+        (b"select", 2) => {
+            let databases = host.databases().min(draft.overlay().databases());
+            return answer(select(script, args[1], databases));
+        }
+        (b"publish" | b"spublish", 3) if script.reads_only => return Err(READ_ONLY.into()),
+        (b"publish" | b"spublish", 3) if is_full => return Err(TOO_MUCH.into()),
+        (b"publish" | b"spublish", 3) => {
+            let (channel, message) = (args[1].to_vec(), args[2].to_vec());
+            publish(context, Published { channel, message, to_shard: name[0] == b's' });
+            // A node that has just stopped has no subscribers.
+            return answer(context.host.answer(args).unwrap_or(Reply::Integer(0)));
+        }
+        _ => {}
+    }
+    match host.answer(args) {
+        Some(reply) => answer(reply),
+        None if host.knows(args) => Err(NOT_FROM_SCRIPTS.into()),
+        None => Err("ERR Unknown Redis command called from script".into()),
+    }
+}
+
+const OUTSIDE_SCRIPT: &str = "ERR redis.call/pcall can only be called inside a script invocation";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const NOT_FROM_SCRIPTS: &str = "ERR This Redis command is not allowed from script";
 
