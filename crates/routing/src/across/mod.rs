@@ -166,7 +166,8 @@ impl Router {
                 return Ok(Ok(fail(member, Outcome::Unavailable, Reply::error(HUNG_UP))));
             }
             let shards = queue::shards_of(&member, self);
-            let Some((returned, verdict)) = self.batches.queue.submit(member, shards).await else {
+            let Some((returned, verdict)) = self.batches.queue.submit(member, shards, begun).await
+            else {
                 return Ok(Ok(lost_segment()));
             };
             member = returned;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use shard::{Hangups, Linger};
+use shard::Linger;
 use tokio::time::{Instant, sleep_until};
 
 use super::batch;
-use crate::batches::{Member, SLOW_AFTER, State, Verdict};
+use crate::batches::{Member, SLOW_AFTER, State};
 use crate::router::Router;
 
 /// Batches that run at once. Each may have a thread. Only slow ones add up to so many, since the others need a home
@@ -54,10 +54,7 @@ pub(super) async fn run(router: Arc<Router>) {
 /// Returns when to look again, if nothing changes before.
 fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
     let now = Instant::now();
-    // After a stall their clients may have left, which their connections check.
-    while let Some(old) = state.waiting.pop_front_if(|seat| now - seat.since > Hangups::LONG_WAIT) {
-        old.answer(Verdict::Again);
-    }
+    state.return_stalled(now);
     let linger = state.linger.get_or_insert(Linger::new(now));
     state.wanted = linger.wanted(state.waiting.len(), now);
     if state.wanted > 0 {

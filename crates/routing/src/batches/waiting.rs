@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use keyspace::across::KeyId;
 use parking_lot::Mutex;
-use shard::Linger;
+use shard::{Hangups, Linger};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
@@ -30,7 +30,9 @@ const UNPLANNED_MAX: usize = 64;
 pub(crate) struct Seat {
     pub(crate) member: Member,
     pub(crate) shards: BTreeSet<u32>,
-    pub(crate) since: Instant,
+    /// When the transaction first came, which decides its place.
+    begun: Instant,
+    since: Instant,
     /// Its contended keys when it arrived, ascending; `None`: it joins the batches of those that have none.
     contended: Option<Vec<KeyId>>,
     client: oneshot::Sender<(Member, Verdict)>,
@@ -103,22 +105,25 @@ impl Queue {
         self.state.lock().contention.note(keys, Instant::now());
     }
 
-    /// Runs a transaction in the next batch; `None`: the node is stopping.
+    /// Runs a transaction in the next batch; `None`: the node is stopping. One that comes again goes before those that
+    /// have `begun` later, or it could starve on a busy node.
     pub(crate) async fn submit(
         &self,
         member: Member,
         shards: BTreeSet<u32>,
+        begun: Instant,
     ) -> Option<(Member, Verdict)> {
         let (client, verdict) = oneshot::channel();
         let is_enough = {
             let (mut state, since) = (self.state.lock(), Instant::now());
             let contended = state.contention.of(&member, since);
-            let seat = Seat { shards, member, since, contended, client };
+            let seat = Seat { shards, member, begun, since, contended, client };
             // Otherwise each of a crowd would cost a look at all who wait. The first one has set a timer.
             let is_news = state.waiting.is_empty()
                 || state.wanted > 0
                 || !state.lanes(since).any(|lane| lane.holds_back(&seat, since));
-            state.waiting.push_back(seat);
+            let place = state.waiting.partition_point(|other| other.begun <= begun);
+            state.waiting.insert(place, seat);
             is_news && state.waiting.len() >= state.wanted
         };
         if is_enough {
@@ -129,6 +134,19 @@ impl Queue {
 }
 
 impl State {
+    /// Sends back those that have waited long: their clients may have left, which their connections check.
+    pub(crate) fn return_stalled(&mut self, now: Instant) {
+        let is_long = |since: Instant| now - since > Hangups::LONG_WAIT;
+        let mut at = 0;
+        while let Some(seat) = self.waiting.get(at).filter(|seat| is_long(seat.begun)) {
+            if is_long(seat.since) {
+                self.waiting.remove(at).expect("it is there").answer(Verdict::Again);
+            } else {
+                at += 1;
+            }
+        }
+    }
+
     /// Takes the members of the next batch. `leads` says whether this node leads a shard.
     pub(crate) fn take_batch(
         &mut self,
@@ -212,4 +230,33 @@ fn shared_keys(seats: &[Seat]) -> Vec<KeyId> {
     let mut keys: Vec<KeyId> = across.flat_map(|seat| &seat.member.reach.keys).copied().collect();
     keys.sort_unstable();
     keys.chunk_by(KeyId::eq).filter(|same| same.len() > 1).map(|same| same[0]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_that_comes_again_keeps_its_place() {
+        let (queue, start) = (Queue::default(), Instant::now());
+        let submit = |shard: u32, begun| {
+            let member = Member::new(Box::default(), &[]);
+            assert!(queue.submit(member, [shard].into(), begun).now_or_never().is_none());
+        };
+        let later = start + Duration::from_nanos(1);
+        submit(1, later);
+        submit(2, later);
+        submit(0, start);
+        let state = &mut *queue.state.lock();
+        let (first, _) = state.take_batch(&|_| true, usize::MAX, later).expect("three wait");
+        assert_eq!(first.home, 0);
+
+        let now = Instant::now() + 2 * Hangups::LONG_WAIT;
+        state.waiting[0].since = now;
+        state.return_stalled(now);
+        let left: Vec<_> = state.waiting.iter().flat_map(|seat| &seat.shards).collect();
+        assert_eq!(left, [&1]);
+    }
 }
