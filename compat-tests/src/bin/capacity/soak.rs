@@ -106,7 +106,7 @@ fn client(port: u16, mut random: Random, end: Instant, counts: &Counts) {
             let sent = Instant::now();
             let Ok(replies) = client.pipeline(&requests, count) else {
                 counts.errors.fetch_add(1, Ordering::Relaxed);
-                eprintln!("port {port} closed a connection after {:.1?}", sent.elapsed());
+                eprintln!("no reply from port {port} after {:.1?}", sent.elapsed());
                 break;
             };
             for error in replies.iter().filter(|reply| reply.starts_with(b"-")) {
