@@ -72,7 +72,9 @@ pub(crate) fn run(minutes: f64) -> Outcome {
         ["memory", "the number of descriptors", "the data folder"].into_iter().enumerate()
     {
         let steady = peaks[..peaks.len() / 2].iter().map(|peak| peak[at]).max().unwrap_or(0);
-        if peaks[peaks.len() - 1][at] as f64 > steady as f64 * GROWTH_MAX {
+        if steady == 0 {
+            faults.push(format!("{what} was not measured"));
+        } else if peaks[peaks.len() - 1][at] as f64 > steady as f64 * GROWTH_MAX {
             faults.push(format!("{what} keeps growing"));
         }
     }

@@ -25,11 +25,11 @@ pub(crate) fn longest_sync(path: &Path, is_stopped: &AtomicBool) -> Duration {
 /// The most resident memory of a process since the last call.
 pub(crate) fn peak_memory_bytes(process: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).expect("a running process");
-    let kib = status
+    let kib: Option<u64> = status
         .lines()
         .find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
     fs::write(format!("/proc/{process}/clear_refs"), "5").expect("the peak can be reset");
-    1024 * kib.unwrap_or(0_u64)
+    1024 * kib.expect("the process has not ended")
 }
 
 pub(crate) fn descriptors(process: u32) -> u64 {
