@@ -29,7 +29,7 @@ pub struct DiskRoom {
     pub free_bytes: u64,
     /// What has to be free.
     pub needed_bytes: u64,
-    /// It would not be much more even with empty logs: time for an alert.
+    /// It will not be much more even after the next checkpoints: time for an alert.
     pub is_low: bool,
     /// It is hardly more: logs are kept short.
     pub is_short: bool,
@@ -40,10 +40,27 @@ pub struct DiskRoom {
 /// What groups will do to a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
-    /// What their next checkpoints have yet to write.
+    /// What their next checkpoints write.
     pub(crate) checkpoint_bytes: u64,
-    /// What these will free of the logs.
+    /// The part of it that is written already.
+    pub(crate) drafted_bytes: u64,
+    /// The part of it that replaces nothing, since the data have grown.
+    pub(crate) grown_bytes: u64,
+    /// What the checkpoints will free of the logs.
     pub(crate) log_bytes: u64,
+}
+
+impl Demand {
+    /// This sum, with one of its parts replaced.
+    fn replacing(self, old: Demand, new: Demand) -> Demand {
+        let sum = |of: fn(&Demand) -> u64| of(&self) - of(&old) + of(&new);
+        Demand {
+            checkpoint_bytes: sum(|it| it.checkpoint_bytes),
+            drafted_bytes: sum(|it| it.drafted_bytes),
+            grown_bytes: sum(|it| it.grown_bytes),
+            log_bytes: sum(|it| it.log_bytes),
+        }
+    }
 }
 
 /// What the system says.
@@ -55,15 +72,18 @@ struct Space {
 
 impl DiskRoom {
     fn of(Space { free_bytes, margin_bytes }: Space, demand: Demand, before: DiskRoom) -> DiskRoom {
-        let needed_bytes = demand.checkpoint_bytes + margin_bytes;
+        let whole_bytes = demand.checkpoint_bytes + margin_bytes;
+        let needed_bytes = whole_bytes - demand.drafted_bytes;
         // With some more to end a state than to begin it.
         let lacks =
             |free: u64, wanted: u64, did: bool| free < wanted + u64::from(did) * margin_bytes / 4;
         let is_full = lacks(free_bytes, needed_bytes, before.is_full);
         let is_short =
             lacks(free_bytes, needed_bytes + needed_bytes / 4 + margin_bytes, before.is_short);
-        let wanted = needed_bytes + needed_bytes / 2 + 2 * margin_bytes;
-        let is_low = is_full || lacks(free_bytes + demand.log_bytes, wanted, before.is_low);
+        // By the room after the next checkpoints, which is the same before, during and after them.
+        let wanted = whole_bytes + whole_bytes / 2 + 2 * margin_bytes + demand.grown_bytes;
+        let freed_bytes = demand.log_bytes + demand.drafted_bytes;
+        let is_low = is_full || lacks(free_bytes + freed_bytes, wanted, before.is_low);
         DiskRoom { free_bytes, needed_bytes, is_low, is_short, is_full }
     }
 }
@@ -176,8 +196,7 @@ impl Share {
     fn set(&mut self, new: Demand) {
         let (old, all) =
             (std::mem::replace(&mut self.demand, new), &mut self.volume.state.lock().demand);
-        all.checkpoint_bytes = all.checkpoint_bytes - old.checkpoint_bytes + new.checkpoint_bytes;
-        all.log_bytes = all.log_bytes - old.log_bytes + new.log_bytes;
+        *all = all.replacing(old, new);
     }
 }
 
@@ -249,13 +268,13 @@ mod system {
 mod tests {
     use super::*;
 
+    fn demand(checkpoint_bytes: u64, log_bytes: u64) -> Demand {
+        Demand { checkpoint_bytes, log_bytes, ..Demand::default() }
+    }
+
     fn room(free_mib: u64, log_mib: u64, before: DiskRoom) -> DiskRoom {
         let space = Space { free_bytes: free_mib << 20, margin_bytes: MARGIN_BYTES_MAX };
-        DiskRoom::of(
-            space,
-            Demand { checkpoint_bytes: 1000 << 20, log_bytes: log_mib << 20 },
-            before,
-        )
+        DiskRoom::of(space, demand(1000 << 20, log_mib << 20), before)
     }
 
     #[test]
@@ -272,6 +291,21 @@ mod tests {
     }
 
     #[test]
+    fn the_alert_does_not_depend_on_whether_data_are_in_the_log_or_in_a_checkpoint() {
+        const DATA: u64 = 1000 << 20;
+        for (disk_mib, is_low) in [(2700_u64, true), (2750, false)] {
+            let logged = Demand { grown_bytes: DATA, ..demand(DATA, DATA) };
+            let drafting = Demand { drafted_bytes: DATA / 2, ..logged };
+            for demand in [logged, drafting, demand(DATA, 0)] {
+                let free_bytes = (disk_mib << 20) - DATA - demand.drafted_bytes;
+                let space = Space { free_bytes, margin_bytes: MARGIN_BYTES_MAX };
+                let room = DiskRoom::of(space, demand, DiskRoom::default());
+                assert_eq!(room.is_low, is_low, "{disk_mib} MiB, {demand:?}");
+            }
+        }
+    }
+
+    #[test]
     fn a_full_disk_stays_so_until_it_has_some_room_to_spare() {
         let full = room(1050, 0, DiskRoom::default());
         assert!(room(1070, 0, full).is_full && !room(1070, 0, DiskRoom::default()).is_full);
@@ -283,10 +317,10 @@ mod tests {
         let volume = Arc::<Volume>::default();
         let [mut first, mut second] = [(); 2].map(|()| Share::of(Arc::clone(&volume)));
         for (share, checkpoint_bytes) in [(&mut first, 5), (&mut second, 7)] {
-            share.set(Demand { checkpoint_bytes: 100, log_bytes: 100 });
-            share.set(Demand { checkpoint_bytes, log_bytes: 1 });
+            share.set(demand(100, 100));
+            share.set(demand(checkpoint_bytes, 1));
         }
-        assert_eq!(volume.state.lock().demand, Demand { checkpoint_bytes: 12, log_bytes: 2 });
+        assert_eq!(volume.state.lock().demand, demand(12, 2));
         drop(first);
         assert_eq!(volume.state.lock().demand, second.demand);
     }

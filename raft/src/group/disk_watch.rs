@@ -79,12 +79,11 @@ impl Shares {
 
     /// The room of the volume that has less. Blocks.
     fn measure(&mut self, storage: &Storage, demand: Demand) -> Option<DiskRoom> {
-        let Demand { checkpoint_bytes, log_bytes } = demand;
         let demands = match self.0[1] {
             None => [demand, Demand::default()],
             Some(_) => [
-                Demand { checkpoint_bytes, log_bytes: 0 },
-                Demand { checkpoint_bytes: 0, log_bytes },
+                Demand { log_bytes: 0, ..demand },
+                Demand { log_bytes: demand.log_bytes, ..Demand::default() },
             ],
         };
         let all = self.0.iter_mut().zip(demands).zip(disks(storage));
@@ -114,8 +113,7 @@ pub(super) async fn watch(inner: Weak<Inner>, machine: Weak<dyn Machine>, growth
         let Some((inner, machine)) = inner.upgrade().zip(machine.upgrade()) else { return };
         let (group, storage) = (Group { inner: Arc::clone(&inner) }, inner.storage.clone());
         let (stored_bytes, drafted_bytes) = inner.checkpoints.stored_bytes();
-        let mut demand = growth.demand(&*machine, stored_bytes);
-        demand.checkpoint_bytes = demand.checkpoint_bytes.saturating_sub(drafted_bytes);
+        let demand = growth.demand(&*machine, stored_bytes, drafted_bytes);
         let check = move || (storage.is_in_place(), shares.measure(&storage, demand), shares);
         // On one of the log's threads, since the disk may be slow.
         let Some((is_in_place, room, kept)) = inner.storage.log().check(check).await else {

@@ -151,12 +151,19 @@ impl LogGrowth {
     }
 
     /// What the next checkpoint will write at most, and free of the log, if the current one has `stored_bytes`.
-    pub(crate) fn demand(&self, machine: &dyn Machine, stored_bytes: u64) -> Demand {
+    pub(crate) fn demand(
+        &self,
+        machine: &dyn Machine,
+        stored_bytes: u64,
+        drafted_bytes: u64,
+    ) -> Demand {
         let (basis, now) = (*self.basis.lock(), self.sizes(machine));
         let log_bytes = now.applied_bytes - basis.applied_bytes;
+        let grown_bytes = now.machine_bytes.saturating_sub(basis.machine_bytes);
         // An entry may replace data that could be compressed, or add more than its own bytes.
-        let added = log_bytes.max(now.machine_bytes.saturating_sub(basis.machine_bytes));
-        Demand { checkpoint_bytes: now.machine_bytes.min(stored_bytes + added), log_bytes }
+        let checkpoint_bytes = now.machine_bytes.min(stored_bytes + log_bytes.max(grown_bytes));
+        let drafted_bytes = drafted_bytes.min(checkpoint_bytes);
+        Demand { checkpoint_bytes, drafted_bytes, grown_bytes, log_bytes }
     }
 
     /// Whether a checkpoint is being made.
