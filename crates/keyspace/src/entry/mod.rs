@@ -362,9 +362,13 @@ impl EntryWriter {
         self.has_across = false;
     }
 
-    /// Shrinks the buffer's capacity to `bytes`, or to its length if that is more.
-    pub fn shrink_to(&mut self, bytes: usize) {
-        self.buffer.shrink_to(bytes);
+    /// Empties the writer, and frees a buffer of more than `kept_bytes`. To shrink it would copy that many bytes now,
+    /// and again when it grows.
+    pub fn clear_within(&mut self, kept_bytes: usize) {
+        self.clear();
+        if self.buffer.capacity() > kept_bytes {
+            self.buffer = Vec::new();
+        }
     }
 
     /// Returns the payload and empties the writer.

@@ -249,10 +249,8 @@ impl Request {
 
     fn clear(&mut self) {
         self.ops.clear();
-        for records in [&mut self.writes, &mut self.reads] {
-            records.clear();
-            records.shrink_to(KEPT_BYTES);
-        }
+        self.writes.clear_within(KEPT_BYTES);
+        self.reads.clear_within(KEPT_BYTES);
         clear_buffer(&mut self.literals);
         (self.client, self.admission, self.needs_all_slots) = (0, Admission::NONE, false);
         (self.alias, self.receipt, self.kind, self.may_divide) = (0, None, Kind::Pipeline, false);
