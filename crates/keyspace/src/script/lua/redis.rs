@@ -155,7 +155,7 @@ fn run(
         !is_too_new && !command.spec.flags.has(Flags::INTERNAL)
     });
     let Some(command) = command.filter(|command| !matches!(command.run, Run::Container(_))) else {
-        return run_without_keys(context, args, answer);
+        return run_at_node(context, args, answer);
     };
     let spec = &command.spec;
     if !spec.accepts(args.len()) {
@@ -201,7 +201,7 @@ fn run(
 }
 
 /// Runs a command that is the node's, and not the keyspace's.
-fn run_without_keys(
+fn run_at_node(
     context: &mut EngineContext,
     args: &[&[u8]],
     answer: &mut dyn FnMut(Reply<'_>) -> Answer,
