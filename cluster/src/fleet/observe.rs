@@ -8,6 +8,7 @@ use super::{Fleet, Machine, SeatId};
 use crate::PEER_PORT_OFFSET;
 use crate::admin::Greeting;
 use crate::admin::proto::DescribeResponse;
+use crate::admin::proto::Shard;
 use crate::plan::{Cluster, Occupant, Situation};
 use crate::survey::Survey;
 
@@ -28,6 +29,8 @@ pub struct Observation {
     pub emptied: BTreeSet<String>,
     /// The seats whose replicas do not run, for a reason that another place would cure.
     pub broken: BTreeMap<SeatId, Breakdown>,
+    /// A shard that is to get slots, but takes none since most of its replicas' disks are full.
+    pub full_target: Option<u32>,
 }
 
 /// Why a replica does not run.
@@ -37,6 +40,20 @@ pub enum Breakdown {
     Damaged,
     /// Its disk is full.
     NoSpace,
+}
+
+/// See [`Observation::full_target`].
+fn full_target(survey: &Survey) -> Option<u32> {
+    let staying = survey.topology.migration.as_ref()?.shards;
+    let slots = |shard: &Shard| shard.slots.iter().map(|it| it.last - it.first + 1).sum::<u32>();
+    let all: u32 = survey.topology.shards.iter().map(slots).sum();
+    let is_target = |shard: &&Shard| shard.id < staying && slots(shard) < all / staying;
+    let is_full = |shard: &u32| {
+        let nodes = survey.nodes.iter().filter(|node| node.shard == *shard);
+        let answers = nodes.filter_map(|node| node.answer.as_ref().ok());
+        2 * answers.clone().filter(|answer| answer.is_disk_full).count() > answers.count()
+    };
+    survey.topology.shards.iter().filter(is_target).map(|shard| shard.id).find(is_full)
 }
 
 impl Observation {
@@ -82,7 +99,8 @@ impl Observation {
         }
         let occupant = |seat: &SeatId| occupants.get(seat).cloned().unwrap_or(Occupant::Silent);
         let situation = fleet.situation(cluster, occupant);
-        Some(Observation { situation, fleet, alive, lacking_space, emptied, broken })
+        let full_target = full_target(survey);
+        Some(Observation { situation, fleet, alive, lacking_space, emptied, broken, full_target })
     }
 
     /// Whether a machine can take more replicas.

@@ -74,6 +74,7 @@ impl SeenNode {
             Ok(status) if !status.problem.is_empty() => status.problem.clone(),
             Ok(status) if !status.ready => status.not_ready.clone(),
             Ok(status) if !status.difference.is_empty() => status.difference.clone(),
+            Ok(status) if !status.disk_warning.is_empty() => status.disk_warning.clone(),
             Ok(_) => "ok".into(),
         }
     }

@@ -114,6 +114,8 @@ fn data_that_outgrow_their_disks_raise_an_alert_and_then_stop_growing() {
     for (at, number) in stored.iter().take(12).enumerate() {
         expect_growth_refused_whole(&mut clients[at % 3], *number);
     }
+    let status = fleet.admin(0, "status");
+    assert!(status.contains("its disk is nearly full"), "{status}");
     expect_no_replica_stopped(&fleet);
 
     fleet.machines[0].1.kill();
@@ -153,6 +155,21 @@ fn disks_that_another_program_fills_still_take_deletions() {
     disks.iter().for_each(Disk::free);
     wait::until_true("room", LIMIT, || (0..20).all(|number| set(&mut client, number)));
     expect_no_replica_stopped(&fleet);
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_change_that_waits_for_full_disks_says_so_and_ends_when_they_have_room() {
+    let (fleet, disks) = on_small_disks();
+    let mut client = log_in(fleet.ports()[0]).unwrap();
+    disks.iter().for_each(Disk::take_free_space);
+    wait::until_true("refusals", LIMIT, || (0..20).all(|number| !set(&mut client, number)));
+    fleet.admin(0, "scale --shards 2");
+    wait::until_true("the cause", LIMIT, || {
+        fleet.admin(0, "status").contains("takes no slots while its disks are nearly full")
+    });
+    disks.iter().for_each(Disk::free);
+    fleet.admin(0, "scale --shards 2 --wait");
 }
 
 #[test]

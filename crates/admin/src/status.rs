@@ -283,6 +283,9 @@ fn health(node: &Surveyed, survey: &Survey) -> String {
     if !answer.ready {
         return answer.not_ready.clone();
     }
+    if !answer.disk_warning.is_empty() {
+        return answer.disk_warning.clone();
+    }
     if !answer.certificate_warning.is_empty() {
         return format!("its certificate {}", answer.certificate_warning);
     }

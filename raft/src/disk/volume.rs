@@ -71,6 +71,18 @@ struct Space {
 }
 
 impl DiskRoom {
+    /// For operators, if it is low.
+    pub fn warning(&self) -> Option<String> {
+        let how = if self.is_full { "nearly full" } else { "getting full" };
+        let (free, needed) = (self.free_bytes >> 20, self.needed_bytes >> 20);
+        self.is_low.then(|| {
+            format!(
+                "its disk is {how} ({free} MiB are free, and below {needed} MiB no data can be added): enlarge it, \
+                 or delete keys"
+            )
+        })
+    }
+
     fn of(Space { free_bytes, margin_bytes }: Space, demand: Demand, before: DiskRoom) -> DiskRoom {
         let whole_bytes = demand.checkpoint_bytes + margin_bytes;
         let needed_bytes = whole_bytes - demand.drafted_bytes;
@@ -157,16 +169,12 @@ impl Volume {
         state.room = room;
         self.is_short.store(room.is_short, Ordering::Relaxed);
         drop(state);
-        let (path, free, needed) =
-            (directory.display(), room.free_bytes >> 20, room.needed_bytes >> 20);
-        if (room.is_low && !before.is_low) || (room.is_full && !before.is_full) {
-            let how = if room.is_full { "nearly full" } else { "getting full" };
-            tracing::warn!(
-                "the disk of {path} is {how}: {free} MiB are free, and below {needed} MiB no data can be added. \
-                 Enlarge it, or delete keys"
-            );
+        let (path, free) = (directory.display(), room.free_bytes >> 20);
+        let is_worse = !before.is_low || (room.is_full && !before.is_full);
+        if let Some(warning) = room.warning().filter(|_| is_worse) {
+            tracing::warn!("{path}: {warning}");
         } else if before.is_full && !room.is_full {
-            tracing::info!("the disk of {path} has room again: {free} MiB are free");
+            tracing::info!("{path}: its disk has room again: {free} MiB are free");
         }
         Some(room)
     }

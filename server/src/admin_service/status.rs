@@ -21,6 +21,7 @@ pub(crate) async fn status(node: &Node, known_epoch: u64) -> proto::StatusRespon
     let is_led = not_ready.is_none() || readiness::has_working_leader(node.shard.group());
     let (upgrade, need) = (UpgradeStatus::of(&node.router), DatabaseNeed::of(&node.router));
     let meta_group = node.router.meta().host().map(|host| &host.group);
+    let disk = node.shard.group().disk_room();
     proto::StatusResponse {
         version: env!("CARGO_PKG_VERSION").into(),
         node_id: node.router.node_id(),
@@ -61,6 +62,8 @@ pub(crate) async fn status(node: &Node, known_epoch: u64) -> proto::StatusRespon
         protection: Some(protection::of(node)),
         settings_left_behind: protection::settings_left_behind(node),
         certificate_warning: certificate_warning(node).unwrap_or_default(),
+        disk_warning: disk.warning().unwrap_or_default(),
+        is_disk_full: disk.is_full,
         in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
 }

@@ -201,7 +201,7 @@ async fn wait(
 
 /// What keeps the cluster from becoming as wanted, with the remedy.
 fn trouble(
-    Observation { fleet, situation, alive, emptied, broken, .. }: &Observation,
+    Observation { fleet, situation, alive, emptied, broken, full_target, .. }: &Observation,
 ) -> Option<String> {
     if let Some(empty) = fleet.active().find(|machine| emptied.contains(&machine.id))
         && let Some(member) = fleet.active().find(|machine| alive.contains(&machine.id))
@@ -236,6 +236,11 @@ fn trouble(
             }
             None => format!("machine {address} does not answer: start it again, or drain it"),
         });
+    }
+    if let Some(shard) = full_target {
+        return Some(format!(
+            "shard {shard} takes no slots while its disks are nearly full: enlarge them, or delete keys"
+        ));
     }
     let usable = fleet.active().filter(|machine| alive.contains(&machine.id)).count();
     (usable < fleet.replicas as usize).then(|| too_few_machines(fleet.replicas, usable).to_string())

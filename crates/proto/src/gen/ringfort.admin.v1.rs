@@ -648,6 +648,12 @@ pub struct StatusResponse {
     /// What is wrong with its certificate, as the rest of a sentence about that.
     #[prost(string, tag = "42")]
     pub certificate_warning: ::prost::alloc::string::String,
+    /// How full its disk is, with the remedy; empty: it has room to grow.
+    #[prost(string, tag = "43")]
+    pub disk_warning: ::prost::alloc::string::String,
+    /// It has no room for more data.
+    #[prost(bool, tag = "44")]
+    pub is_disk_full: bool,
 }
 /// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
 /// second.
