@@ -60,7 +60,11 @@ fn a_replica_with_a_full_disk_is_rebuilt_on_a_spare() {
         machines.client(0).call(&["SET", "key", &value]);
         machines.process(1).log().contains("the replica has stopped")
     });
-    machines.wait_until(0, "the spare has it", |all| counts(all, "shards") == [1, 0, 1, 1]);
+    // Its restart may free a little, with which it would run for as long as nothing is written.
+    machines.wait_until(0, "the spare has it", |all| {
+        machines.client(0).call(&["SET", "key", &value]);
+        counts(all, "shards") == [1, 0, 1, 1]
+    });
     assert_eq!(machines.client(3).call(&["STRLEN", "key"]).integer(), 1 << 20);
     machines.kill(1);
 }
