@@ -426,7 +426,8 @@ fn shard_table(shard: usize, first_id: usize, replicas: usize, first_port: u16) 
 /// Distances of a node's ports from its client port.
 const CLIENTS: u16 = 0;
 const OUTSIDE: u16 = 5_000;
-pub(crate) const PEERS: u16 = 10_000;
+/// The same for the port of peers and `ringfort admin`.
+pub const PEERS: u16 = 10_000;
 const HTTP: u16 = 20_000;
 
 fn address(port: u16, offset: u16) -> String {

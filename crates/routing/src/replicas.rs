@@ -4,6 +4,9 @@
 //! it joins its groups: the shard's and, on shard 0, the meta group. Removal works in reverse: first the
 //! groups, then the topology. Every request is idempotent, so any node can be asked, and asked again after a
 //! failure.
+//!
+//! Between these two steps, a replica that leaves looks like one that has yet to join, and a planner may ask to add it.
+//! The leader that has removed it refuses. If another one agrees, it removes the replica again when the topology has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +32,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// A node that answers "not the leader" only after this long had led, and worked on the change.
 const WORKED_ON_MIN: Duration = Duration::from_secs(2);
+
+/// Interval of a leader's check for members that the topology has removed.
+const STRAY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -69,6 +75,29 @@ pub async fn notice_removal(router: Arc<Router>) {
         }
         if changes.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// While this node leads a group, removes its members that the topology no longer has. Nothing else would show them,
+/// and their votes would be missing in every quorum.
+pub async fn remove_strays(router: Arc<Router>) {
+    loop {
+        base::tick(STRAY_CHECK_INTERVAL).await;
+        let groups = groups_of(router.shard.id()).filter_map(|id| local_group(&router, id));
+        for group in groups.filter(|group| group.leads()) {
+            let topology = router.topology();
+            // A shard that is given up keeps its members to the end.
+            if !router.meta.topology.is_confirmed() || topology.replica(router.node_id).is_none() {
+                break;
+            }
+            let mut members = group.members().into_iter().map(|member| member.node);
+            // The next check repeats a failed attempt.
+            if let Some(stray) = members.find(|node| topology.has_removed(*node))
+                && group.remove(stray).await.is_ok()
+            {
+                tracing::warn!("removed node {stray} from its group: it had left the cluster");
+            }
         }
     }
 }
@@ -154,6 +183,12 @@ pub async fn change_member(
     let group = local_group(router, request.group).ok_or_else(|| {
         ReplicaError::Refused(format!("this node has no replica of group {}", request.group))
     })?;
+    if request.change() != MemberChange::Remove && router.topology().has_removed(request.node_id) {
+        return Err(ReplicaError::Refused(format!(
+            "node {} has left the cluster",
+            request.node_id
+        )));
+    }
     if request.change() == MemberChange::Add && group.leads() {
         let admitted = upgrade::admit(router, request.node_id, &request.peer, group).await;
         admitted.map_err(|why| ReplicaError::Refused(why.to_string()))?;
@@ -177,9 +212,12 @@ pub async fn change_member(
         // The membership keeps the address with which a replica joined, and the topology has its current one.
         Err(MemberError::OtherAddress { .. }) if has_moved() => Ok(Ok(())),
         Err(MemberError::NotLeader { leader }) => Ok(Err(leader)),
-        Err(error @ (MemberError::InProgress | MemberError::Late | MemberError::Stopped)) => {
-            Err(ReplicaError::Unavailable(error.to_string()))
-        }
+        Err(
+            error @ (MemberError::InProgress
+            | MemberError::Leaving(_)
+            | MemberError::Late
+            | MemberError::Stopped),
+        ) => Err(ReplicaError::Unavailable(error.to_string())),
         Err(error) => Err(ReplicaError::Refused(error.to_string())),
     }
 }

@@ -126,6 +126,7 @@ impl Router {
         tasks.spawn(moves::claim(self.clone()));
         tasks.spawn(self.meta.topology.clone().persist());
         tasks.spawn(replicas::notice_removal(self.clone()));
+        tasks.spawn(replicas::remove_strays(self.clone()));
         tasks.spawn(databases::run(self.clone()));
         if !contacts.is_empty() {
             let own = configured.shard(self.shard.id()).expect("its own shard is configured");

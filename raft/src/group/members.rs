@@ -5,8 +5,8 @@
 //! completed step succeeds at once. One that a lost leader left half done (two sets of voters) is completed
 //! by the next leader, also if nobody asks again. Waiting for a learner to catch up does not block other changes.
 //!
-//! Invariant: a voter leaves only if the remaining ones can still commit, that is, a majority of them
-//! answers.
+//! Invariants: a voter leaves only if the remaining ones can still commit, that is, a majority of them
+//! answers. A leader does not take back a member that it has just removed.
 //!
 //! Left out: choosing ids. The caller makes sure that a new replica's id was never used before.
 
@@ -37,6 +37,26 @@ const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that answers none of this many heartbeats counts as unreachable.
 const UNANSWERED_HEARTBEATS_MAX: u32 = 20;
 
+/// Whoever removes a member goes on to stop it. For this long, others may not know, and ask to add it again.
+const LEAVING_FOR: Duration = Duration::from_secs(30);
+
+/// The members that this replica has removed lately, and when.
+#[derive(Default)]
+pub(super) struct Leaving(parking_lot::Mutex<Vec<(NodeId, Instant)>>);
+
+impl Leaving {
+    fn note(&self, node: NodeId) {
+        let mut nodes = self.0.lock();
+        nodes.retain(|(other, at)| *other != node && at.elapsed() < LEAVING_FOR);
+        nodes.push((node, Instant::now()));
+    }
+
+    fn refuse(&self, node: NodeId) -> Result<(), MemberError> {
+        let is_it = |(other, at): &(NodeId, Instant)| *other == node && at.elapsed() < LEAVING_FOR;
+        if self.0.lock().iter().any(is_it) { Err(MemberError::Leaving(node)) } else { Ok(()) }
+    }
+}
+
 /// A member of a group, as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -66,6 +86,9 @@ pub enum MemberError {
     /// The node is not a member.
     #[error("node {0} is not a member of this group")]
     NotMember(NodeId),
+    /// The node has just been removed.
+    #[error("node {0} is being removed")]
+    Leaving(NodeId),
     /// The node is a member, under another address.
     #[error("node {node} is a member already, at {address}")]
     OtherAddress {
@@ -195,6 +218,7 @@ async fn add_learner(inner: &Inner, node: NodeId, address: String) -> Result<(),
             return if same { Ok(()) } else { Err(MemberError::OtherAddress { node, address }) };
         }
     }
+    inner.leaving.refuse(node)?;
     let known = inner.peers.set(node, &address);
     known.map_err(|error| MemberError::BadAddress(error.to_string()))?;
     let nodes = BTreeMap::from([(node, BasicNode::new(address))]);
@@ -208,6 +232,7 @@ async fn promote(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
             return Ok(());
         }
     }
+    inner.leaving.refuse(node)?;
     commit(inner, ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await
 }
 
@@ -225,6 +250,7 @@ async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
     if node == inner.options.node {
         return Err(transfer_away(inner).await);
     }
+    inner.leaving.note(node);
     if votes {
         // It stays a learner for a moment, so that it learns that it no longer votes. Otherwise it would
         // stand for election for ever, without being elected.

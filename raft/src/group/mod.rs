@@ -241,6 +241,7 @@ struct Inner {
     transfer_lock: tokio::sync::Mutex<()>,
     /// Allows one membership change at a time.
     membership_lock: tokio::sync::Mutex<()>,
+    leaving: members::Leaving,
     peers: Peers,
     barrier: Barrier,
     leadership: watch::Sender<Leadership>,

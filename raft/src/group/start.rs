@@ -201,6 +201,7 @@ fn assemble(
         disks: Arc::clone(&network.disks),
         transfer_lock: tokio::sync::Mutex::new(()),
         membership_lock: tokio::sync::Mutex::new(()),
+        leaving: super::members::Leaving::default(),
         peers: network.peers.clone(),
         clock,
         for_raft: Mutex::default(),

@@ -51,7 +51,7 @@ type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Interval between checks whether a peer still answers, and keeps up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause when a stream cannot even be tried. openraft backs off only while it makes a request, so it would spin.
+/// Pause when a stream cannot be tried, or is refused. openraft backs off only while it makes a request, so it would spin.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Creates the links of one group, and holds their shared state.
@@ -207,7 +207,10 @@ impl Link {
         let opening = limits::CONNECT_TIMEOUT.max(soft_ttl);
         match tokio::time::timeout(opening, client.append(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(failed(&status)),
+            Ok(Err(status)) => {
+                tokio::time::sleep(REFUSAL_PAUSE).await;
+                Err(failed(&status))
+            }
             Err(_) => Err(unreachable("the peer does not answer")),
         }
     }

@@ -145,6 +145,7 @@ async fn every_step_can_be_repeated_and_invalid_ones_are_refused() {
     for _ in 0..2 {
         cluster.leave(3).await.unwrap();
     }
+    assert_eq!(group.add_learner(4, "127.0.0.1:1").await, Err(MemberError::Leaving(4)));
     eventually("the removed to hear of it", || (!cluster.group(3).votes()).then_some(())).await;
     cluster.converged().await;
 }
