@@ -90,9 +90,10 @@ impl Disk {
         Frozen(self)
     }
 
-    /// Fills the disk.
+    /// Fills the disk, or what has become free since it was filled.
     pub fn fill(&self) {
-        let mut file = File::create(self.filler()).expect("a file on the disk");
+        let file = File::options().create(true).append(true).open(self.filler());
+        let mut file = file.expect("a file on the disk");
         let block = vec![0; 64 << 10];
         while file.write_all(&block).is_ok() {}
         // Fill the rest that is smaller than a block.

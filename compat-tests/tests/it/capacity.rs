@@ -27,6 +27,10 @@ fn set(client: &mut Client, number: usize) -> bool {
     !reply.is_error()
 }
 
+fn try_call(port: u16, words: &[&[u8]]) -> Option<Value> {
+    log_in(port)?.try_call(words).ok()
+}
+
 fn is_refusal(reply: &Value) -> bool {
     reply.is_error() && reply.to_string().contains("MISCONF The disk is nearly full")
 }
@@ -170,6 +174,50 @@ fn a_change_that_waits_for_full_disks_says_so_and_ends_when_they_have_room() {
     });
     disks.iter().for_each(Disk::free);
     fleet.admin(0, "scale --shards 2 --wait");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn large_values_that_arrive_at_once_do_not_fill_the_disks() {
+    let (fleet, _disks) = on_small_disks();
+    let large: Vec<u8> = (0..960).flat_map(value).collect();
+    std::thread::scope(|scope| {
+        for (number, port) in (0..9).zip(fleet.ports().into_iter().cycle()) {
+            let (key, large) = (format!("large:{number}"), &large);
+            scope.spawn(move || {
+                // On a busy host, so much at once may cost a leader its term.
+                let reply = try_call(port, &[b"SET", key.as_bytes(), large]);
+                assert!(reply.is_none_or(|reply| !reply.is_error() || is_refusal(&reply)));
+            });
+        }
+    });
+    for words in [&[&b"FLUSHALL"[..]][..], &[b"SET", b"smaller", &large[..2 << 20]]] {
+        wait::until_true("a write", LIMIT, || {
+            try_call(fleet.ports()[0], words).is_some_and(|reply| !reply.is_error())
+        });
+    }
+    expect_no_replica_stopped(&fleet);
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_machine_whose_disk_has_room_again_takes_a_new_shard() {
+    let (fleet, disks) = on_small_disks();
+    fleet.admin(0, "scale --shards 2 --wait");
+    let (port, mut number) = (fleet.ports()[0], 0);
+    let mut client = log_in(port).unwrap();
+    wait::until_true("a replica to stop", LIMIT, || {
+        disks[2].fill();
+        number += 1;
+        let words = [b"SET".to_vec(), format!("key:{number}").into_bytes(), value(number)];
+        // The replica that stops may lead.
+        if client.try_call(&words).is_err() {
+            client = wait::until("a connection", LIMIT, || log_in(port));
+        }
+        fleet.machines[2].1.log().contains("the replica has stopped")
+    });
+    disks[2].free();
+    fleet.admin(0, "scale --shards 3 --wait");
 }
 
 #[test]

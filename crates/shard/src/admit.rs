@@ -40,7 +40,12 @@ impl Shard {
 
     /// How much of a request adds data while this shard refuses that. The sender checked only its own shard's memory.
     pub fn beyond_memory(&self, request: &Request) -> BeyondMemory {
-        let Some(shortage) = self.shortage() else { return BeyondMemory::Nothing };
+        self.shortage().map_or(BeyondMemory::Nothing, |it| BeyondMemory::of(request, it))
+    }
+}
+
+impl BeyondMemory {
+    pub(crate) fn of(request: &Request, shortage: Shortage) -> BeyondMemory {
         let (mut allocating, mut others) = (0, 0);
         for part in request.parts() {
             let Part::Record { record, .. } = part else { continue };

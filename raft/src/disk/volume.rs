@@ -19,6 +19,10 @@ const MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// Reserved in a file without a name, for when another program takes the margin.
 const BALLAST_BYTES: u64 = 16 << 20;
 
+/// What is to spare is divided among the groups, since their leaders may all take a large value at once; but by no
+/// more than this, or a machine with many shards could store none.
+const SHARING_GROUPS_MAX: u64 = 4;
+
 /// By device.
 static VOLUMES: Mutex<BTreeMap<u64, Weak<Volume>>> = Mutex::new(BTreeMap::new());
 
@@ -35,11 +39,14 @@ pub struct DiskRoom {
     pub is_short: bool,
     /// It is less: data should not grow.
     pub is_full: bool,
+    /// A larger entry would use up more than this group's part of what is to spare. `None`: that is not known.
+    pub entry_bytes_max: Option<u64>,
 }
 
 /// What groups will do to a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
+    pub(crate) groups: u64,
     /// What their next checkpoints write.
     pub(crate) checkpoint_bytes: u64,
     /// The part of it that is written already.
@@ -55,6 +62,7 @@ impl Demand {
     fn replacing(self, old: Demand, new: Demand) -> Demand {
         let sum = |of: fn(&Demand) -> u64| of(&self) - of(&old) + of(&new);
         Demand {
+            groups: sum(|it| it.groups),
             checkpoint_bytes: sum(|it| it.checkpoint_bytes),
             drafted_bytes: sum(|it| it.drafted_bytes),
             grown_bytes: sum(|it| it.grown_bytes),
@@ -87,8 +95,8 @@ impl DiskRoom {
         let whole_bytes = demand.checkpoint_bytes + margin_bytes;
         let needed_bytes = whole_bytes - demand.drafted_bytes;
         // With some more to end a state than to begin it.
-        let lacks =
-            |free: u64, wanted: u64, did: bool| free < wanted + u64::from(did) * margin_bytes / 4;
+        let slack = |did: bool| u64::from(did) * margin_bytes / 4;
+        let lacks = |free: u64, wanted: u64, did: bool| free < wanted + slack(did);
         let is_full = lacks(free_bytes, needed_bytes, before.is_full);
         let is_short =
             lacks(free_bytes, needed_bytes + needed_bytes / 4 + margin_bytes, before.is_short);
@@ -96,7 +104,11 @@ impl DiskRoom {
         let wanted = whole_bytes + whole_bytes / 2 + 2 * margin_bytes + demand.grown_bytes;
         let freed_bytes = demand.log_bytes + demand.drafted_bytes;
         let is_low = is_full || lacks(free_bytes + freed_bytes, wanted, before.is_low);
-        DiskRoom { free_bytes, needed_bytes, is_low, is_short, is_full }
+        // A value takes room in the log, and again in a checkpoint.
+        let parts = 2 * demand.groups.clamp(1, SHARING_GROUPS_MAX);
+        let entry_bytes_max = Some(free_bytes.saturating_sub(needed_bytes) / parts);
+        let needed_bytes = needed_bytes + slack(is_full);
+        DiskRoom { free_bytes, needed_bytes, is_low, is_short, is_full, entry_bytes_max }
     }
 }
 
@@ -318,6 +330,7 @@ mod tests {
         let full = room(1050, 0, DiskRoom::default());
         assert!(room(1070, 0, full).is_full && !room(1070, 0, DiskRoom::default()).is_full);
         assert!(!room(1090, 0, full).is_full);
+        assert_eq!(room(1070, 0, full).needed_bytes, 1080 << 20);
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Shares {
             None => [demand, Demand::default()],
             Some(_) => [
                 Demand { log_bytes: 0, ..demand },
-                Demand { log_bytes: demand.log_bytes, ..Demand::default() },
+                Demand { groups: 1, log_bytes: demand.log_bytes, ..Demand::default() },
             ],
         };
         let all = self.0.iter_mut().zip(demands).zip(disks(storage));

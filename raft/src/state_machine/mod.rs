@@ -163,7 +163,7 @@ impl LogGrowth {
         // An entry may replace data that could be compressed, or add more than its own bytes.
         let checkpoint_bytes = now.machine_bytes.min(stored_bytes + log_bytes.max(grown_bytes));
         let drafted_bytes = drafted_bytes.min(checkpoint_bytes);
-        Demand { checkpoint_bytes, drafted_bytes, grown_bytes, log_bytes }
+        Demand { groups: 1, checkpoint_bytes, drafted_bytes, grown_bytes, log_bytes }
     }
 
     /// Whether a checkpoint is being made.

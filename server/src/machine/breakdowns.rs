@@ -1,6 +1,6 @@
 //! Which replicas do not run for a reason that another place would cure. The planner asks for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::fleet::Breakdown;
@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use crate::serve::ServeError;
 
-/// For how long a machine whose disk was full gets no new replica.
+/// For how long a machine whose disk was full gets no new replica, unless the one that failed runs again. The room that
+/// is freed when that one leaves says nothing.
 const LACKS_SPACE_FOR: Duration = Duration::from_secs(600);
 
 /// See the module's documentation.
@@ -17,6 +18,8 @@ const LACKS_SPACE_FOR: Duration = Duration::from_secs(600);
 pub(super) struct Breakdowns {
     by_shard: BTreeMap<u32, Breakdown>,
     was_full_at: Option<Instant>,
+    /// The shards whose replicas have failed for that, and have not run with enough room since.
+    were_full: BTreeSet<u32>,
 }
 
 impl Breakdowns {
@@ -25,11 +28,21 @@ impl Breakdowns {
         self.by_shard.extend(why.map(|why| (shard, why)));
         if why == Some(Breakdown::NoSpace) {
             self.was_full_at = Some(Instant::now());
+            self.were_full.insert(shard);
         }
     }
 
-    /// Its node is ready, or has left.
+    /// Its node is ready, on a disk that is or is not low on room.
+    pub(super) fn note_ready(&mut self, shard: u32, is_disk_low: bool) {
+        self.by_shard.remove(&shard);
+        if !is_disk_low && self.were_full.remove(&shard) {
+            self.was_full_at = None;
+        }
+    }
+
+    /// Its node has left.
     pub(super) fn forget(&mut self, shard: u32) {
+        self.were_full.remove(&shard);
         self.by_shard.remove(&shard);
     }
 

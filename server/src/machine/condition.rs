@@ -71,7 +71,7 @@ impl Machine {
             (own.all_are_ready, is_complete) =
                 (own.all_are_ready && !is_new, is_complete && !is_new);
             self.host.update(*shard, |hosted| hosted.is_new &= is_new);
-            self.breakdowns.lock().forget(*shard);
+            self.breakdowns.lock().note_ready(*shard, node.shard.group().disk_room().is_low);
             if *shard == META_SHARD && node.shard.group().leads() {
                 let port = node.bound.client.port() + PEER_PORT_OFFSET;
                 own.meta_leader = Some(Address { port, ..self.identity.address.clone() });

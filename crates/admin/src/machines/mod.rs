@@ -199,9 +199,14 @@ async fn wait(
     }
 }
 
+fn lacks_seats(fleet: &Fleet, shard: u32) -> bool {
+    let seated = fleet.active().filter(|machine| machine.seat_id(shard).is_some());
+    seated.count() < fleet.replicas as usize
+}
+
 /// What keeps the cluster from becoming as wanted, with the remedy.
 fn trouble(
-    Observation { fleet, situation, alive, emptied, broken, full_target, .. }: &Observation,
+    Observation { fleet, situation, alive, emptied, broken, full_target, lacking_space }: &Observation,
 ) -> Option<String> {
     if let Some(empty) = fleet.active().find(|machine| emptied.contains(&machine.id))
         && let Some(member) = fleet.active().find(|machine| alive.contains(&machine.id))
@@ -209,6 +214,14 @@ fn trouble(
         let (empty, member) = (&empty.address, &member.address);
         return Some(format!(
             "machine {empty} has an empty folder, and has not found this cluster: add {member} to its --join"
+        ));
+    }
+    // Before a missing leader, whose cause it may be.
+    if let Some(((shard, address), _)) = broken.iter().find(|(_, why)| **why == Breakdown::NoSpace)
+        && situation.cluster.shards.get(*shard as usize).is_some_and(|it| it.leader.is_none())
+    {
+        return Some(format!(
+            "shard {shard} has no leader, and its replica at {address} has a full disk: free some space"
         ));
     }
     if let Some(shard) =
@@ -240,6 +253,15 @@ fn trouble(
     if let Some(shard) = full_target {
         return Some(format!(
             "shard {shard} takes no slots while its disks are nearly full: enlarge them, or delete keys"
+        ));
+    }
+    if let Some(full) = fleet.active().find(|machine| lacking_space.contains(&machine.id))
+        && let Some(shard) = (0..fleet.shards).find(|shard| lacks_seats(fleet, *shard))
+    {
+        return Some(format!(
+            "shard {shard} lacks a replica, and machine {} gets none for ten minutes after its disk was full: \
+             free some space, or add a machine",
+            full.address
         ));
     }
     let usable = fleet.active().filter(|machine| alive.contains(&machine.id)).count();

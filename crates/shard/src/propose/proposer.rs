@@ -411,8 +411,8 @@ impl Proposer {
         before: Option<&EntriesInFlight>,
     ) -> Vec<Box<Segment>> {
         let has_abandoned = self.proposals.has_abandoned();
-        let taking =
-            Taking { parts: &self.batcher.parts, revoked: &self.revoked, batch, has_abandoned };
+        let (parts, group, revoked) = (&*self.batcher.parts, &self.group, &self.revoked);
+        let taking = Taking { parts, group, revoked, batch, has_abandoned };
         taking.take(&mut self.queue, &mut self.pace, selection, before)
     }
 

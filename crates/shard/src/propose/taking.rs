@@ -5,15 +5,20 @@
 
 use std::time::Duration;
 
+use keyspace::Shortage;
 use keyspace::entry::EntriesInFlight;
-use raft::uptime;
+use raft::{Group, uptime};
 
 use super::pace::Pace;
 use super::queue::Queue;
 use super::revoked::Revoked;
 use super::{Batch, Parts, across};
+use crate::admit::BeyondMemory;
 use crate::request::Deliveries;
 use crate::request::{Outcome, Request, Segment};
+
+/// From this size on, a segment has to fit the disk. For many smaller ones at once, the disk's margin suffices.
+const MEASURED_BYTES_MIN: usize = 1 << 20;
 
 /// Which segments to take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +34,7 @@ pub(super) enum Selection {
 /// What decides whether a segment may be in a batch.
 pub(super) struct Taking<'a> {
     pub parts: &'a Parts,
+    pub group: &'a Group,
     pub revoked: &'a Revoked,
     pub batch: Batch,
     /// A proposal that was given up may still change watched keys.
@@ -111,6 +117,10 @@ impl Taking<'_> {
             segment.response.outcome = obstacle;
             return true;
         }
+        if self.exceeds_disk(&segment.request) {
+            segment.refuse(Outcome::Done, &Shortage::Disk.reply(), &self.parts.metrics.errors);
+            return true;
+        }
         if ticket.is_some() {
             // It may stay here for long. A transaction that follows waits for this batch.
             segment.claim = None;
@@ -121,6 +131,14 @@ impl Taking<'_> {
             segment.abort();
         }
         is_broken
+    }
+
+    /// Whether it only adds data, and more than there is room for. Many such requests may have been admitted at once.
+    fn exceeds_disk(&self, request: &Request) -> bool {
+        let bytes = request.writes.bytes();
+        bytes >= MEASURED_BYTES_MIN
+            && self.group.disk_room().entry_bytes_max.is_some_and(|most| bytes as u64 > most)
+            && matches!(BeyondMemory::of(request, Shortage::Disk), BeyondMemory::All(_))
     }
 }
 
