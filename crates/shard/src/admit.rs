@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record};
-use keyspace::{DATABASES_MAX, Run, Shortage};
+use keyspace::{DATABASES_MAX, Run};
 use proto::forward::ExecuteRequest;
 
-use crate::request::{Part, Request, Segment, Ticket, decode_request};
+use crate::request::{BeyondMemory, Request, Segment, Ticket, decode_request};
 use crate::shard::Shard;
 use crate::slots::{SlotGate, SlotState};
 use crate::watch::WatchFlag;
@@ -42,37 +42,6 @@ impl Shard {
     pub fn beyond_memory(&self, request: &Request) -> BeyondMemory {
         self.shortage().map_or(BeyondMemory::Nothing, |it| BeyondMemory::of(request, it))
     }
-}
-
-impl BeyondMemory {
-    pub(crate) fn of(request: &Request, shortage: Shortage) -> BeyondMemory {
-        let (mut allocating, mut others) = (0, 0);
-        for part in request.parts() {
-            let Part::Record { record, .. } = part else { continue };
-            let mut allocates = false;
-            record.each_command(&mut |_, args| {
-                allocates |= keyspace::lookup(args)
-                    .is_some_and(|command| command.spec.flags.has(Flags::DENYOOM));
-            });
-            *(if allocates { &mut allocating } else { &mut others }) += 1;
-        }
-        match (allocating, others) {
-            (0, _) => BeyondMemory::Nothing,
-            (_, 0) => BeyondMemory::All(shortage),
-            _ => BeyondMemory::Some,
-        }
-    }
-}
-
-/// Which of a request's commands and transactions a [`Shortage`] refuses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BeyondMemory {
-    /// None of them.
-    Nothing,
-    /// Others read or free memory, and must run.
-    Some,
-    /// Every one.
-    All(Shortage),
 }
 
 /// The purpose of records.

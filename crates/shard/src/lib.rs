@@ -119,9 +119,9 @@ pub use self::start::{ShardOptions, StartError};
 pub use self::upkeep::clock_check::ClockCheck;
 
 // Requests and responses.
-pub use self::admit::BeyondMemory;
 pub use self::execute::{LocalRead, ReplySink, RequestReplySink, TaskReplySink, lost_segment};
 pub use self::receipts::{Expectation, Verdict};
+pub use self::request::BeyondMemory;
 pub use self::request::{
     Admission, BlockedNote, Blocking, DEFAULT_USER, Ending, Hangups, Inbox, MESSAGE_BYTES_MAX,
     Outcome, Part, Receipt, Request, Response, RunAs, ScriptUser, Seen, Segment, SegmentReceiver,

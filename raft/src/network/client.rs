@@ -51,7 +51,7 @@ type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Interval between checks whether a peer still answers, and keeps up.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause when a stream cannot be tried, or is refused. openraft backs off only while it makes a request, so it would spin.
+/// Pause when a stream cannot be opened. openraft backs off only while it makes a request, so it would spin.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Creates the links of one group, and holds their shared state.

@@ -13,9 +13,8 @@ use super::pace::Pace;
 use super::queue::Queue;
 use super::revoked::Revoked;
 use super::{Batch, Parts, across};
-use crate::admit::BeyondMemory;
 use crate::request::Deliveries;
-use crate::request::{Outcome, Request, Segment};
+use crate::request::{BeyondMemory, Outcome, Request, Segment};
 
 /// From this size on, a segment has to fit the disk. For many smaller ones at once, the disk's margin suffices.
 const MEASURED_BYTES_MIN: usize = 1 << 20;

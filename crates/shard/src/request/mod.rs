@@ -6,6 +6,7 @@
 //!
 //! Invariant: replying to a request's operations in order replies to its commands in order.
 
+mod beyond_memory;
 mod delivery;
 mod hangups;
 mod message;
@@ -24,6 +25,7 @@ use keyspace::command::Flags;
 use keyspace::entry::{EntryWriter, Record, RequestId};
 use resp::{ArgVec, Protocol, Reply};
 
+pub use self::beyond_memory::BeyondMemory;
 pub(crate) use self::delivery::Deliveries;
 pub use self::delivery::{Inbox, SegmentReceiver};
 pub use self::hangups::Hangups;
