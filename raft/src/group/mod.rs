@@ -546,23 +546,27 @@ impl Group {
         };
         let given_up = || self.inner.checkpoints.given_up.load(Ordering::Relaxed);
         let given_up_before = given_up();
-        while self.inner.metrics().borrow_watched().snapshot < Some(applied) {
+        loop {
+            let mut metrics = self.inner.metrics().clone();
+            let current = metrics.borrow_and_update().snapshot;
+            if current >= Some(applied) {
+                return Ok(());
+            }
             if given_up() != given_up_before {
                 return Err(StorageError::Refused("the disk has no room for a checkpoint".into()));
-            }
-            let mut metrics = self.inner.metrics().clone();
-            if metrics.borrow_and_update().snapshot >= Some(applied) {
-                break;
             }
             // Requested again until it is there: openraft makes one checkpoint at a time, and the one in
             // progress may have been pinned before the last applied entry.
             self.begin_checkpoint().await?;
-            // A checkpoint that is put off changes no metrics.
-            if let Ok(changed) = timeout(CHECKPOINT_CHECK_INTERVAL, metrics.changed()).await {
-                changed.map_err(|_| stopped())?;
-            }
+            // The request itself changes the metrics, but a checkpoint that is put off does not.
+            let next = async {
+                while metrics.borrow_and_update().snapshot == current {
+                    metrics.changed().await.map_err(|_| stopped())?;
+                }
+                StorageResult::Ok(())
+            };
+            timeout(CHECKPOINT_CHECK_INTERVAL, next).await.unwrap_or(Ok(()))?;
         }
-        Ok(())
     }
 
     /// Begins a checkpoint of what is applied, unless one is being made.

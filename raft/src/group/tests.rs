@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use futures::FutureExt;
 use openraft::vote::{RaftLeaderId, RaftVote};
 
 use super::*;
@@ -236,6 +237,57 @@ async fn what_was_acknowledged_survives_power_cuts() {
         group.shutdown().await;
     }
     assert!(acknowledged.len() >= 40, "the disks were hardly used");
+}
+
+/// A machine whose checkpoints wait for its lock.
+#[derive(Clone, Default)]
+struct Gated(Arc<tokio::sync::Mutex<()>>);
+
+impl Machine for Gated {
+    fn apply(&self, _: Committed<'_>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+
+    fn pin(&self, _: Option<u64>) -> Box<dyn Pinned> {
+        Box::new(self.clone())
+    }
+
+    fn restore(&self, _: &mut crate::Units<'_>) -> Result<(), Unreadable> {
+        Ok(())
+    }
+}
+
+impl Pinned for Gated {
+    fn epoch(&self) -> u64 {
+        0
+    }
+
+    fn write_unit(&mut self, _: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
+        drop(self.0.blocking_lock());
+        None
+    }
+}
+
+#[tokio::test]
+async fn waiting_for_a_checkpoint_leaves_raft_idle() {
+    let (disk, machine) = (SimDisk::default(), Gated::default());
+    let group = start_with(&storage(&disk, &disk), Arc::new(machine.clone()), 1 << 30, false).await;
+    while group.read_barrier().await.is_err() {}
+    propose(&group, 1).await.unwrap();
+    let gate = machine.0.lock().await;
+    let waiting = tokio::spawn({
+        let group = group.clone();
+        async move { group.checkpoint_now().await }
+    });
+    let (mut metrics, mut changes) = (group.metrics().clone(), 0);
+    for _ in 0..2000 {
+        tokio::task::yield_now().await;
+        changes += metrics.changed().now_or_never().iter().count();
+    }
+    drop(gate);
+    waiting.await.unwrap().unwrap();
+    assert!(changes < 100, "Raft has worked {changes} times");
+    group.shutdown().await;
 }
 
 #[tokio::test]
