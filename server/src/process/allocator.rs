@@ -16,11 +16,19 @@ const ALIGNMENT: usize = 16;
 /// See the module's documentation.
 pub(crate) struct Allocator;
 
-/// Returns free memory to the system: `all`, or what has been free for a second. By itself, mimalloc does the latter,
-/// and only while the process allocates.
-pub(super) fn release(all: bool) {
+/// For how many milliseconds mimalloc keeps free memory. The crate has no name for this option.
+const PURGE_DELAY: mi::mi_option_t = 15;
+
+/// Returns all free memory to the system, which takes about 0.2 s for a gigabyte.
+pub(super) fn release() {
     // SAFETY: it may be called at any time, on any thread.
-    unsafe { mi::mi_collect(all) };
+    unsafe { mi::mi_collect(true) };
+}
+
+/// After this time without a [`release`], whichever thread frees memory next does the same.
+pub(super) fn release_after(delay_ms: u16) {
+    // SAFETY: the option exists, and other threads only read it, as one word.
+    unsafe { mi::mi_option_set(PURGE_DELAY, delay_ms.into()) };
 }
 
 fn is_aligned_anyway(layout: Layout) -> bool {
@@ -75,6 +83,12 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_option_for_the_delay_has_the_known_default() {
+        // SAFETY: the option exists.
+        assert_eq!(unsafe { mi::mi_option_get(PURGE_DELAY) }, 1000);
+    }
 
     #[test]
     fn blocks_have_their_alignment() {

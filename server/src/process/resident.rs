@@ -11,16 +11,20 @@ use super::allocator;
 /// Interval of the checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// Other threads return memory only after this time, so in practice never: clients would wait for them.
+const OTHERS_DELAY_MS: u16 = 60_000;
+
 /// A process of this size uses huge pages.
 const HUGE_PAGES_FROM_BYTES: u64 = 512 << 20;
 
 /// Starts a thread that does so until the process ends. A task would begin only when the data are loaded.
 pub fn keep_small() -> io::Result<()> {
-    base::release_memory_by(|| allocator::release(true));
+    base::release_memory_by(allocator::release);
+    allocator::release_after(OTHERS_DELAY_MS);
     let work = || {
         loop {
             std::thread::sleep(INTERVAL);
-            allocator::release(false);
+            allocator::release();
             allow_huge_pages(base::resident_bytes() >= HUGE_PAGES_FROM_BYTES);
         }
     };
