@@ -25,10 +25,10 @@ use crate::large_key::{self, WHOLE_BYTES_MAX};
 use crate::progress::Bar;
 
 /// Bytes of keys that are restored by one call, unless a single one has more. Clients' writes wait behind it.
-const BATCH_BYTES: usize = 256 * 1024;
+const BATCH_BYTES: usize = 128 * 1024;
 /// Limit of a key and its value in a cluster that cannot take it in parts. Leaves room for what its log entry may also
 /// have: evictions and the rest of the key's batch, which takes five times its bytes if the keys are small.
-const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 64 * BATCH_BYTES;
+const KEY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 128 * BATCH_BYTES;
 /// Calls in flight: while one is being replicated, the next is read and sent.
 const BATCHES_MAX: usize = 4;
 /// Files that are restored at once, if the cluster has so many shards. Each has a thread and its calls.

@@ -27,7 +27,7 @@ const ENTRY_BYTES: usize = 16;
 /// How much is handed to the system in one call.
 const BUFFER_BYTES_MAX: usize = 1024 * 1024;
 /// How much is written between syncs: a larger one would delay the log's.
-const UNSYNCED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+const UNSYNCED_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// A chunk as a pack has it.
 pub(crate) struct StoredChunk {
