@@ -11,6 +11,7 @@ use crate::command::{Flags, Spec};
 use crate::events::Event;
 use crate::keyspace::{Keyspace, Observer, Writer};
 use crate::limits::{ConfiguredLimits, Limits};
+use crate::locks::Unit;
 use crate::long_string::StringMut;
 use crate::object::{Data, Object};
 use crate::packed::{Packed, Value};
@@ -348,16 +349,8 @@ impl<'a> Txn<'a> {
         map.swap(usize::from(first), usize::from(second));
         keyspace.set_map(&map);
         // Each key moved to the other database: it changed in both.
-        let (stored_first, stored_second) = (map[usize::from(first)], map[usize::from(second)]);
-        for held in self.view.locks.held_mut() {
-            if [stored_first, stored_second].contains(&held.unit.stored()) {
-                for packed in held.data.table().iter() {
-                    for db in [first, second] {
-                        self.observer.touched(db, held.unit.slot(), packed.key());
-                    }
-                }
-            }
-        }
+        let stored = [map[usize::from(first)], map[usize::from(second)]];
+        self.touch_all(&[first, second], |unit| stored.contains(&unit.stored()));
     }
 
     /// Deletes `key` if it has expired, and returns whether it had (the leader's expiry command).
@@ -433,20 +426,32 @@ impl<'a> Txn<'a> {
     fn flush(&mut self, db: u8, within: &[SlotRange]) {
         let keyspace = self.view.keyspace;
         let stored = keyspace.stored_at(db);
-        let mut tables = Vec::new();
-        for held in self.view.locks.held_mut().filter(|held| held.unit.stored() == stored) {
-            let slot = held.unit.slot();
-            let is_meant = first_from(within, slot.into()) == Some(slot.into());
-            if held.data.table().len() == 0 || !is_meant {
+        let is_meant = |unit: Unit| {
+            let slot = unit.slot().into();
+            unit.stored() == stored && first_from(within, slot) == Some(slot)
+        };
+        self.touch_all(&[db], is_meant);
+        let tables = (self.view.locks.held_mut())
+            .filter(|held| is_meant(held.unit) && held.data.table().len() > 0)
+            .map(|held| keyspace.replace(self.writer, held, SlotData::default()));
+        keyspace.discards().slots(tables.collect());
+    }
+
+    /// Tells the observer that all keys of some locked slots change in each of `dbs`.
+    fn touch_all(&mut self, dbs: &[u8], is_meant: impl Fn(Unit) -> bool) {
+        let slots: Vec<_> = self.view.locks.held_mut().filter(|held| is_meant(held.unit)).collect();
+        let keys = slots.iter().map(|held| held.data.table().len()).sum();
+        let of_interest = self.observer.slots_of_interest(keys);
+        for held in slots {
+            let (slot, table) = (held.unit.slot(), held.data.table());
+            if of_interest.as_ref().is_some_and(|slots| !slots.contains(&slot)) {
+                self.observer.touched_elsewhere(table.len() * dbs.len());
                 continue;
             }
-            let table = keyspace.replace(self.writer, held, SlotData::default());
             for packed in table.iter() {
-                self.observer.touched(db, slot, packed.key());
+                dbs.iter().for_each(|db| self.observer.touched(*db, slot, packed.key()));
             }
-            tables.push(table);
         }
-        keyspace.discards().slots(tables);
     }
 
     /// Changes a key in its slot, which must be locked. `edit` must change no other key.

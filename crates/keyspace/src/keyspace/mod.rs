@@ -2,6 +2,7 @@
 
 mod running;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 
@@ -60,9 +61,17 @@ pub trait Observer {
     /// The value or TTL of `key` in database `db` changed, or the key was deleted.
     fn touched(&mut self, db: u8, slot: u16, key: &[u8]);
 
-    /// Called with `true` before databases are emptied and with `false` after. `touched` is called
-    /// for each of their keys in between.
+    /// Called with `true` before databases are emptied and with `false` after. Their keys are reported in between.
     fn emptying(&mut self, _begins: bool) {}
+
+    /// So many keys change at once, and their slots are locked. Reading their names takes long, so the observer may
+    /// limit `touched` to the slots that it returns.
+    fn slots_of_interest(&self, _keys: usize) -> Option<BTreeSet<u16>> {
+        None
+    }
+
+    /// So many changes were outside those slots.
+    fn touched_elsewhere(&mut self, _changes: usize) {}
 
     /// A keyspace notification, if its class is enabled.
     fn notify(&mut self, _event: Event<'_>) {}

@@ -1,6 +1,6 @@
 //! Observes the keys that an entry changes.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use keyspace::events::Event;
 use keyspace::{CommandStream, Observer, Published};
@@ -58,6 +58,19 @@ impl Observer for Changes<'_> {
     fn emptying(&mut self, begins: bool) {
         self.is_emptying = begins;
         self.client_events.emptied = true;
+    }
+
+    fn slots_of_interest(&self, keys: usize) -> Option<BTreeSet<u16>> {
+        let needs_all = Changed::has_room_for(keys)
+            || self.changed_in_entry.is_some()
+            || self.serving.is_some()
+            || (self.tracking.is_on() && !self.is_emptying);
+        (!needs_all).then(|| &self.watches.slots() | &self.blocked.slots())
+    }
+
+    fn touched_elsewhere(&mut self, changes: usize) {
+        self.count += changes as u64;
+        self.changed.iter_mut().for_each(Changed::overflow);
     }
 
     fn notify(&mut self, event: Event<'_>) {

@@ -207,6 +207,11 @@ impl Blocked {
         self.any() && self.registry.lock().queues.get(db, key).is_some()
     }
 
+    /// The slots of the keys that blocked commands wait for.
+    pub(crate) fn slots(&self) -> BTreeSet<u16> {
+        self.registry.lock().queues.slots()
+    }
+
     /// Updates whether a key is ready, at the end of an entry that changed it or announced it as
     /// ready. `batch`: the entry's batch if this node proposed it. A
     /// changed key becomes ready if the entry did not list all waiters that it may serve. A ready

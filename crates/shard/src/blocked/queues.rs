@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
 use keyspace::command::{Group, KeyAccess};
+use keyspace::slot::slot_of;
 use keyspace::{Command, Kind};
 
 /// The type of data that a command waits for.
@@ -139,6 +140,11 @@ impl Queues {
     /// The waiters of a key.
     pub(crate) fn get(&self, db: u8, key: &[u8]) -> Option<&Queue> {
         self.databases.get(usize::from(db))?.get(key)
+    }
+
+    /// The slots of all keys.
+    pub(super) fn slots(&self) -> BTreeSet<u16> {
+        self.databases.iter().flat_map(HashMap::keys).map(|key| slot_of(key)).collect()
     }
 
     /// One more than the highest database in which a command ever blocked.

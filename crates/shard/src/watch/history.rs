@@ -56,6 +56,16 @@ impl Changed {
             self.0.push(KeyId::fingerprint(db, key));
         }
     }
+
+    /// Whether the history can remember an entry with so many keys.
+    pub(crate) fn has_room_for(keys: usize) -> bool {
+        keys <= CHANGES_MAX
+    }
+
+    /// The entry has more keys than that.
+    pub(crate) fn overflow(&mut self) {
+        self.0.resize(CHANGES_MAX + 1, 0);
+    }
 }
 
 impl History {

@@ -6,10 +6,11 @@
 mod history;
 mod verdict;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use keyspace::slot::slot_of;
 use parking_lot::Mutex;
 use raft::NodeId;
 use tokio::sync::Notify;
@@ -152,6 +153,11 @@ impl Watches {
     /// Whether any key is watched.
     pub(crate) fn any(&self) -> bool {
         self.count.load(Ordering::Acquire) > 0
+    }
+
+    /// The slots of the watched keys.
+    pub(crate) fn slots(&self) -> BTreeSet<u16> {
+        self.by_key.lock().keys().map(|(_, key)| slot_of(key)).collect()
     }
 
     /// Starts watching a key for `flag`.
