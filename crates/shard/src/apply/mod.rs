@@ -88,13 +88,16 @@ impl Machine for ShardMachine {
     fn apply(&self, entry: Committed<'_>) -> Result<(), Unreadable> {
         self.consistency.before_entry(entry.index);
         self.tracking.begin(entry.index);
-        if Step::is_step(entry.payload) {
+        let is_step = Step::is_step(entry.payload);
+        if is_step {
             self.apply_step(&entry)?;
         } else {
             self.apply_commands(&entry)?;
         }
         self.tracking.end(entry.index);
-        self.pacing.after_entry(&self.keyspace, entry.payload.len());
+        let later_steps = || self.slots.awaited_steps().saturating_sub(is_step.into());
+        let in_flight = || self.batcher.flights.count() + later_steps();
+        self.pacing.after_entry(&self.keyspace, entry.payload.len(), in_flight);
         Ok(())
     }
 

@@ -5,8 +5,9 @@
 //! - Freed blocks of one size are of no use for another. So while the process is too large and grows, apply
 //!   defragments, and returns free memory without the allocator's delay.
 //!
-//! Both are in proportion to the bytes written and have a limit, so small writes hardly notice, and a reader that is
-//! stuck does not stop the shard.
+//! Both are in proportion to the bytes written and have a limit, so a reader that is stuck does not stop the shard.
+//!
+//! Invariant: an entry that this node proposed waits for at most one such pause, however many are ahead of it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +26,7 @@ const PINNED_BYTES_MIN: u64 = 2 << 20;
 const BYTES_PER_WAIT: usize = 16 << 10;
 const WAIT: Duration = Duration::from_millis(1);
 
-/// The most waits after one entry.
+/// The most waits in one pause.
 const WAITS_MAX: usize = 32;
 
 /// The resident memory is looked at after this many bytes of entries.
@@ -37,7 +38,7 @@ const EXCESS_ONE_IN: u64 = 10;
 const EXCESS_BYTES_MIN: u64 = 40 << 20;
 const GROWTH_ONE_IN: u64 = 100;
 
-/// Bytes of keys that a sweep passes for each byte written, and at most after one entry: some ten milliseconds.
+/// Bytes of keys that a sweep passes for each byte written, and at most in one pause: some ten milliseconds.
 const SWEPT_PER_BYTE: usize = 32;
 const SWEPT_BYTES_MAX: usize = 32 << 20;
 
@@ -52,7 +53,10 @@ pub(crate) struct Pacing {
 
 #[derive(Default)]
 struct State {
-    /// Bytes of entries since the last wait, and since the last look at the resident memory.
+    /// Entries that were in flight at the end of the last pause, and are not applied yet.
+    delayed_entries: usize,
+    /// Bytes of entries since the last chance for a pause, the last wait, and the last look at the resident memory.
+    unpaced_bytes: usize,
     unwaited_bytes: usize,
     unchecked_bytes: usize,
     /// Pages of large values that were copied since no pin was open. A pin may still hold the old ones.
@@ -70,17 +74,28 @@ impl Pacing {
         Pacing { settings, state: Mutex::default() }
     }
 
-    /// Called after an entry of this size.
-    pub(super) fn after_entry(&self, keyspace: &Keyspace, entry_bytes: usize) {
+    /// Called after an entry of this size. `in_flight` counts the later entries that this node has proposed.
+    pub(super) fn after_entry(
+        &self,
+        keyspace: &Keyspace,
+        entry_bytes: usize,
+        in_flight: impl FnOnce() -> usize,
+    ) {
         let limit = self.settings.maxmemory_bytes();
-        if limit > 0 {
-            let mut state = self.state.lock();
-            state.wait_for_pins(keyspace, entry_bytes, limit);
-            state.defragment(
-                keyspace,
-                entry_bytes,
-                limit.saturating_mul(REPLICAS.load(Ordering::Relaxed)),
-            );
+        if limit == 0 {
+            return;
+        }
+        let mut state = self.state.lock();
+        state.count(keyspace, entry_bytes);
+        state.delayed_entries = state.delayed_entries.saturating_sub(1);
+        if state.delayed_entries > 0 {
+            return;
+        }
+        let has_waited = state.wait_for_pins(keyspace, limit);
+        let has_swept =
+            state.defragment(keyspace, limit.saturating_mul(REPLICAS.load(Ordering::Relaxed)));
+        if has_waited || has_swept {
+            state.delayed_entries = in_flight();
         }
     }
 }
@@ -92,25 +107,34 @@ impl Drop for Pacing {
 }
 
 impl State {
-    fn wait_for_pins(&mut self, keyspace: &Keyspace, entry_bytes: usize, limit: u64) {
+    fn count(&mut self, keyspace: &Keyspace, entry_bytes: usize) {
         let copied = keyspace::take_copied_bytes();
         if self.copied_bytes + copied > 0 {
             self.copied_bytes = if keyspace.is_pinned() { self.copied_bytes + copied } else { 0 };
         }
-        let bytes = self.unwaited_bytes + entry_bytes + copied;
-        self.unwaited_bytes = bytes % BYTES_PER_WAIT;
-        let waits = (bytes / BYTES_PER_WAIT).min(WAITS_MAX);
+        self.unpaced_bytes += entry_bytes;
+        self.unwaited_bytes += entry_bytes + copied;
+    }
+
+    /// Returns whether it has waited.
+    fn wait_for_pins(&mut self, keyspace: &Keyspace, limit: u64) -> bool {
+        let waits = (self.unwaited_bytes / BYTES_PER_WAIT).min(WAITS_MAX);
+        self.unwaited_bytes %= BYTES_PER_WAIT;
         let held =
             || if keyspace.is_pinned() { keyspace.pinned_bytes() + self.copied_bytes } else { 0 };
         let is_over = || held() as u64 > limit / PINNED_ONE_IN + PINNED_BYTES_MIN;
-        if waits > 0 && is_over() {
+        let must_wait = waits > 0 && is_over();
+        if must_wait {
             long_work::run(|| {
                 (0..waits).take_while(|_| is_over()).for_each(|_| std::thread::sleep(WAIT))
             });
         }
+        must_wait
     }
 
-    fn defragment(&mut self, keyspace: &Keyspace, entry_bytes: usize, limit: u64) {
+    /// Returns whether it has swept.
+    fn defragment(&mut self, keyspace: &Keyspace, limit: u64) -> bool {
+        let entry_bytes = std::mem::take(&mut self.unpaced_bytes);
         self.unchecked_bytes += entry_bytes;
         if self.unchecked_bytes >= CHECK_BYTES {
             self.unchecked_bytes = 0;
@@ -125,10 +149,12 @@ impl State {
             self.resident_bytes = self.resident_bytes.min(resident);
         }
         let bytes = entry_bytes.saturating_mul(SWEPT_PER_BYTE).min(SWEPT_BYTES_MAX);
-        if self.sweeps > 0 && self.defragmenter.step(keyspace, bytes) {
+        let must_sweep = self.sweeps > 0;
+        if must_sweep && self.defragmenter.step(keyspace, bytes) {
             self.sweeps -= 1;
             release_memory();
         }
+        must_sweep
     }
 }
 

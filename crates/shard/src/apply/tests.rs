@@ -138,6 +138,25 @@ fn a_change_sets_the_flag_of_its_watchers() {
 }
 
 #[test]
+fn a_flush_or_swap_of_many_keys_is_counted_and_breaks_exactly_their_watches() {
+    const KEYS: u64 = 140_000;
+    assert!(!crate::watch::Changed::has_room_for(KEYS as usize));
+    let commands: [(&[&[u8]], u64); 2] =
+        [(&[b"flushall"], KEYS), (&[b"swapdb", b"0", b"1"], 2 * KEYS)];
+    for (command, changes) in commands {
+        let (machine, mut writes) = (machine(), EntryWriter::default());
+        (0..KEYS).for_each(|key| writes.command(0, &[b"set", key.to_string().as_bytes(), b"v"]));
+        follow(&machine, TERM, &writes);
+        let flags = [&b"7"[..], b"{7}absent"].map(|key| watched_transaction(&machine, key).1);
+        writes.clear();
+        writes.command(0, command);
+        follow(&machine, TERM, &writes);
+        assert_eq!(flags.map(|flag| flag.is_set()), [true, false]);
+        assert_eq!(machine.metrics.stats.changes.load(Ordering::Relaxed), KEYS + changes);
+    }
+}
+
+#[test]
 fn a_watched_transaction_aborts_after_a_change_in_its_own_entry() {
     let machine = machine();
     let (exec, _) = watched_transaction(&machine, b"k");
@@ -230,4 +249,40 @@ fn a_machine_reports_that_it_is_being_restored() {
     });
     machine.restore(&mut units).unwrap();
     assert!(!machine.slots.is_restoring());
+}
+
+#[test]
+fn entries_in_flight_share_one_pause_for_a_checkpoint() {
+    let machine = machine();
+    let overwrite = || {
+        let mut writes = EntryWriter::default();
+        writes.command(0, &[b"set", b"k", &vec![b'x'; 8 << 20]]);
+        follow(&machine, TERM, &writes);
+    };
+    overwrite();
+    let _checkpoint = machine.keyspace.pin(None);
+    overwrite();
+    let settings = Settings::default();
+    settings.set("maxmemory", "16mb").unwrap();
+    let pacing = Pacing::new(Arc::new(settings));
+    let pauses_after = |entry_bytes: &[usize], in_flight: usize| {
+        let has_paused = |(number, bytes): &(usize, &usize)| {
+            let mut has_paused = false;
+            pacing.after_entry(&machine.keyspace, **bytes, || {
+                has_paused = true;
+                if *number == 0 { in_flight } else { 0 }
+            });
+            has_paused
+        };
+        entry_bytes
+            .iter()
+            .enumerate()
+            .filter(has_paused)
+            .map(|(number, _)| number)
+            .collect::<Vec<_>>()
+    };
+    // The last entry is small, so the pause after it is for the others.
+    let entries = [64 << 10, 64 << 10, 64 << 10, 10];
+    assert_eq!(pauses_after(&entries, 3), [0, 3]);
+    assert_eq!(pauses_after(&entries, 0), [0, 1, 2], "nobody waits for a follower");
 }

@@ -111,9 +111,11 @@ async fn propose(
     match local.group.submit(local.payload(request.step)).await {
         Err(why) => futures::future::ready(failed(&why)).boxed(),
         Ok(outcome) => {
-            let slots = local.slots.clone();
+            let (slots, awaited) = (local.slots.clone(), local.slots.await_step());
             async move {
-                match outcome.await {
+                let outcome = outcome.await;
+                drop(awaited);
+                match outcome {
                     Ok(()) => Answer::Standing(answer::encode(slots.standing(id))),
                     Err(why) => failed(&why),
                 }

@@ -74,6 +74,11 @@ impl Flights {
         self.batches.lock().push((batch, in_flight));
     }
 
+    /// How many there are.
+    pub(crate) fn count(&self) -> usize {
+        self.batches.lock().len()
+    }
+
     /// Removes the batch of a committed entry, if this process proposed it and still waits for it.
     pub(crate) fn take(&self, origin: Origin) -> Option<InFlight> {
         (origin.boot == self.parts.boot).then(|| self.take_batch(origin.batch)).flatten()

@@ -53,6 +53,13 @@ pub(crate) struct Slots {
     exports: Mutex<Vec<Weak<Export>>>,
     /// Writes that were not run, since their slots were not owned.
     refused: AtomicU64,
+    /// Shared with each [`AwaitedStep`].
+    awaited_steps: Arc<()>,
+}
+
+/// Counts a step of another shard that this node has proposed, until it is dropped.
+pub(crate) struct AwaitedStep {
+    _count: Arc<()>,
 }
 
 /// The replicated state.
@@ -100,7 +107,18 @@ impl Slots {
             inner: Mutex::default(),
             exports: Mutex::default(),
             refused: AtomicU64::new(0),
+            awaited_steps: Arc::default(),
         }
+    }
+
+    /// To be kept until the step is applied.
+    pub(crate) fn await_step(&self) -> AwaitedStep {
+        AwaitedStep { _count: self.awaited_steps.clone() }
+    }
+
+    /// How many [`AwaitedStep`]s there are.
+    pub(crate) fn awaited_steps(&self) -> usize {
+        Arc::strong_count(&self.awaited_steps) - 1
     }
 
     /// Whether these are the slots of a standalone node.
