@@ -316,6 +316,7 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
         wait_until(world, FINISH_NS, error, |world| (world.clients.busy.get() == 0).then_some(()))?;
         transactions::check(&world.clients)?;
     }
+    wait_for_members(world)?;
     let mut different = String::new();
     wait_until(world, CONVERGE_NS, "convergence: the replicas still differ", |world| {
         if faults::repair_members(world) {
@@ -355,6 +356,14 @@ fn expect_enough(options: &RunOptions, world: &World) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// Adds removed replicas to their shards again, which the leader that has removed one refuses for 30 s.
+fn wait_for_members(world: &mut World) -> Result<(), String> {
+    let error = "convergence: a node is not a member of its shard";
+    wait_until(world, 30_000 * MS + CONVERGE_NS, error, |world| {
+        (!faults::repair_members(world)).then_some(())
+    })
 }
 
 /// Runs the world until `condition` returns something. Fails with `error` after `timeout_ns`.

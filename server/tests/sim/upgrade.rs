@@ -52,6 +52,9 @@ pub fn expect_old(world: &World) -> Result<(), String> {
 /// Waits until all groups are at the highest level. Shards that left the cluster are not checked, and a node
 /// that is lost for good holds the upgrade up, since it cannot say which version it has.
 pub fn expect_finished(world: &mut World) -> Result<(), String> {
+    if !world.nodes.iter().any(SimNode::is_gone) {
+        crate::wait_for_members(world)?;
+    }
     wait_until(
         world,
         RISE_NS,
