@@ -4,6 +4,7 @@
 //! everything that it calls: every user of this crate would compile openraft again, for minutes.
 
 mod barrier;
+mod checkpointing;
 mod condition;
 mod disk_watch;
 mod election_timer;
@@ -37,7 +38,7 @@ use openraft::type_config::alias;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use tonic::Status;
 
 use self::barrier::Barrier;
@@ -62,8 +63,6 @@ use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError, Stora
 /// The largest entry; above the largest value a client may send, below what a log record and a
 /// message can hold.
 pub const PAYLOAD_BYTES_MAX: usize = 768 * 1024 * 1024;
-/// Interval between checks whether a requested checkpoint is complete, or cannot be made.
-const CHECKPOINT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Stands for "no known leader"; no node has this id.
 const NO_LEADER: u64 = u64::MAX;
 
@@ -533,45 +532,6 @@ impl Group {
             }
             Ok(())
         })
-    }
-
-    /// Makes a checkpoint of everything applied, and waits until it is on disk.
-    pub fn checkpoint_now(&self) -> BoxFuture<'_, StorageResult<()>> {
-        Box::pin(self.checkpoint())
-    }
-
-    async fn checkpoint(&self) -> StorageResult<()> {
-        let Some(applied) = self.inner.metrics().borrow_watched().last_applied else {
-            return Ok(());
-        };
-        let given_up = || self.inner.checkpoints.given_up.load(Ordering::Relaxed);
-        let given_up_before = given_up();
-        loop {
-            let mut metrics = self.inner.metrics().clone();
-            let current = metrics.borrow_and_update().snapshot;
-            if current >= Some(applied) {
-                return Ok(());
-            }
-            if given_up() != given_up_before {
-                return Err(StorageError::Refused("the disk has no room for a checkpoint".into()));
-            }
-            // Requested again until it is there: openraft makes one checkpoint at a time, and the one in
-            // progress may have been pinned before the last applied entry.
-            self.begin_checkpoint().await?;
-            // The request itself changes the metrics, but a checkpoint that is put off does not.
-            let next = async {
-                while metrics.borrow_and_update().snapshot == current {
-                    metrics.changed().await.map_err(|_| stopped())?;
-                }
-                StorageResult::Ok(())
-            };
-            timeout(CHECKPOINT_CHECK_INTERVAL, next).await.unwrap_or(Ok(()))?;
-        }
-    }
-
-    /// Begins a checkpoint of what is applied, unless one is being made.
-    async fn begin_checkpoint(&self) -> StorageResult<()> {
-        self.inner.sequencer.begin_checkpoint().await.map_err(|_| stopped())
     }
 
     /// Becomes `Some(reason)` when the replica had to stop: the machine cannot apply an entry, the disk
