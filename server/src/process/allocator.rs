@@ -19,7 +19,7 @@ pub(crate) struct Allocator;
 /// For how many milliseconds mimalloc keeps free memory. The crate has no name for this option.
 const PURGE_DELAY: mi::mi_option_t = 15;
 
-/// Returns all free memory to the system, which takes about 0.2 s for a gigabyte.
+/// Returns all free memory to the system, which takes long if that is gigabytes.
 pub(super) fn release() {
     // SAFETY: it may be called at any time, on any thread.
     unsafe { mi::mi_collect(true) };

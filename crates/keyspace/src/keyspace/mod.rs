@@ -64,13 +64,13 @@ pub trait Observer {
     /// Called with `true` before databases are emptied and with `false` after. Their keys are reported in between.
     fn emptying(&mut self, _begins: bool) {}
 
-    /// So many keys change at once, and their slots are locked. Reading their names takes long, so the observer may
-    /// limit `touched` to the slots that it returns.
+    /// Called before `keys` keys change at once, with their slots locked. Reading their names takes long, so the
+    /// observer may limit `touched` to the slots that it returns. `None`: it needs all.
     fn slots_of_interest(&self, _keys: usize) -> Option<BTreeSet<u16>> {
         None
     }
 
-    /// So many changes were outside those slots.
+    /// Counts changes outside [`Observer::slots_of_interest`], instead of `touched`.
     fn touched_elsewhere(&mut self, _changes: usize) {}
 
     /// A keyspace notification, if its class is enabled.
