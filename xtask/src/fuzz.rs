@@ -11,7 +11,7 @@ use crate::shell::{TaskResult, command, output, root, run as run_program, target
 use crate::tools;
 
 /// The targets in `compat-tests/fuzz/fuzz_targets`.
-const TARGETS: [&str; 6] = ["apply", "checkpoint", "payload", "peer", "request", "trace"];
+const TARGETS: [&str; 7] = ["apply", "checkpoint", "payload", "peer", "query", "request", "trace"];
 /// Minimum number of inputs per second for a run to be meaningful.
 const INPUTS_MIN: u64 = 20;
 /// No sanitizer, since there is hardly any unsafe code, and no tracing of comparisons: each would
