@@ -1,4 +1,4 @@
-//! Hot keys, big keys, slow commands and the keys of transactions across shards, of all nodes and by name.
+//! Hot keys, big keys, indexes, slow commands and the keys of transactions across shards, of all nodes and by name.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -52,6 +52,21 @@ pub struct BigKey {
     pub kind: String,
     /// The memory that it takes.
     pub bytes: u64,
+}
+
+/// A search index, summed over the leaders of all shards.
+#[derive(Default, Serialize)]
+pub struct Index {
+    name: String,
+    db: u32,
+    documents: u64,
+    /// Keys that are left out because a field has the wrong type.
+    failures: u64,
+    bytes: u64,
+    /// Vectors that are not in their graph yet.
+    unlinked_vectors: u64,
+    /// Searches wait until it has all keys.
+    is_building: bool,
 }
 
 /// A command in the slow log of a node.
@@ -133,6 +148,26 @@ pub fn biggest(view: &ClusterView) -> Vec<BigKey> {
     big.sort_by_key(|big| std::cmp::Reverse(big.bytes));
     big.truncate(SHOWN_MAX);
     big
+}
+
+/// The largest indexes, the largest first.
+pub fn indexes(view: &ClusterView) -> Vec<Index> {
+    let mut sums = std::collections::BTreeMap::<(u32, &Bytes), Index>::new();
+    for size in
+        view.nodes.iter().filter(|node| node.leads()).flat_map(|node| &node.measured.indexes)
+    {
+        let new = || Index { name: name(&size.name), db: size.database, ..Index::default() };
+        let sum = sums.entry((size.database, &size.name)).or_insert_with(new);
+        sum.documents += size.documents;
+        sum.failures += size.failures;
+        sum.bytes += size.bytes;
+        sum.unlinked_vectors += size.unlinked_vectors;
+        sum.is_building |= size.unscanned_slots > 0;
+    }
+    let mut indexes: Vec<Index> = sums.into_values().collect();
+    indexes.sort_by_key(|index| std::cmp::Reverse(index.bytes));
+    indexes.truncate(SHOWN_MAX);
+    indexes
 }
 
 /// The latest slow commands of all nodes, the newest first.

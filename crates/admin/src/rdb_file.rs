@@ -24,6 +24,8 @@ pub(super) struct Content {
     pub(super) slots: BTreeSet<u16>,
     /// A digest of each function library.
     pub(super) libraries: BTreeSet<u64>,
+    /// The changes that make its search indexes, each with its database.
+    pub(super) indexes: Vec<(u8, Vec<Vec<u8>>)>,
     /// What cannot be loaded, and why.
     pub(super) unreadable: NameList,
     /// What is wrong with the file, and where.
@@ -54,6 +56,11 @@ pub(super) fn check(path: &Path) -> Result<Content> {
             }
             Record::Skipped { what, why, .. } => content.unreadable.push(format!("{what}: {why}")),
             Record::Library(text) => drop(content.libraries.insert(digest_of(&text))),
+            Record::Indexes(definitions) => {
+                content.indexes.extend(definitions.changes());
+                let databases = content.indexes.iter().map(|(database, _)| u64::from(*database));
+                content.database_max = databases.fold(content.database_max, u64::max);
+            }
             Record::End => break,
         }
     }
@@ -125,6 +132,7 @@ impl Records {
                     let record = match record {
                         Record::End => return Ok(None),
                         Record::Library(text) => Record::Library(text.into_owned().into()),
+                        Record::Indexes(definitions) => Record::Indexes(definitions),
                         Record::Skipped { what, why, key } => Record::Skipped { what, why, key },
                         Record::Key { database, key, expires_at_ms, payload } => {
                             let key = key.into_owned().into();

@@ -170,6 +170,7 @@ pub(super) async fn restore(
     configure.await?;
     let mut leaders = survey.nodes.iter().filter(|node| node.leads()).flat_map(|node| &node.answer);
     let has_parts = leaders.all(|status| status.level >= base::level::INCARNATIONS);
+    restore_indexes(&admins, &contents, options.replace, has_parts).await?;
     let (how, mut too_large) = (Sending { replace: options.replace, has_parts }, 0);
     let (mut rest, mut admins) = (&files[..], admins.into_iter());
     while !rest.is_empty() {
@@ -196,6 +197,39 @@ pub(super) async fn restore(
              run `ringfort admin upgrade --finish`, and restore again"
         ))),
     }
+}
+
+/// Restores the definitions of indexes before the keys. Each file of a backup has all of them.
+async fn restore_indexes(
+    admins: &[Admin],
+    contents: &[Content],
+    replace: bool,
+    has_search: bool,
+) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    let mut changes = contents
+        .iter()
+        .flat_map(|content| &content.indexes)
+        .filter(|it| seen.insert(*it))
+        .peekable();
+    if changes.peek().is_some() && !has_search {
+        return Err(Error::Refused(
+            "the backup has search indexes, which need a finished upgrade: run `ringfort admin upgrade --finish`".into(),
+        ));
+    }
+    for (database, args) in changes {
+        let change = proto::ImportCommand {
+            database: (*database).into(),
+            args: args.iter().cloned().map(Into::into).collect(),
+        };
+        let request = proto::RestoreRequest {
+            indexes: vec![change],
+            replace,
+            ..proto::RestoreRequest::default()
+        };
+        admins[0].clone().restore(request).await?;
+    }
+    Ok(())
 }
 
 /// The node that gets a file with this slot: `through`, or the slot's leader, or any that is ready.
@@ -421,8 +455,8 @@ fn batch(
                     payload: payload.into(),
                 });
             }
-            // It was named when the file was checked.
-            Some(Record::Skipped { .. }) => {}
+            // These were dealt with when the file was checked.
+            Some(Record::Skipped { .. } | Record::Indexes(_)) => {}
             Some(Record::End) | None => break,
         }
     }

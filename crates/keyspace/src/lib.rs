@@ -33,6 +33,7 @@
 //! | keys of several shards | `across` splits commands, and joins their replies |
 //! | imports, PSYNC | `importing` runs each command once (decision 0026); `psync` says what repeats a write |
 //! | moves of slots | `parts` sends them, `replay` repeats later writes, `slot_transfer` takes them over |
+//! | search | `indexes` keeps those of the crate `search` in step with the keys (decision 0049) |
 //! | big keys | `census` counts a slot's keys when a checkpoint walks over it (decision 0024) |
 
 mod access;
@@ -63,6 +64,7 @@ mod hash;
 mod hashing;
 mod hyperloglog;
 mod importing;
+mod indexes;
 mod internal;
 mod json;
 mod keyspace;
@@ -129,6 +131,7 @@ pub use importing::{
     COUNT_KEYS, ImportedCommands, LIST_KEYS, end_import_args, import_notes_args,
     import_transaction_args,
 };
+pub use indexes::{LiveIndex, QuickSearch};
 pub use keyspace::{
     Call, Clock, Corrupt, DATABASES_MAX, Keyspace, NoObserver, Observer, UnitId, slot_unit,
 };
@@ -148,5 +151,5 @@ pub use rdb::{
 };
 pub use replay::BadRecord;
 pub use shortage::Shortage;
-pub use slot_ranges::encode_slots;
+pub use slot_ranges::{encode_ranges, encode_slots};
 pub use value::{EMBSTR_BYTES_MAX, Kind, StringValue, Ttl, WrongType};

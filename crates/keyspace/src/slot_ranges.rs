@@ -20,8 +20,13 @@ pub fn encode_slots(slots: impl IntoIterator<Item = u16>) -> Vec<u8> {
             _ => ranges.push((slot, slot)),
         }
     }
+    encode_ranges(ranges)
+}
+
+/// The same for the first and the last slots of ranges.
+pub fn encode_ranges(ranges: impl IntoIterator<Item = (u16, u16)>) -> Vec<u8> {
     ranges
-        .iter()
+        .into_iter()
         .flat_map(|(first, last)| [first.to_le_bytes(), last.to_le_bytes()])
         .flatten()
         .collect()

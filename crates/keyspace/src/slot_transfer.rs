@@ -59,15 +59,17 @@ impl Keyspace {
         self.run(writer, &[], clock, &mut NoObserver, &mut |_| {}, &mut |_, _| {});
     }
 
-    /// Takes over the scripts of a shard whose slots arrive, and its functions if they are the `first` slots here.
-    /// Later ones need not, since every shard with slots takes part in a change of the functions.
+    /// Takes over the scripts of a shard whose slots arrive, and its functions and definitions if they are the `first`
+    /// slots here. Later ones need not, since every shard with slots takes part in a change of those.
     pub fn adopt_catalog(&self, from: &Keyspace, first: bool) {
         self.edit_catalog(|catalog| catalog.adopt(&from.catalog(), first));
+        self.follow_definitions(&mut self.writer(), false);
     }
 
-    /// Forgets scripts and functions when the last slot has left, since this shard will miss their changes.
+    /// Forgets scripts, functions and definitions when the last slot has left, since this shard will miss their changes.
     pub fn clear_catalog(&self) {
         self.edit_catalog(|catalog| *catalog = Default::default());
+        self.follow_definitions(&mut self.writer(), false);
     }
 
     /// Deletes all keys in these slots. Large values are freed by another thread.

@@ -5,6 +5,8 @@
 
 use std::ops::Deref;
 
+use search::Definitions;
+
 use crate::access::{KeyRef, View};
 use crate::access_data;
 use crate::command::{Flags, Spec};
@@ -285,6 +287,20 @@ impl<'a> Txn<'a> {
         self.view.keyspace.edit_catalog(edit)
     }
 
+    /// Changes the definitions of indexes.
+    pub(crate) fn edit_definitions<R>(&mut self, edit: impl FnOnce(&mut Definitions) -> R) -> R {
+        let result = self.edit_catalog(|catalog| edit(catalog.definitions_mut()));
+        self.view.keyspace.follow_definitions(self.writer, true);
+        result
+    }
+
+    /// Drops the indexes of one database, or of all.
+    fn flush_definitions(&mut self, db: Option<u8>) {
+        if !self.view.catalog().definitions().is_empty() {
+            self.edit_definitions(|definitions| definitions.flush(db));
+        }
+    }
+
     /// Moves a value with its TTL to another key, slot or database, replacing any value there
     /// (RENAME, MOVE). Returns whether `from` existed. Does nothing if `from == to`.
     pub fn rename(&mut self, from: KeyRef<'_>, to: KeyRef<'_>) -> bool {
@@ -307,8 +323,9 @@ impl<'a> Txn<'a> {
         true
     }
 
-    /// Empties the command's database (FLUSHDB).
+    /// Empties the command's database (FLUSHDB), and drops its indexes.
     pub fn flush_db(&mut self) {
+        self.flush_definitions(Some(self.view.db()));
         self.flush_within(EVERY_SLOT);
     }
 
@@ -324,8 +341,9 @@ impl<'a> Txn<'a> {
         self.flush(db, EVERY_SLOT);
     }
 
-    /// Empties every database (FLUSHALL).
+    /// Empties every database (FLUSHALL), and drops all indexes.
     pub fn flush_all(&mut self) {
+        self.flush_definitions(None);
         self.flush_all_within(EVERY_SLOT);
     }
 
@@ -348,6 +366,9 @@ impl<'a> Txn<'a> {
         map.extend((0..databases).map(|db| keyspace.stored_at(db)));
         map.swap(usize::from(first), usize::from(second));
         keyspace.set_map(&map);
+        if !self.view.catalog().definitions().is_empty() {
+            self.edit_definitions(|definitions| definitions.swap(first, second));
+        }
         // Each key moved to the other database: it changed in both.
         let stored = [map[usize::from(first)], map[usize::from(second)]];
         self.touch_all(&[first, second], |unit| stored.contains(&unit.stored()));
@@ -383,6 +404,9 @@ impl<'a> Txn<'a> {
         let held = self.view.locks.get_mut(keyspace, key_ref);
         let held = held.expect("the command's row declares this key");
         let hashed = keyspace.hashed(key);
+        if self.writer.watchers.may_cover(key) {
+            self.writer.watchers.note(keyspace, held, hashed);
+        }
         let Some((result, changed)) =
             keyspace.change(self.writer, held, hashed.hash, |data| edit(data, hashed))?
         else {
@@ -464,6 +488,9 @@ impl<'a> Txn<'a> {
         let held = self.view.locks.get_mut(keyspace, key_ref);
         let held = held.expect("the command's row declares this key");
         let hashed = keyspace.hashed(key_ref.key);
+        if self.writer.watchers.may_cover(key_ref.key) {
+            self.writer.watchers.note(keyspace, held, hashed);
+        }
         let result = keyspace.change(self.writer, held, hashed.hash, |data| edit(data, hashed));
         self.changes += 1;
         self.observer.touched(key_ref.db, held.unit.slot(), key_ref.key);

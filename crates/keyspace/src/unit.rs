@@ -25,7 +25,10 @@ use crate::wire::{Fault, WireReader, WireWriter, check_version, put_string, put_
 const SLOT_VERSION: u8 = 1;
 
 /// Version of the metadata's layout; other versions are rejected.
-const META_VERSION: u8 = 5;
+const META_VERSION: u8 = 6;
+
+/// The layout without the definitions of indexes, which came with feature level 4. It is written while there are none.
+const META_VERSION_OF_LEVEL_3: u8 = 5;
 
 /// The layout without the fields of feature level 3. It is written while these are empty, so earlier versions read it.
 const META_VERSION_OF_LEVEL_2: u8 = 4;
@@ -77,7 +80,7 @@ pub(crate) struct Meta {
     pub(crate) limits: Limits,
     /// The limits that configuration files set.
     pub(crate) configured_limits: ConfiguredLimits,
-    /// Scripts and libraries.
+    /// Scripts, libraries, and the definitions of indexes.
     pub(crate) catalog: Arc<Catalog>,
     /// See [`Keyspace::growth`](crate::Keyspace::growth).
     pub(crate) growth: i64,
@@ -89,8 +92,12 @@ impl Meta {
         let TimeJumps { skipped_ms: (from_ms, to_ms), reached_ms, tokens_lost_ms } =
             self.time_jumps;
         let of_level_3 = [self.growth as u64, from_ms, to_ms, reached_ms, tokens_lost_ms];
-        let is_of_level_3 = of_level_3 != [0; 5];
-        let mut out = vec![if is_of_level_3 { META_VERSION } else { META_VERSION_OF_LEVEL_2 }];
+        let version = match self.catalog.definitions().is_empty() {
+            false => META_VERSION,
+            true if of_level_3 != [0; 5] => META_VERSION_OF_LEVEL_3,
+            true => META_VERSION_OF_LEVEL_2,
+        };
+        let mut out = vec![version];
         for number in [self.last_now_ms, self.hash_seed, self.entry_seed, self.random] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -102,8 +109,11 @@ impl Meta {
             out.extend_from_slice(&limit.unwrap_or(NOT_CONFIGURED).to_le_bytes());
         }
         self.catalog.encode(&mut out);
-        if is_of_level_3 {
+        if version >= META_VERSION_OF_LEVEL_3 {
             out.extend(of_level_3.into_iter().flat_map(u64::to_le_bytes));
+        }
+        if version == META_VERSION {
+            put_string(&mut out, &self.catalog.definitions().encode());
         }
         out
     }
@@ -121,7 +131,7 @@ impl Meta {
     pub(crate) fn decode(bytes: &[u8], databases: usize) -> Result<Meta, Fault> {
         let mut reader = WireReader::new(bytes);
         let version = reader.byte()?;
-        if version != META_VERSION_OF_LEVEL_2 {
+        if version != META_VERSION_OF_LEVEL_2 && version != META_VERSION_OF_LEVEL_3 {
             check_version(version, META_VERSION)?;
         }
         let mut number = || reader.u64();
@@ -137,12 +147,16 @@ impl Meta {
         for limit in &mut configured_limits {
             *limit = Some(reader.u64()? as i64).filter(|limit| *limit != NOT_CONFIGURED);
         }
-        let catalog = Arc::new(Catalog::decode(&mut reader)?);
-        let mut number = || if version == META_VERSION { reader.u64() } else { Ok(0) };
+        let mut catalog = Catalog::decode(&mut reader)?;
+        let mut number = || if version >= META_VERSION_OF_LEVEL_3 { reader.u64() } else { Ok(0) };
         let (growth, skipped_ms) = (number()? as i64, (number()?, number()?));
         let time_jumps = TimeJumps { skipped_ms, reached_ms: number()?, tokens_lost_ms: number()? };
         if skipped_ms.0 > skipped_ms.1 {
             return Err("a gap of the time that ends before it begins");
+        }
+        if version == META_VERSION {
+            let definitions = search::Definitions::decode(reader.string()?);
+            *catalog.definitions_mut() = definitions.ok_or("a malformed definition of an index")?;
         }
         if !reader.is_done() {
             return Err("unexpected data at the end");
@@ -165,7 +179,7 @@ impl Meta {
             map,
             limits,
             configured_limits,
-            catalog,
+            catalog: Arc::new(catalog),
             growth,
             time_jumps,
         })

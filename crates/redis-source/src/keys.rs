@@ -83,6 +83,11 @@ impl Keys {
         Ok(libraries.into_iter().filter_map(code).collect())
     }
 
+    /// The definitions of its search indexes.
+    pub(crate) async fn indexes(&mut self) -> Result<Vec<keyspace::Record<'static>>, SourceError> {
+        crate::indexes::definitions(&mut self.connection).await
+    }
+
     pub(crate) async fn connect(
         master: &Address,
         endpoint: &Endpoint,

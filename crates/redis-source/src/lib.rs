@@ -13,6 +13,7 @@ pub mod compare;
 mod connection;
 mod endpoint;
 mod error;
+mod indexes;
 mod info;
 mod keys;
 mod replica;

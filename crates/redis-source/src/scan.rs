@@ -153,6 +153,7 @@ impl Copier {
             libraries.map(|code| Event::Record(Record::Library(code.to_vec().into()))).collect(),
         )
         .await?;
+        self.send(keys.indexes().await?.into_iter().map(Event::Record).collect()).await?;
         for (database, _) in databases {
             let mut cursor = "0".to_owned();
             loop {

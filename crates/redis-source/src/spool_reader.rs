@@ -263,6 +263,7 @@ fn owned(record: Record<'_>) -> Record<'static> {
             Record::Key { database, key: key.into_owned().into(), expires_at_ms, payload }
         }
         Record::Library(text) => Record::Library(text.into_owned().into()),
+        Record::Indexes(definitions) => Record::Indexes(definitions),
         Record::Skipped { what, why, key } => Record::Skipped { what, why, key },
         Record::End => Record::End,
     }

@@ -18,7 +18,7 @@ const LINES: &str = "\n| line | |\n|---|---|
 | `include FILE` | Reads another file in this place. Wildcards match any number of files, in alphabetical order. |
 | `user NAME RULE ...` | Adds a user, as a line of an `aclfile` does. |
 | `rename-command NAME NEW` | Gives a command another name for clients, and hides it from scripts; with `\"\"` nobody can call it. |
-| `loadmodule FILE` | Without effect, like all settings of modules: the commands of RedisJSON and RedisBloom are built in. |
+| `loadmodule FILE` | Without effect, like all settings of modules: the commands of RedisJSON, RedisBloom and RediSearch are built in. |
 | `cluster-enabled yes` | An error that says how a cluster is formed; `no` is accepted. |
 | `listen`, `outside-listen`, `peer-listen`, `http-listen`, `data-dir`, `tls-dir` | As the flags of `ringfort serve` with these names. |
 ";

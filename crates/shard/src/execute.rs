@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use keyspace::across::Reach;
 use keyspace::entry::RequestId;
-use keyspace::{Args, Call, Keyspace};
+use keyspace::{Args, Call, Keyspace, QuickSearch};
 use metrics::{Meter, Timed};
 use proto::forward::{Inquiry, Testimony};
 use raft::ReadError;
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use transaction::{IN_DOUBT_AFTER, Mode, Scope};
 
+use crate::across::Flaw;
 use crate::long_commands::encode_reply;
 use crate::propose::MOVED_BYTES_MIN;
 use crate::reading::ReadResult;
@@ -26,6 +27,7 @@ use crate::request::{
     SegmentReceiver, Ticket, UnknownCause,
 };
 use crate::shard::Shard;
+use crate::slots::SlotState;
 use crate::watch::{ExecWatch, WatchFlag, WatchedKey};
 use crate::witness;
 
@@ -66,7 +68,9 @@ impl Shard {
         if !self.across.blocks(Mode::Read, || segment.request.reach().into()) {
             let read;
             (segment, read) = self.reader.read(segment, self.now_ms()).await;
-            result = Some(read).filter(|_| !self.across.has_granted_since(glance));
+            // A survey may see a part of a transaction that began after it.
+            result = Some(read)
+                .filter(|_| !self.across.has_granted_since(glance) || segment.request.is_survey());
         }
         if result.is_none() {
             (segment, result) = Box::pin(self.read_after_locks(segment)).await;
@@ -97,7 +101,8 @@ impl Shard {
         segment.response.clear_replies();
         let mut claim = None;
         let may_read = if segment.request.is_survey() {
-            matches!(timeout(IN_DOUBT_AFTER, self.until_prepared_finish()).await, Ok(Ok(())))
+            Flaw::SearchPastPrepared.is_planted()
+                || matches!(timeout(IN_DOUBT_AFTER, self.until_prepared_finish()).await, Ok(Ok(())))
         } else {
             claim = self
                 .wait_for_keys(&segment.request, Mode::Read, segment.request.reach().into())
@@ -228,6 +233,18 @@ impl Shard {
             out.truncate(before);
         }
         has_kept_slots && is_settled
+    }
+
+    /// Whether [`Shard::search_now`] may answer: this shard has all slots, and no transaction holds a key.
+    pub fn may_search(&self) -> bool {
+        self.gate().state_of_all(None) == SlotState::Served && !self.across.glance().any()
+    }
+
+    /// Answers a search from this replica, if that is quick. The caller has checked that this replica may answer.
+    pub fn search_now(&self, search: &QuickSearch<'_>) -> Option<Reply<'static>> {
+        let admission = self.gate().admission();
+        let reply = self.may_search().then(|| self.keyspace.search_quickly(search))?;
+        reply.filter(|_| self.gate().admission() == admission && !self.is_restoring())
     }
 
     /// Whether a transaction across shards keeps this read away from a key.

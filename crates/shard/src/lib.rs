@@ -53,6 +53,7 @@
 //! | several entries in flight | `propose::pipeline` spaces them by the distance of the quorum (decision 0039) |
 //! | whether a quorum answers | `propose::quorum`; `request::hangups` has disconnected clients (decision 0020) |
 //! | expiry and eviction | `upkeep::expiry` and `eviction`, through the log; `apply::pacing` keeps the memory |
+//! | search | `upkeep::indexes` keeps the indexes current, and their graphs on disk (decision 0049) |
 //! | the time | `clock` (decision 0034) |
 //! | an entry that stops every replica | `apply::skipping` (decision 0035) |
 //! | reads from replicas | `replica_lag` measures how old their data is |

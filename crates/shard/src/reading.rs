@@ -3,7 +3,7 @@
 //! Reads for other nodes' clients arrive on Raft's thread. Those that may take long get threads of
 //! their own: a leader whose heartbeats wait for a read is deposed, and the next leader gets the
 //! same read. `base::long_work` is not enough, since one task serves all requests of another node.
-//! On a separate I/O thread, and in a simulation, all reads run in place.
+//! On a separate I/O thread, and in a simulation, all reads but searches run in place.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl Reader {
         now_ms: u64,
     ) -> (Box<Segment>, ReadResult) {
         let is_shared = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
-        if !(is_shared && may_take_long(&segment.request)) {
+        if !(is_shared && may_take_long(&segment.request) || is_search(&segment.request)) {
             let result = self.read_here(&mut segment, now_ms);
             return (segment, result);
         }
@@ -120,6 +120,13 @@ impl<T> Drop for LongRead<T> {
     fn drop(&mut self) {
         self.0.abort();
     }
+}
+
+/// Whether a request is a part of a search, which may take seconds and wait for other threads.
+fn is_search(request: &Request) -> bool {
+    let mut is_search = false;
+    request.each_command(&mut |args| is_search |= args[0] == b"ringfort.search");
+    is_search
 }
 
 /// Whether a request has many reads, or reads whose duration depends on the data.

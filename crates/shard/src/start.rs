@@ -12,6 +12,7 @@ use metrics::Metrics;
 use raft::{Group, GroupOptions, Peers, Storage, StorageError};
 use settings::Settings;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tonic::service::Routes;
 
 use crate::apply::{ShardMachine, SkippingMachine};
@@ -24,7 +25,7 @@ use crate::replica_lag::ReplicaLag;
 use crate::scripts::{ClusterRules, ScriptServer, Scripts, ShardScriptHost};
 use crate::shard::Shard;
 use crate::slots::Slots;
-use crate::upkeep::{clock_check, expiry, free};
+use crate::upkeep::{clock_check, expiry, free, indexes};
 
 /// What a replica is started with.
 pub struct ShardOptions {
@@ -80,6 +81,9 @@ impl Shard {
         if !group.standalone {
             LongWorkHost::install(&keyspace);
         }
+        let index_work = Arc::new(Notify::new());
+        let wake = index_work.clone();
+        keyspace.keep_indexes(move || wake.notify_one());
         let skipping = SkippingMachine::open(
             machine.clone(),
             &data_dir,
@@ -87,8 +91,9 @@ impl Shard {
             settings.skip_entry(),
             shares_process,
         );
-        let skipping = skipping.map_err(|error| StartError::File(data_dir, error))?;
+        let skipping = skipping.map_err(|error| StartError::File(data_dir.clone(), error))?;
         let group = Group::start(group, storage, Arc::new(skipping), peers).await?;
+        tasks.spawn(indexes::run(keyspace.clone(), group.clone(), data_dir, index_work));
         let reader = Reader::new(keyspace.clone(), machine.slots.clone(), metrics.clone());
         let replica_lag = ReplicaLag::new(settings.clone(), group.clone(), Handle::current());
         let shard = Shard {

@@ -4,9 +4,9 @@
 //! nothing to allow or deny. Any other unknown name is an error: a misspelt `-flushal` must not pass for a restriction.
 
 /// The categories of arrays and of modules.
-const CATEGORIES: [&str; 3] = ["array", "search", "timeseries"];
+const CATEGORIES: [&str; 2] = ["array", "timeseries"];
 
-/// Prefixes of the commands of search and time series.
+/// Prefixes of the commands of time series, and of search, of which the catalog has the documented ones.
 const PREFIXES: [&str; 5] = ["ft.", "_ft.", "search.", "ts.", "timeseries."];
 
 /// The others of Redis 8.8 and Valkey 9.1. A test compares them with these servers.

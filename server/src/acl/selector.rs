@@ -166,7 +166,9 @@ impl Selector {
             _ if is("alldbs") => {}
             [b'd' | b'D', b'b' | b'B', b'=', ..] => return Err(RuleError::Databases),
             _ if is("resetdbs") => return Err(RuleError::Databases),
-            [sign @ (b'+' | b'-'), name @ ..] if absent::is_named(name) => {
+            [sign @ (b'+' | b'-'), name @ ..]
+                if absent::is_named(name) && self.catalog.named(name).is_none() =>
+            {
                 self.record(*sign == b'+', name);
             }
             [sign @ (b'+' | b'-'), b'@', ..] => self.set_category(&rule[1..], *sign == b'+')?,
@@ -338,6 +340,23 @@ impl Selector {
                 && (pattern.access.writes || !access.writes)
                 && glob::matches(&pattern.glob, key)
         })
+    }
+
+    /// Whether the command at this position may read all keys with a prefix, or also write them.
+    pub(super) fn covers(&self, number: usize, prefix: &[u8], writes: bool) -> bool {
+        // A pattern that ends with a star, and matches the prefix, matches whatever follows that.
+        let is_open = |glob: &[u8]| {
+            let ends_with_star = glob.strip_suffix(b"*").is_some_and(|rest| !rest.ends_with(b"\\"));
+            ends_with_star
+                && glob::matches(glob, prefix)
+                && glob::matches(glob, &[prefix, b"\xFF\0"].concat())
+        };
+        let covers = |KeyPattern { access, glob }: &KeyPattern| {
+            access.reads && (access.writes || !writes) && (glob == b"*" || is_open(glob))
+        };
+        let has_command =
+            self.all_commands || self.commands.has(number) || self.first_args.contains_key(&number);
+        has_command && (self.all_keys || self.keys.iter().any(covers))
     }
 
     /// Whether every key may be read.

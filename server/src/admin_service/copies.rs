@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::admin::proto::{
-    BackupPiece, HoldWritesRequest, RestoreRequest, RestoreResponse, RestoredKey, WritesHeld,
+    BackupPiece, HoldWritesRequest, ImportCommand, RestoreRequest, RestoreResponse, RestoredKey,
+    WritesHeld,
 };
 use futures::Stream;
 use keyspace::slot::slot_of;
@@ -110,7 +111,7 @@ fn with_keepalives(pieces: mpsc::Receiver<Result<BackupPiece, Status>>) -> Piece
     }))
 }
 
-/// Restores keys on the shards that own them, and function libraries on all shards.
+/// Restores keys on the shards that own them, and function libraries and definitions of indexes on all shards.
 pub(super) async fn restore(
     node: &Arc<Node>,
     request: &RestoreRequest,
@@ -128,7 +129,7 @@ pub(super) async fn restore(
         let segment = segments.entry(node.router.owner(slot_of(&key.key))).or_default();
         put_key(segment, database, key, request.replace);
     }
-    if !request.libraries.is_empty() {
+    if !request.libraries.is_empty() || !request.indexes.is_empty() {
         let topology = node.router.topology();
         // The other shards have later ones than the backup.
         let is_meant = |shard: &&cluster::topology::Shard| {
@@ -137,6 +138,17 @@ pub(super) async fn restore(
         for shard in topology.shards().iter().filter(is_meant) {
             let segment = segments.entry(shard.id).or_default();
             request.libraries.iter().for_each(|text| put_library(segment, text, request.replace));
+            for ImportCommand { database, args } in &request.indexes {
+                let head: &[&[u8]] = if request.replace {
+                    &[b"ringfort.index"]
+                } else {
+                    &[b"ringfort.index", b"new"]
+                };
+                let args: Vec<&[u8]> =
+                    head.iter().copied().chain(args.iter().map(|arg| &arg[..])).collect();
+                let database = super::import::check(node, *database, &args, |_| true)?;
+                segment.request.write(database, &args, false);
+            }
         }
     }
     let carried = segments.into_iter().map(|(shard, segment)| execute(node, shard, segment));

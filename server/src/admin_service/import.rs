@@ -37,18 +37,24 @@ pub(super) async fn import(
     for (position, command) in commands.iter().enumerate() {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_import = |spec: &Spec| spec.flags.has(Flags::INTERNAL.and(Flags::KEPT_REPLIES));
-        let db = check(node, command, &args, is_import)?;
+        let db = check(node, command.database, &args, is_import)?;
         let shard = by_shard.entry(node.router.owner(slot_of(args[1]))).or_default();
         shard.segment.request.write(db, &args, false);
         shard.positions.push(position);
     }
     for (position, command) in (commands.len()..).zip(for_all_shards) {
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
-        let is_about_functions = |spec: &Spec| matches!(spec.coverage, Coverage::Scripts);
-        let db = check(node, command, &args, is_about_functions)?;
+        let is_for_all = |spec: &Spec| {
+            matches!(spec.coverage, Coverage::Scripts)
+                || matches!(spec.name, "ringfort.index" | "ft.alter")
+        };
+        let db = check(node, command.database, &args, is_for_all)?;
         for shard in node.router.topology().shards() {
             let shard = by_shard.entry(shard.id).or_default();
-            shard.segment.request.script(db, &args, false, RunAs(None));
+            match keyspace::lookup(&args).is_some_and(|row| row.run.writes()) {
+                true => shard.segment.request.write(db, &args, false),
+                false => shard.segment.request.script(db, &args, false, RunAs(None)),
+            }
             shard.positions.push(position);
         }
     }
@@ -77,7 +83,7 @@ async fn transaction(node: &Node, command: &ImportCommand) -> Result<Option<Byte
     if !keyspace::lookup(&args).is_some_and(|row| matches!(row.run, Run::Draft(_))) {
         return Ok(None);
     }
-    let db = check(node, command, &args, |spec| spec.flags.has(Flags::INTERNAL))?;
+    let db = check(node, command.database, &args, |spec| spec.flags.has(Flags::INTERNAL))?;
     let mut segment = Box::<Segment>::default();
     segment.request.protocol = Protocol::Resp3;
     segment.request.script(db, &args, false, RunAs(None));
@@ -92,9 +98,9 @@ fn unfinished_upgrade() -> Status {
 }
 
 /// The command's database, if it may run.
-fn check(
+pub(super) fn check(
     node: &Node,
-    command: &ImportCommand,
+    database: u32,
     args: &[&[u8]],
     is_allowed: impl Fn(&Spec) -> bool,
 ) -> Result<u8, Status> {
@@ -104,9 +110,9 @@ fn check(
     if row.spec.is_too_new(args, node.shard.keyspace().level()) {
         return Err(unfinished_upgrade());
     }
-    let db = u8::try_from(command.database).ok();
+    let db = u8::try_from(database).ok();
     db.filter(|db| *db < node.router.databases()).ok_or_else(|| {
-        let (wanted, has) = (command.database, node.router.databases());
+        let (wanted, has) = (database, node.router.databases());
         Status::failed_precondition(format!(
             "there is no database {wanted}: the number of databases is {has}"
         ))

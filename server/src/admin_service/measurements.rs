@@ -1,11 +1,12 @@
 //! What the node has measured lately, for the dashboard and for balancing shards by load.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use base::unix_ms;
 use bytes::Bytes;
 use cluster::admin::proto;
-use keyspace::{BigKey, TypeSize};
+use keyspace::{BigKey, LiveIndex, TypeSize};
 use metrics::command_log::Reason;
 use metrics::heat::HotKey;
 use metrics::recent::RecentTransactions;
@@ -39,6 +40,7 @@ pub(crate) fn measurements(node: &Node, per_slot: bool) -> proto::MeasurementsRe
         slow_commands: slow_commands(node),
         backup: backup(node),
         transactions: Some(transactions(node, &recent.transactions)),
+        indexes: indexes(node),
     }
 }
 
@@ -63,6 +65,22 @@ fn transactions(node: &Node, recent: &RecentTransactions) -> proto::TransactionR
         lock_waits_per_second: recent.lock_waits_rate,
         lock_wait_p99_us: us(recent.lock_waits.percentile(99.0)),
     }
+}
+
+fn indexes(node: &Node) -> Vec<proto::IndexSize> {
+    let size = |(db, index): (u8, Arc<LiveIndex>)| {
+        let statistics = index.statistics();
+        proto::IndexSize {
+            database: db.into(),
+            name: index.name().to_vec().into(),
+            documents: statistics.documents,
+            failures: statistics.failures,
+            bytes: statistics.bytes,
+            unlinked_vectors: statistics.unlinked_vectors,
+            unscanned_slots: statistics.unscanned_slots,
+        }
+    };
+    node.shard.keyspace().indexes_by_database().map(size).collect()
 }
 
 fn hot_key((HotKey { db, slot, key }, rate): (HotKey, f64)) -> proto::HotKey {

@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Weak};
 
-use keyspace::Args;
 use keyspace::Published;
 use keyspace::command::Flags;
 use keyspace::script::WRONG_COUNT;
+use keyspace::{Args, Spec};
 use resp::Reply;
 use shard::ScriptServer;
 use shard::ScriptUser;
@@ -46,6 +46,19 @@ impl ScriptServer for NodeScriptServer {
         }
         let (user, spec) = (user?, commands::lookup(args)?.spec());
         authorize::script_denial(&node, &user.user, user.client, spec, args, is_trial)
+    }
+
+    fn may_access(
+        &self,
+        user: &ScriptUser,
+        spec: &'static Spec,
+        prefix: &[u8],
+        writes: bool,
+    ) -> bool {
+        let Some(users) = self.node.upgrade().map(|node| node.acl.users()) else { return false };
+        users
+            .get_by_id(&user.user.name, user.user.id)
+            .is_some_and(|user| user.covers(spec, prefix, writes))
     }
 
     fn answer(&self, args: Args<'_>) -> Option<Reply<'static>> {

@@ -91,6 +91,7 @@ pub(super) fn group(group: Group) -> &'static str {
         Group::PubSub => "pubsub",
         Group::Scripting => "scripting",
         Group::Json => "json",
+        Group::Search => "search",
     }
 }
 
@@ -158,6 +159,7 @@ pub(super) fn categories(row: Row) -> Vec<&'static str> {
         ("@transaction", spec.group == Group::Transactions),
         ("@scripting", spec.group == Group::Scripting),
         ("@json", spec.group == Group::Json),
+        ("@search", spec.group == Group::Search),
     ];
     all.iter().filter(|(_, has)| *has).map(|(category, _)| *category).collect()
 }

@@ -34,6 +34,7 @@ const GROUPS: &[(Group, &str)] = &[
     (Group::PubSub, "Pub/Sub"),
     (Group::Scripting, "Functions"),
     (Group::Json, "JSON documents"),
+    (Group::Search, "Search"),
     (Group::Connection, "Connection"),
     (Group::Server, "Server"),
     (Group::Cluster, "Cluster"),

@@ -48,6 +48,7 @@ const SECTIONS: &[Section] = &[
     ("Latencystats", Shown::WithAll, |node, _, lines| info_commands::times(node, lines)),
     ("Cluster", Shown::Always, cluster),
     ("Keyspace", Shown::Always, info_keys::keyspace),
+    ("Search", Shown::WithAll, search),
 ];
 
 /// As an argument of INFO: only this node's figures, also at a single Redis.
@@ -133,6 +134,13 @@ fn modules(node: &Node, _: &View, lines: &mut String) {
             format!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]");
         field(lines, "module", described);
     }
+}
+
+/// The memory is this replica's.
+fn search(node: &Node, _: &View, lines: &mut String) {
+    let keyspace = node.shard.keyspace();
+    field(lines, "search_number_of_indexes", keyspace.live_indexes().len());
+    field(lines, "search_used_memory_indexes", keyspace.index_bytes());
 }
 
 fn server_section(node: &Node, _: &View, lines: &mut String) {
@@ -398,11 +406,11 @@ mod tests {
         };
         assert_eq!(chosen(&["server", "CLIENTS", "server"]), ["Server", "Clients"]);
         assert_eq!(chosen(&["nosuch"]), [""; 0]);
-        assert_eq!(chosen(&[]).len(), SECTIONS.len() - 2);
+        assert_eq!(chosen(&[]).len(), SECTIONS.len() - 3);
         assert_eq!(chosen(&["default"]), chosen(&[]));
         assert_eq!(chosen(&["all"]).len(), SECTIONS.len());
         assert_eq!(chosen(&["everything"]), chosen(&["all"]));
-        assert_eq!(chosen(&["default", "commandstats"]).len(), SECTIONS.len() - 1);
+        assert_eq!(chosen(&["default", "commandstats"]).len(), SECTIONS.len() - 2);
     }
 
     #[test]

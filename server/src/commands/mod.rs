@@ -43,6 +43,7 @@ mod module;
 mod psync;
 mod pubsub;
 mod refused;
+mod refused_search;
 mod registry;
 mod replication;
 mod sentinel;
@@ -238,6 +239,7 @@ pub fn families() -> impl Iterator<Item = &'static ServerCommand> {
         server::COMMANDS,
         psync::COMMANDS,
         refused::COMMANDS,
+        refused_search::COMMANDS,
         cluster::COMMANDS,
         sentinel::COMMANDS,
         transactions::COMMANDS,

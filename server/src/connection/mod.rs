@@ -409,6 +409,7 @@ impl Connection {
                 }
                 Action::Reply(answer) => self.answer(answer).await,
                 Action::ReplyLater(answer) => self.answer_later(answer).await?,
+                Action::Search(answer) => self.answer_search(answer).await?,
                 Action::Watch(keys) => {
                     self.dispatch.pause_meter();
                     let reply = self.watch(keys).await?;
@@ -476,6 +477,21 @@ impl Connection {
         if self.dispatch.last.is_some_and(|spec| spec.flags.has(Flags::BLOCKING)) {
             self.latency.exclude(asked_at.elapsed());
         }
+        Ok(())
+    }
+
+    /// The same for a search, whose reply may be large.
+    async fn answer_search(
+        &mut self,
+        answer: BoxFuture<'static, (Reply<'static>, usize)>,
+    ) -> Result<(), End> {
+        self.write().await?;
+        let (reply, bytes) = answer.await;
+        shard::copying(bytes, || {
+            self.dispatch.reply(&reply);
+            drop(reply);
+        });
+        self.dispatch.refresh(base::unix_ms());
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Runs commands on data: answers a read from this replica if it may, and adds everything else to the pending segment.
 
+use keyspace::command::Group;
 use keyspace::{Args, Call, Command, Run};
 use routing::multi_shard;
 use shard::{Admission, Blocking, LocalRead, RunAs};
@@ -81,6 +82,9 @@ impl Dispatch {
     ) -> Action {
         if !self.segment.request.is_empty() {
             return Action::Flush;
+        }
+        if command.spec.group == Group::Search {
+            return self.run_search(command, args);
         }
         // This node is not notified of changes of other shards' keys.
         self.invalidate_after_read(command, args);

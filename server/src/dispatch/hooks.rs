@@ -75,7 +75,8 @@ impl Dispatch {
     /// Whether a request may write, as Redis defines it: whether it may be sent to replicas.
     fn may_write(&self, row: Row, args: Args<'_>) -> bool {
         let data = |command: &Command, args: Args<'_>| {
-            let runs_script = matches!(command.run, Run::Draft(_));
+            let runs_script =
+                matches!(command.run, Run::Draft(_)) && !command.spec.flags.has(Flags::READONLY);
             command.spec.flags.has(Flags::WRITE)
                 || command.spec.flags.has(Flags::MAY_REPLICATE)
                 || (runs_script && !self.node.shard.keyspace().script_only_reads(args))

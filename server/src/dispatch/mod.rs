@@ -6,6 +6,7 @@
 //! | CLIENT PAUSE, MONITOR, client-side caching | `hooks` |
 //! | between MULTI and EXEC, queue it | `transaction` |
 //! | a command on data: answer a read here, or add it to the pending segment | `data` |
+//! | a search outside of a transaction | `search` |
 //! | a command of the server: answer it | `server_command` |
 //!
 //! Synchronous: if a request has to wait, the connection gets an [`Action`] that says for what.
@@ -15,6 +16,7 @@
 mod admit;
 mod data;
 mod hooks;
+mod search;
 mod server_command;
 mod target;
 mod transaction;
@@ -65,6 +67,8 @@ pub enum Action {
     Reply(BoxFuture<'static, Reply<'static>>),
     /// The same, but it may take as long as the client asked for.
     ReplyLater(BoxFuture<'static, Reply<'static>>),
+    /// The same for a search, with about the size of its reply.
+    Search(BoxFuture<'static, (Reply<'static>, usize)>),
     /// Watch these keys, by their shards, then reply.
     Watch(BTreeMap<u32, Vec<WatchedKey>>),
     /// Finish the pending segment, which is this transaction.

@@ -48,6 +48,12 @@ impl Dispatch {
     /// The shards that a request is for. Fails if no shard can execute it, or if the client has to ask another node.
     pub(super) fn target(&mut self, row: Row, args: Args<'_>) -> Result<Target, Reply<'static>> {
         (self.owned, self.needs_all_slots) = (true, false);
+        if let Row::Data(command) = row
+            && command.spec.group == Group::Search
+            && self.needs_own_way(command)
+        {
+            return Ok(Target::Several(command));
+        }
         if !self.node.mode().is_clustered() {
             return Ok(Target::Shard(self.node.shard.id()));
         }
@@ -81,6 +87,14 @@ impl Dispatch {
             Some(moved) => Err(moved),
             None => Ok(Target::Shard(shard)),
         }
+    }
+
+    /// Whether a command of search does not run as a script would. A search needs no draft, and a change of definitions
+    /// has to reach all shards in every mode.
+    #[cold]
+    fn needs_own_way(&self, command: &Command) -> bool {
+        let (mode, writes) = (self.node.mode(), command.spec.flags.has(Flags::WRITE));
+        self.session.multi.is_none() && (!writes || (mode.is_clustered() && !mode.forwards()))
     }
 
     /// The shard of the open transaction. Fails with the reply if its slots have moved since it was queued.

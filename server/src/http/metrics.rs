@@ -179,6 +179,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
     let keyspace = node.shard.keyspace();
     let uptime_ms = node.router.uptime_ms();
     let leads = u64::from(group.leader == Some(node.router.node_id()));
+    let [index_bytes, unlinked_vectors] = index_gauges(node);
     vec![
         gauge("ringfort_connected_clients", "Clients connected.", node.clients.len() as u64),
         gauge(
@@ -207,6 +208,8 @@ fn gauges(node: &Node) -> Vec<Metric> {
             "Bytes of the replies that ONCE keeps.",
             keyspace.kept_replies_bytes() as u64,
         ),
+        index_bytes,
+        unlinked_vectors,
         gauge("ringfort_raft_term", "The current term.", group.term),
         gauge("ringfort_raft_is_leader", "Whether this replica leads.", leads),
         has_leader(readiness::has_working_leader(node.shard.group())),
@@ -231,6 +234,25 @@ fn gauges(node: &Node) -> Vec<Metric> {
         gauge("ringfort_uptime_seconds", "Seconds since the start.", uptime_ms / 1000),
         loading(false),
     ]
+}
+
+fn index_gauges(node: &Node) -> [Metric; 2] {
+    let keyspace = node.shard.keyspace();
+    let unlinked: u64 =
+        keyspace.live_indexes().iter().map(|it| it.statistics().unlinked_vectors).sum();
+    [
+        (
+            "ringfort_index_bytes",
+            "The part of the used memory that search indexes take.",
+            keyspace.index_bytes() as f64,
+        ),
+        (
+            "ringfort_index_unlinked_vectors",
+            "Vectors that wait for their graph, and that queries compare one by one.",
+            unlinked as f64,
+        ),
+    ]
+    .map(|(name, help, value)| Metric { name, kind: Kind::Gauge, help, value })
 }
 
 /// What shows an accident: a wrong clock, a disk that hangs, a wrong data folder.

@@ -82,7 +82,7 @@ pub(super) async fn expect_restorable(replay: Replay) -> Result<(), ArchiveError
                         return Err(refused(&format!("{what}: {why}")));
                     }
                     Record::End => return Ok(()),
-                    Record::Key { .. } | Record::Library(_) => at += read,
+                    Record::Key { .. } | Record::Library(_) | Record::Indexes(_) => at += read,
                 }
             }
             bytes.drain(..at);

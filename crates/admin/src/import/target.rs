@@ -79,9 +79,10 @@ impl Target {
     }
 
     /// Runs a command about functions on every shard. It may run twice.
-    pub(super) async fn run_on_all_shards(&self, args: Vec<Bytes>) -> Result<Value> {
+    pub(super) async fn run_on_all_shards(&self, database: u8, args: Vec<Bytes>) -> Result<Value> {
         loop {
-            let for_all_shards = vec![ImportCommand { database: 0, args: args.clone() }];
+            let for_all_shards =
+                vec![ImportCommand { database: database.into(), args: args.clone() }];
             let request = ImportRequest { commands: Vec::new(), for_all_shards };
             let reply = self.request(request).await?.pop().unwrap_or(Value::Null);
             let retry_reason = temporary(&reply);

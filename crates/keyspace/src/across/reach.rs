@@ -1,6 +1,6 @@
 //! The data that commands access, as far as their arguments tell: what has to be locked for them.
 
-use crate::command::{Args, Coverage, Flags, Keys, Run, lookup};
+use crate::command::{Args, Coverage, Flags, Group, Keys, Run, lookup};
 use crate::entry::{Record, RecordReader};
 use crate::generic::has_key_patterns;
 use crate::hashing::hash;
@@ -91,7 +91,9 @@ impl Reach {
             && matches!(spec.keys, Keys::None)
             && !spec.flags.has(Flags::CHANGES_NO_DATA)
             && !spec.flags.has(Flags::CACHES_SCRIPT);
-        self.is_all |= spec.flags.has(Flags::KEYLESS_DATA) || changes_catalog || changes_shard;
+        let is_search = spec.group == Group::Search && matches!(command.run, Run::Draft(_));
+        self.is_all |=
+            spec.flags.has(Flags::KEYLESS_DATA) || is_search || changes_catalog || changes_shard;
     }
 
     /// Adds what another one reaches.

@@ -18,7 +18,12 @@ pub(crate) fn redis_version(level: Level) -> &'static str {
 /// What Redis 8.2 has in modules and this server has built in, with their versions. Clients look for these names before
 /// they use the commands.
 pub(crate) fn redis_modules(level: Level) -> &'static [(&'static str, i64)] {
-    if level < REDIS_8 { &[] } else { &[("bf", 20_802), ("ReJSON", 20_803)] }
+    const MODULES: [(&str, i64); 3] = [("bf", 20_802), ("ReJSON", 20_803), ("search", 80_205)];
+    match level {
+        ..REDIS_8 => &[],
+        REDIS_8..base::level::INCARNATIONS => &MODULES[..2],
+        _ => &MODULES,
+    }
 }
 
 /// The level that arguments need. `None`: every version knows the command with all its options.

@@ -27,7 +27,7 @@ use crate::put_back::PutBack;
 use crate::script::Engine;
 use crate::{
     across, bitmap, bloom, countmin, cuckoo, expiry, generic, geo, hash, hyperloglog, importing,
-    internal, json, list, once, script, set, stream, string, tdigest, topk, zset,
+    indexes, internal, json, list, once, script, set, stream, string, tdigest, topk, zset,
 };
 
 /// A request's arguments, the command's name first.
@@ -122,6 +122,7 @@ static FAMILIES: &[&[Command]] = &[
     expiry::COMMANDS,
     script::COMMANDS,
     json::COMMANDS,
+    indexes::COMMANDS,
     once::COMMANDS,
     internal::COMMANDS,
     importing::COMMANDS,
@@ -130,6 +131,7 @@ static FAMILIES: &[&[Command]] = &[
     script::CATALOG_COMMANDS,
     across::COMMANDS,
     generic::PART_COMMANDS,
+    indexes::INTERNAL_COMMANDS,
 ];
 
 /// The rows with their numbers, and their names.
@@ -269,7 +271,8 @@ mod tests {
                 assert!(arity < 0 || most_is_least, "{name}: a fixed arity, but arguments vary");
             }
             assert!(!(keyless && has_keys), "{name}: names keys, so it is not keyless");
-            let beside = row.spec.group == Group::Scripting || flags.has(Flags::INTERNAL);
+            let beside = matches!(row.spec.group, Group::Scripting | Group::Search)
+                || flags.has(Flags::INTERNAL);
             assert!(!write || keyless || has_keys || beside, "{name}: a write without keys");
             if let Keys::Range { first, last, step } = keys {
                 assert!(first >= words && step > 0, "{name}");

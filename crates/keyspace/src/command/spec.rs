@@ -63,6 +63,8 @@ pub enum Group {
     Scripting,
     /// JSON documents.
     Json,
+    /// Indexes and searches.
+    Search,
 }
 
 /// The metadata of a command; used for data commands and for the server's own.

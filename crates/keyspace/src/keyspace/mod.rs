@@ -20,6 +20,7 @@ use crate::discard::{Discarded, Discards};
 use crate::events::{Classes, EnabledEvents, Event};
 use crate::expired::ExpiryProgress;
 use crate::hashing::hash;
+use crate::indexes::{Indexes, Watchers};
 use crate::limits::{ConfiguredLimits, Limits, SharedLimits};
 use crate::locks::{Held, Locks, Unit};
 use crate::log_time::TimeJumps;
@@ -156,6 +157,7 @@ pub struct Keyspace {
     random_reads: AtomicU64,
     census: Census,
     pub(crate) access_notes: AccessNotes,
+    pub(crate) indexes: Indexes,
     /// Held while an entry is applied.
     entry: Mutex<()>,
     writer: Mutex<Writer>,
@@ -174,6 +176,7 @@ pub(crate) struct Writer {
     pub(crate) time_jumps: TimeJumps,
     /// See [`Keyspace::fix_write_time`].
     pub(crate) fixed_now_ms: Option<u64>,
+    pub(crate) watchers: Watchers,
 }
 
 impl Writer {
@@ -227,8 +230,10 @@ impl Keyspace {
                 growth: 0,
                 time_jumps: TimeJumps::default(),
                 fixed_now_ms: None,
+                watchers: Watchers::default(),
             }),
             access_notes: AccessNotes::default(),
+            indexes: Indexes::default(),
         }
     }
 
@@ -333,6 +338,7 @@ impl Keyspace {
         self.set_limits(meta.limits);
         self.set_configured_limits(meta.configured_limits);
         *self.catalog.lock() = meta.catalog;
+        self.follow_definitions(writer, false);
         self.set_hash_seed(writer, meta.hash_seed);
         Ok(())
     }
@@ -366,6 +372,8 @@ impl Keyspace {
     /// Empties every database, before a snapshot is loaded.
     pub fn clear(&self) {
         let mut writer = self.writer.lock();
+        *self.catalog.lock() = Arc::default();
+        self.follow_definitions(&mut writer, false);
         let mut locks = Locks::all(self);
         for held in locks.held_mut() {
             self.replace(&mut writer, held, SlotData::default());
@@ -376,7 +384,6 @@ impl Keyspace {
         (writer.growth, writer.time_jumps) = (0, TimeJumps::default());
         self.set_limits(Limits::initial());
         self.set_configured_limits(ConfiguredLimits::default());
-        *self.catalog.lock() = Arc::default();
         let identity: Vec<u8> = (0..self.databases()).collect();
         self.set_map(&identity);
     }
@@ -446,19 +453,24 @@ impl Keyspace {
             .map_or(1, |last| last + 1)
     }
 
-    /// Bytes of all keys, values and tables, without allocator overhead.
+    /// Bytes of all keys, values, tables and indexes, without allocator overhead.
     pub fn memory_bytes(&self) -> usize {
+        self.stored_bytes() + self.index_bytes()
+    }
+
+    /// The same without the indexes: what a checkpoint has.
+    pub fn stored_bytes(&self) -> usize {
         self.databases.iter().chain([&self.kept_replies]).map(Database::bytes).sum()
     }
 
-    /// The part of that which the replies of ONCE take. They cannot be evicted, and have a limit of their own.
+    /// The part of the memory which the replies of ONCE take. They cannot be evicted, and have a limit of their own.
     pub fn kept_replies_bytes(&self) -> usize {
         self.kept_replies.bytes()
     }
 
     /// The rest, which `maxmemory` limits.
     pub fn data_bytes(&self) -> usize {
-        self.databases.iter().map(Database::bytes).sum()
+        self.databases.iter().map(Database::bytes).sum::<usize>() + self.index_bytes()
     }
 
     /// The bytes that commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) have added under a limit. Unlike
@@ -649,6 +661,11 @@ impl Keyspace {
         self.writer.lock()
     }
 
+    /// The same for another thread than the one that writes, which may take long.
+    pub(crate) fn writer_when_free(&self) -> MutexGuard<'_, Writer> {
+        self.long_work.lock(&self.writer)
+    }
+
     /// A database by its index in storage.
     pub(crate) fn stored(&self, stored: u8) -> &Database {
         match stored {
@@ -730,6 +747,7 @@ impl Keyspace {
         let before = held.data.counts();
         let table = Arc::new(held.data.clear());
         writer.pins.save_table(held, &table, before.bytes);
+        writer.watchers.note_slot(self, held.unit);
         data.epochs = held.data.epochs;
         *held.data = data;
         let database = self.stored(held.unit.stored());

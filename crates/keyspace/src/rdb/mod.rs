@@ -17,6 +17,7 @@ mod file;
 mod functions;
 mod hash;
 mod hash_template;
+mod indexes;
 mod json;
 mod list;
 mod lzf;

@@ -57,17 +57,29 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Object, Fault> {
         Kind::Cuckoo => cuckoo::read(&mut parts)?.into_object(),
         _ => unreachable!("it is in VERSIONS"),
     };
-    parts.expect(part::END)?;
+    parts.end()?;
     Ok(object)
 }
 
 /// Reads the parts of a value.
-pub(super) struct Parts<'r, 'p>(&'r mut Reader<'p>);
+pub(super) struct Parts<'r, 'p>(pub(super) &'r mut Reader<'p>);
 
 impl<'p> Parts<'_, 'p> {
     pub(super) fn unsigned(&mut self) -> Result<u64, Fault> {
         self.expect(part::UNSIGNED)?;
         self.0.length()
+    }
+
+    /// Redis marks it as signed or not, depending on its version.
+    pub(super) fn signed(&mut self) -> Result<i64, Fault> {
+        match self.0.length()? {
+            part::SIGNED | part::UNSIGNED => Ok(self.0.length()? as i64),
+            _ => Err("a part of another kind is missing"),
+        }
+    }
+
+    pub(super) fn end(&mut self) -> Result<(), Fault> {
+        self.expect(part::END)
     }
 
     pub(super) fn double(&mut self) -> Result<f64, Fault> {

@@ -1,4 +1,4 @@
-//! The scripts and libraries of functions that a shard has: replicated, and part of checkpoints.
+//! The scripts, libraries of functions and definitions of indexes that a shard has: replicated, and part of checkpoints.
 //!
 //! Holds only their source code, and how the libraries described their functions when they were
 //! loaded. The engine compiles it when a script runs (`lua`), so most replicas never do.
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use resp::Reply;
+use search::Definitions;
 
 use crate::access::Txn;
 use crate::argument::integer;
@@ -46,6 +47,7 @@ pub(crate) struct Catalog {
     /// The `arrival` of the next script.
     next_arrival: u64,
     libraries: Arc<Libraries>,
+    definitions: Arc<Definitions>,
 }
 
 /// Libraries by their names. They are in an `Arc`, so that an engine can tell by the pointer
@@ -125,6 +127,16 @@ impl Catalog {
         &self.libraries
     }
 
+    /// The definitions of indexes.
+    pub(crate) fn definitions(&self) -> &Arc<Definitions> {
+        &self.definitions
+    }
+
+    /// The same, to be changed. The keyspace's indexes have to follow.
+    pub(crate) fn definitions_mut(&mut self) -> &mut Definitions {
+        Arc::make_mut(&mut self.definitions)
+    }
+
     /// Finds a function, ignoring case.
     pub(crate) fn function(&self, name: &str) -> Option<FoundFunction<'_>> {
         self.libraries.iter().find_map(|(library_name, library)| {
@@ -166,7 +178,8 @@ impl Catalog {
         self.libraries = from.libraries.clone();
     }
 
-    /// Adds the scripts of another catalog as far as there is room, and its libraries if `with_libraries`.
+    /// Adds the scripts of another catalog as far as there is room, and its libraries and definitions if
+    /// `with_libraries`.
     pub(crate) fn adopt(&mut self, from: &Catalog, with_libraries: bool) {
         for script in from.scripts.iter() {
             let fits = self.pinned_bytes + script.body.len() <= SCRIPTS_BYTES_MAX;
@@ -174,6 +187,7 @@ impl Catalog {
         }
         if with_libraries {
             Arc::make_mut(&mut self.libraries).extend(Libraries::clone(&from.libraries));
+            self.definitions = from.definitions.clone();
         }
     }
 
@@ -227,10 +241,16 @@ impl Catalog {
     }
 
     fn forget_scripts(&mut self) {
-        let libraries = self.libraries.clone();
-        *self = Catalog { next_arrival: self.next_arrival, libraries, ..Catalog::default() };
+        let (libraries, definitions) = (self.libraries.clone(), self.definitions.clone());
+        *self = Catalog {
+            next_arrival: self.next_arrival,
+            libraries,
+            definitions,
+            ..Catalog::default()
+        };
     }
 
+    /// Without the definitions, which have their own place in a checkpoint.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.next_arrival);
         put_varint(out, self.scripts.len() as u64);

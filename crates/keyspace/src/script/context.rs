@@ -9,7 +9,7 @@ use resp::{Protocol, Reply};
 use super::draft::Draft;
 use super::flags::ScriptFlags;
 use super::lua::FIRST_PROTOCOL;
-use crate::command::Args;
+use crate::command::{Args, Spec};
 use crate::keyspace::{Call, DATABASES_MAX};
 use crate::shortage::Shortage;
 
@@ -35,6 +35,11 @@ pub trait ScriptHost: Send + Sync {
     /// is not recorded as a denial.
     fn denies(&self, _args: Args<'_>, _is_trial: bool) -> Option<String> {
         None
+    }
+
+    /// Whether the script's user may use this command on all keys with a prefix: to read them, or also to write them.
+    fn may_access(&self, _spec: &'static Spec, _prefix: &[u8], _writes: bool) -> bool {
+        true
     }
 
     /// Whether this is a cluster. A script may then access only one slot, unless its flags allow

@@ -256,6 +256,12 @@ impl Engine {
         (context.draft.finish(), std::mem::take(&mut context.published))
     }
 
+    /// Runs a command of the group Search.
+    pub(crate) fn search(&self, args: Args<'_>) -> Reply<'static> {
+        let EngineContext { draft, host, .. } = &mut *self.context.borrow_mut();
+        crate::indexes::run_on_draft(draft, &**host, self.db, args)
+    }
+
     /// Runs an internal command on the draft, which makes it one of the effects.
     pub(super) fn record(&self, args: Args<'_>) {
         self.context.borrow_mut().draft.record(args);

@@ -135,7 +135,7 @@ impl Coverage {
     fn missing(&self) -> Vec<String> {
         let all: Vec<String> = commands().iter().map(|named| named.name()).collect();
         let refused = all.into_iter().filter(|name| {
-            !self.answered.contains_key(name) && !ONLY_WHILE_A_SCRIPT_RUNS.contains(&name.as_str())
+            !self.answered.contains_key(name) && !ONLY_OUTSIDE_A_LOG.contains(&name.as_str())
         });
         let encodings = ENCODINGS.iter().map(|name| (*name).to_owned());
         let absent = encodings.filter(|name| !self.encodings.contains(name.as_bytes()));
@@ -143,8 +143,9 @@ impl Coverage {
     }
 }
 
-/// These return an error unless a script is running, which is never the case in a log.
-const ONLY_WHILE_A_SCRIPT_RUNS: [&str; 2] = ["script|kill", "function|kill"];
+/// These return an error in a log: they need a running script, or are parts of a search.
+const ONLY_OUTSIDE_A_LOG: [&str; 5] =
+    ["script|kill", "function|kill", "ringfort.search", "ringfort.search-all", "ringfort.cursor"];
 
 /// All encodings, as in OBJECT ENCODING.
 const ENCODINGS: [&str; 9] =

@@ -341,6 +341,9 @@ pub struct RestoreRequest {
     /// counted.
     #[prost(bool, tag = "3")]
     pub replace: bool,
+    /// Changes of the definitions of indexes, which every shard makes. Since 0.4.0.
+    #[prost(message, repeated, tag = "4")]
+    pub indexes: ::prost::alloc::vec::Vec<ImportCommand>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoredKey {
@@ -365,7 +368,7 @@ pub struct RestoreResponse {
 pub struct ImportRequest {
     #[prost(message, repeated, tag = "1")]
     pub commands: ::prost::alloc::vec::Vec<ImportCommand>,
-    /// Commands about functions, which run on every shard.
+    /// Commands about functions and indexes, which run on every shard.
     #[prost(message, repeated, tag = "2")]
     pub for_all_shards: ::prost::alloc::vec::Vec<ImportCommand>,
 }
@@ -426,6 +429,29 @@ pub struct MeasurementsResponse {
     /// Not before 0.3.0.
     #[prost(message, optional, tag = "11")]
     pub transactions: ::core::option::Option<TransactionRates>,
+    /// The replica's search indexes. Since 0.4.0.
+    #[prost(message, repeated, tag = "12")]
+    pub indexes: ::prost::alloc::vec::Vec<IndexSize>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IndexSize {
+    #[prost(uint32, tag = "1")]
+    pub database: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub documents: u64,
+    /// Keys that are left out because a field has the wrong type.
+    #[prost(uint64, tag = "4")]
+    pub failures: u64,
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+    /// Vectors that are not in their graph yet.
+    #[prost(uint64, tag = "6")]
+    pub unlinked_vectors: u64,
+    /// Slots whose keys it does not have yet.
+    #[prost(uint64, tag = "7")]
+    pub unscanned_slots: u64,
 }
 /// Transactions across shards, over the last seconds.
 #[derive(Clone, PartialEq, ::prost::Message)]

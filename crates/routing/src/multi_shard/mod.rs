@@ -2,7 +2,8 @@
 //! forward`).
 //!
 //! SCAN asks the shards of the next slots (`scan`). DBSIZE and RANDOMKEY ask every shard (`counts`), as do SCRIPT LOAD,
-//! EXISTS and KILL (`scripts`). A server's command can read a key of any shard ([`read_key`]).
+//! EXISTS and KILL (`scripts`), and searches in every mode (`search`). A server's command can read a key of any shard
+//! ([`read_key`]).
 //!
 //! Invariant: a shard answers only if it owns every slot that it is asked about, from before it
 //! reads until after. So each slot is answered for exactly once, even while slots move. Decision
@@ -11,6 +12,7 @@
 mod counts;
 mod scan;
 mod scripts;
+mod search;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,12 +20,13 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use keyspace::command::{Coverage, DatabaseCommand, Flags};
+use keyspace::command::{Coverage, DatabaseCommand, Flags, Group};
 use keyspace::slot::{SLOTS, slot_of};
 use keyspace::{Args, Command, Run, encode_slots};
 use resp::{Protocol, Reply, Value};
 use tokio::time::Instant;
 
+pub use self::search::{MayRead, Searcher, search};
 pub use crate::any_slots::covers_all_shards;
 use crate::router::Router;
 use parking_lot::Mutex;
@@ -129,7 +132,10 @@ impl ShardClient {
         let mut deadline = Instant::now() + self.router.forward_timeout();
         let mut response =
             self.router.route(&TaskReplySink, shard, segment, &mut deadline).await.response;
-        self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
+        // A search is logged as a whole.
+        if command.spec.group != Group::Search {
+            self.router.metrics.log_commands(std::mem::take(&mut response.logged), "", b"");
+        }
         match response.outcome {
             Outcome::Moved => return None,
             Outcome::Unknown(cause) => *self.unknown.lock() = Some(cause),

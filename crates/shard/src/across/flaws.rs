@@ -1,5 +1,5 @@
-//! Mistakes that a simulation can plant in transactions across shards and in the delivery of messages, to show that it
-//! finds them. Without the feature `sim`, which only tests turn on, none can be planted.
+//! Mistakes that a simulation can plant in transactions across shards, the delivery of messages and searches, to show
+//! that it finds them. Without the feature `sim`, which only tests turn on, none can be planted.
 
 /// A mistake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +26,10 @@ pub enum Flaw {
     GapsIgnored,
     /// SUBSCRIBE is answered before other processes know of it.
     SubscribedEarly,
+    /// A search does not wait for the transactions that a shard has prepared.
+    SearchPastPrepared,
+    /// A search does not ask again for slots that have moved.
+    SearchLeavesSlots,
 }
 
 #[cfg(feature = "sim")]

@@ -95,6 +95,7 @@ impl Machine for ShardMachine {
             self.apply_commands(&entry)?;
         }
         self.tracking.end(entry.index);
+        self.keyspace.relieve_indexes();
         let later_steps = || self.slots.awaited_steps().saturating_sub(is_step.into());
         let in_flight = || self.batcher.flights.count() + later_steps();
         self.pacing.after_entry(&self.keyspace, entry.payload.len(), in_flight);
@@ -150,7 +151,7 @@ impl Machine for ShardMachine {
     }
 
     fn bytes(&self) -> u64 {
-        (self.keyspace.memory_bytes() + self.slots.staging_bytes()) as u64
+        (self.keyspace.stored_bytes() + self.slots.staging_bytes()) as u64
     }
 
     fn set_disk_full(&self, is_full: bool) {

@@ -8,7 +8,7 @@ use keyspace::Published;
 use keyspace::across::{Reach, ShardsState};
 use keyspace::script::ScriptHost;
 use keyspace::slot::slot_of;
-use keyspace::{Args, Call, DATABASES_MAX, Keyspace, Shortage};
+use keyspace::{Args, Call, DATABASES_MAX, Keyspace, Shortage, Spec};
 use parking_lot::Mutex;
 use resp::Reply;
 use transaction::Mode;
@@ -31,6 +31,15 @@ pub trait ScriptServer: Send + Sync {
 
     /// [`ScriptHost::denies`], for scripts of this user; `None`: without restrictions.
     fn denies(&self, user: Option<&ScriptUser>, args: Args<'_>, is_trial: bool) -> Option<String>;
+
+    /// [`ScriptHost::may_access`], for this user.
+    fn may_access(
+        &self,
+        user: &ScriptUser,
+        spec: &'static Spec,
+        prefix: &[u8],
+        writes: bool,
+    ) -> bool;
 
     /// [`ScriptHost::answer`]
     fn answer(&self, args: Args<'_>) -> Option<Reply<'static>>;
@@ -230,6 +239,13 @@ impl ScriptHost for ShardScriptHost {
         Some(denial)
     }
 
+    fn may_access(&self, spec: &'static Spec, prefix: &[u8], writes: bool) -> bool {
+        self.user
+            .lock()
+            .as_ref()
+            .is_none_or(|user| self.server.may_access(user, spec, prefix, writes))
+    }
+
     fn is_cluster(&self) -> bool {
         self.cluster.are_in_force()
     }
@@ -297,6 +313,10 @@ impl ScriptServer for NoServer {
     fn denies(&self, _: Option<&ScriptUser>, _: Args<'_>, _: bool) -> Option<String> {
         None
     }
+    fn may_access(&self, _: &ScriptUser, _: &'static Spec, _: &[u8], _: bool) -> bool {
+        true
+    }
+
     fn answer(&self, _: Args<'_>) -> Option<Reply<'static>> {
         None
     }

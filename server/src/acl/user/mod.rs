@@ -183,6 +183,12 @@ impl User {
         Err(reason)
     }
 
+    /// Whether it may use a command on all keys with a prefix: to read them, or also to write them.
+    pub fn covers(&self, spec: &'static Spec, prefix: &[u8], writes: bool) -> bool {
+        let number = self.catalog().position(spec).expect("a command that clients can call");
+        self.selectors.iter().any(|selector| selector.covers(number, prefix, writes))
+    }
+
     /// Applies the rules of ACL SETUSER; the error names the rule.
     pub fn apply_all(&mut self, rules: &[&[u8]], all_channels: bool) -> Result<(), RulesError> {
         for rule in join_selectors(rules)? {

@@ -102,9 +102,20 @@ export interface History {
 export interface Keys {
   hot: HotKey[];
   big: BigKey[];
+  indexes: Index[];
   slow: SlowCommand[];
   spread: SpreadPrefix[];
   locked: (InDoubt & { keys: string[] })[];
+}
+
+export interface Index {
+  name: string;
+  db: number;
+  documents: number;
+  failures: number;
+  bytes: number;
+  unlinked_vectors: number;
+  is_building: boolean;
 }
 
 export interface HotKey {

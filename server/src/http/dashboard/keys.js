@@ -1,4 +1,4 @@
-// Hot keys, big keys, slow commands and keys across shards: numbers for everyone, names after a login.
+// Hot keys, big keys, indexes, slow commands and keys across shards: numbers for everyone, names after a login.
 // @ts-check
 /** @import { Keys, Status } from "./contract" */
 
@@ -12,6 +12,7 @@ const PAUSE_MS = 5_000;
 export class KeyLists {
   #hot = byId("hot");
   #big = byId("big");
+  #indexes = byId("indexes");
   #slow = byId("slow");
   #spread = byId("spread");
   #form = byId("login", HTMLFormElement);
@@ -70,7 +71,7 @@ export class KeyLists {
   }
 
   /** @param {Keys} keys */
-  #showNames({ hot, big, slow, spread, locked }) {
+  #showNames({ hot, big, indexes, slow, spread, locked }) {
     this.#hasNames = true;
     this.#form.hidden = true;
     this.#logout.hidden = this.#credentials === null;
@@ -82,6 +83,10 @@ export class KeyLists {
     showBars(this.#big, big.map(({ key, db, shard, type, bytes: size }) => ({
       name: visible(key), shard, value: bytes(size), size, about: about(shard, db, type),
     })));
+    showBars(this.#indexes, indexes.map((index) => ({
+      name: visible(index.name), value: bytes(index.bytes), size: index.bytes, about: aboutIndex(index),
+    })));
+    byId("indexes-section").hidden = indexes.length === 0;
     showBars(this.#slow, slow.map(({ at_ms, us, node, command }) => ({
       name: command.map(visible).join(" "), value: latency(us), size: us,
       about: `${time(at_ms, "both")}, node ${node}`,
@@ -104,7 +109,8 @@ export class KeyLists {
     this.#form.hidden = false;
     this.#logout.hidden = true;
     setText(this.#message, why);
-    for (const list of [this.#hot, this.#big, this.#slow, this.#spread]) showBars(list, []);
+    for (const list of [this.#hot, this.#big, this.#indexes, this.#slow, this.#spread]) showBars(list, []);
+    byId("indexes-section").hidden = true;
     byId("spread-section").hidden = true;
     showLocked([]);
   }
@@ -117,6 +123,16 @@ function showLocked(locked) {
     return `Locked in shard ${shard}, waiting for shard ${home}: ${keys.map(visible).join(" ")}${more}`;
   });
   repeat(byId("locked"), lines, () => html("li"), setText);
+}
+
+/** @param {Keys["indexes"][number]} index */
+function aboutIndex({ db, documents, failures, unlinked_vectors, is_building }) {
+  return [
+    db && `database ${db}`,
+    `${count(documents)} keys${is_building ? " so far" : ""}`,
+    failures && `${count(failures)} left out`,
+    unlinked_vectors && `${count(unlinked_vectors)} vectors to link`,
+  ].filter(Boolean).join(", ");
 }
 
 /** @param {number} shard @param {number} db @param {string} text */

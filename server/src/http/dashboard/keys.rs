@@ -3,7 +3,8 @@
 use cluster::overview::ClusterView;
 use cluster::overview::in_doubt::{LockedKeys, locked_keys};
 use cluster::overview::keys::{
-    BigKey, HotKey, SlowCommand, SpreadPrefix, biggest, hottest, most_spread, slowest,
+    BigKey, HotKey, Index, SlowCommand, SpreadPrefix, biggest, hottest, indexes, most_spread,
+    slowest,
 };
 use serde::Serialize;
 
@@ -11,6 +12,7 @@ use serde::Serialize;
 struct Keys {
     hot: Vec<HotKey>,
     big: Vec<BigKey>,
+    indexes: Vec<Index>,
     slow: Vec<SlowCommand>,
     spread: Vec<SpreadPrefix>,
     locked: Vec<LockedKeys>,
@@ -21,6 +23,7 @@ pub(super) fn json(view: &ClusterView) -> String {
     let keys = Keys {
         hot: hottest(view),
         big: biggest(view),
+        indexes: indexes(view),
         slow: slowest(view),
         spread: most_spread(view),
         locked,

@@ -19,7 +19,7 @@ use super::dirty::DirtySet;
 use super::dumps;
 use super::lanes::{Lanes, Outcome};
 use super::master::Import;
-use super::plan::{Plan, SlotCommand, keys, plan};
+use super::plan::{INDEX, Plan, SlotCommand, describe, keys, plan};
 use super::state::{ImportState, Master};
 use super::target::Target;
 use crate::error::{Error, Result};
@@ -206,7 +206,8 @@ impl Feed {
             return Ok(());
         }
         if is_again {
-            self.run_on_all_shards(vec!["FUNCTION".into(), "FLUSH".into()]).await?;
+            self.run_on_all_shards(0, vec!["FUNCTION".into(), "FLUSH".into()]).await?;
+            self.drop_indexes(None).await;
         }
         let databases = self.state.borrow().databases.clone();
         self.records += 1;
@@ -252,7 +253,17 @@ impl Feed {
             }
             Record::Library(text) => {
                 let words: [&[u8]; 4] = [b"FUNCTION", b"LOAD", b"REPLACE", &text];
-                self.run_on_all_shards(words.map(Bytes::copy_from_slice).into()).await?;
+                self.run_on_all_shards(0, words.map(Bytes::copy_from_slice).into()).await?;
+            }
+            Record::Indexes(definitions) => {
+                let head: &[&str] = if self.replaces { &[INDEX] } else { &[INDEX, "new"] };
+                for (database, change) in definitions.changes() {
+                    let args = head
+                        .iter()
+                        .map(|word| Bytes::from(*word))
+                        .chain(change.into_iter().map(Bytes::from));
+                    self.run_on_all_shards(database, args.collect()).await?;
+                }
             }
             Record::Skipped { why, key: Some((database, key)), .. }
                 if database <= u8::MAX.into() =>
@@ -297,14 +308,15 @@ impl Feed {
                 self.dirty().leave_out(what.into());
                 self.dirty().has_unnamed = true;
             }
-            Plan::Flush(Some(database)) => self.flush(&[database], top).await,
-            Plan::Flush(None) => {
-                let databases = self.state.borrow().databases.clone();
+            Plan::Flush(which) => {
+                self.drop_indexes(which).await;
+                let databases =
+                    which.map_or_else(|| self.state.borrow().databases.clone(), |it| vec![it]);
                 self.flush(&databases, top).await;
             }
-            Plan::OnAllShards(args) => {
+            Plan::OnAllShards(database, args) => {
                 self.drain().await?;
-                self.run_on_all_shards(args).await?;
+                self.run_on_all_shards(database, args).await?;
             }
             Plan::FullResync => return Ok(Next::FullResync),
             Plan::Refused(why) => self.dirty().leave_out(why),
@@ -324,10 +336,23 @@ impl Feed {
         }
     }
 
-    async fn run_on_all_shards(&mut self, args: Vec<Bytes>) -> Result<()> {
-        let what = args.iter().take(2).map(|arg| String::from_utf8_lossy(arg).into_owned());
-        let what = what.collect::<Vec<_>>().join(" ");
-        if let Value::Error(error) = self.target.run_on_all_shards(args).await? {
+    /// Drops the indexes of one database, or of all, as a flush does. One master of several flushes only its own keys.
+    async fn drop_indexes(&mut self, database: Option<u8>) {
+        if self.state.borrow().masters.len() == 1 {
+            let args = [INDEX, "flush", if database.is_some() { "one" } else { "all" }];
+            // A cluster refuses this if it has no search yet or lacks the database, and so has no index there.
+            let _ =
+                self.run_on_all_shards(database.unwrap_or(0), args.map(Bytes::from).into()).await;
+        }
+    }
+
+    async fn run_on_all_shards(&mut self, database: u8, args: Vec<Bytes>) -> Result<()> {
+        let what = describe(&args);
+        // A source repeats FT.ALTER for fields that exist, and so does an import that resumes.
+        let is_harmless = |error: &str| error.starts_with("Duplicate field");
+        if let Value::Error(error) = self.target.run_on_all_shards(database, args).await?
+            && !is_harmless(&error)
+        {
             self.dirty().leave_out(format!("{what}: {error}"));
         }
         Ok(())

@@ -197,6 +197,9 @@ impl Master {
                 self.status.keys_total.set(*keys);
                 self.status.follows.set(false);
             }
+            redis_source::Event::Record(
+                keyspace::Record::Indexes(_) | keyspace::Record::Library(_),
+            ) => {}
             redis_source::Event::Record(_) => count(&self.status.keys, 1),
             redis_source::Event::SnapshotEnded => self.status.follows.set(true),
             redis_source::Event::Commands(commands) => {

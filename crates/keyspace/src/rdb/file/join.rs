@@ -30,7 +30,8 @@ impl RdbJoin {
         }
     }
 
-    /// The head of the joined file. Every shard with slots has all libraries, so it is one of theirs.
+    /// The head of the joined file. Every shard with slots has all libraries and definitions, so it is one of
+    /// theirs.
     pub fn head(heads: Vec<Vec<u8>>) -> Option<Vec<u8>> {
         heads.into_iter().max_by_key(|head| {
             head.get(..HEADER_BYTES).and_then(Header::parse).map(|header| header.version)

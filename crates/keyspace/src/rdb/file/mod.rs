@@ -10,7 +10,7 @@
 //!
 //! A key that cannot be loaded is named, and the file continues after it.
 //!
-//! Leaves out: data of modules, how recently or often keys were used, and the state of streams that
+//! Leaves out: data of modules other than search indexes, how recently or often keys were used, and the state of streams that
 //! Redis 7.0 does not know.
 
 mod checksum;
@@ -32,6 +32,9 @@ pub use writer::RdbWriter;
 const REDIS: &[u8] = b"REDIS";
 const VALKEY: &[u8] = b"VALKEY";
 const HEADER_BYTES: usize = 9;
+
+/// The field with the definitions of indexes. Redis ignores a field that it does not know.
+const INDEXES_FIELD: &[u8] = b"ringfort-indexes";
 
 /// The opcodes before records.
 mod opcode {

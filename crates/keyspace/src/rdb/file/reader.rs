@@ -3,11 +3,16 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
+use search::Definitions;
+
 use super::super::functions::LIBRARY;
 use super::super::hash_template::Templates;
+use super::super::module::Parts;
 use super::super::reader::Reader;
-use super::super::{Dialect, EMPTY, Loaded, dump_loaded, kind, skip, stream, value, with_footer};
-use super::{FileFault, HEADER_BYTES, Header, ReadFault, name_of, opcode};
+use super::super::{
+    Dialect, EMPTY, Loaded, dump_loaded, indexes, kind, skip, stream, value, with_footer,
+};
+use super::{FileFault, HEADER_BYTES, Header, INDEXES_FIELD, ReadFault, name_of, opcode};
 use crate::budget::BYTES_MAX;
 use crate::limits::Limits;
 use crate::object::Data;
@@ -30,6 +35,8 @@ pub enum Record<'b> {
     },
     /// The text of a library of functions.
     Library(Cow<'b, [u8]>),
+    /// The definitions of search indexes.
+    Indexes(Definitions),
     /// Something that cannot be loaded. The file continues after it.
     Skipped {
         /// What it is: `key "name" of database 0`.
@@ -52,8 +59,8 @@ pub struct RdbReader {
     /// Whether the first record was read, which begins with the header.
     begun: bool,
     database: u64,
-    /// What modules knew of the last key, which was returned without it.
-    metadata: Option<String>,
+    /// What the last record was returned without, and why.
+    left_out: Vec<(String, String)>,
     templates: Templates,
     /// Slots whose keys were not complete.
     imported: Vec<RangeInclusive<u64>>,
@@ -62,8 +69,8 @@ pub struct RdbReader {
 impl RdbReader {
     /// The record at the start of `bytes`, and its length; `None` if `bytes` is too short for it.
     pub fn next<'b>(&mut self, bytes: &'b [u8]) -> Result<Option<(usize, Record<'b>)>, ReadFault> {
-        if let Some(what) = self.metadata.take() {
-            return Ok(Some((0, Record::Skipped { what, why: NO_MODULES.into(), key: None })));
+        if let Some((what, why)) = self.left_out.pop() {
+            return Ok(Some((0, Record::Skipped { what, why, key: None })));
         }
         let mut reader = Reader::new(bytes);
         match self.record(&mut reader) {
@@ -90,7 +97,11 @@ impl RdbReader {
         let (mut database, mut expires_at_ms, mut metadata) = (self.database, None, None);
         let record = loop {
             match (reader.byte()?, dialect) {
-                (opcode::FIELD, _) => drop((reader.string()?, reader.string()?)),
+                (opcode::FIELD, _) => {
+                    if let (INDEXES_FIELD, bytes) = (&*reader.string()?, reader.string()?) {
+                        break Record::Indexes(Definitions::decode(&bytes).ok_or(DAMAGED_INDEXES)?);
+                    }
+                }
                 (opcode::SIZES, _) => drop((reader.length()?, reader.length()?)),
                 (opcode::SLOT, _) => drop((reader.length()?, reader.length()?, reader.length()?)),
                 (opcode::DATABASE, _) => database = reader.length()?,
@@ -104,7 +115,11 @@ impl RdbReader {
                     let seconds = u32::from_le_bytes(reader.array()?);
                     expires_at_ms = Some(u64::from(seconds) * 1000);
                 }
-                (opcode::MODULE, _) => break module_data(reader)?,
+                (opcode::MODULE, _) => {
+                    if let Some(record) = self.module_data(reader)? {
+                        break record;
+                    }
+                }
                 (opcode::OLD_LIBRARY, _) => break old_library(reader)?,
                 (LIBRARY, _) => break Record::Library(reader.string()?),
                 (opcode::HASH_TEMPLATE, Dialect::Redis) => self.templates.read(reader)?,
@@ -123,7 +138,10 @@ impl RdbReader {
             }
         };
         if let (Record::Key { key, .. }, Some(names)) = (&record, metadata) {
-            self.metadata = Some(format!("metadata {names} of {}", name_of(key, database)));
+            self.left_out.push((
+                format!("metadata {names} of {}", name_of(key, database)),
+                NO_MODULES.into(),
+            ));
         }
         (self.begun, self.database) = (true, database);
         Ok(record)
@@ -160,6 +178,37 @@ impl RdbReader {
         }
     }
 
+    /// What a module stores beside the keys. `None`: it is the query engine's, and empty.
+    fn module_data(
+        &mut self,
+        reader: &mut Reader<'_>,
+    ) -> Result<Option<Record<'static>>, ReadFault> {
+        let id = reader.length()?;
+        let (name, mut start) = (skip::module_name(id), reader.clone());
+        skip::module_data(reader)?;
+        let mut parts = Parts(&mut start);
+        // The first number says whether it was stored before or after the keys.
+        let count = parts.unsigned().and_then(|_| match Parts(&mut parts.0.clone()).end() {
+            Ok(()) => Ok(0),
+            Err(_) => parts.unsigned(),
+        });
+        let (what, why) = match (&name[..], count) {
+            (indexes::INDEXES | indexes::DICTIONARIES, Ok(0)) => return Ok(None),
+            (indexes::INDEXES, Ok(count)) => match indexes::read(&mut parts, id & 0x3FF, count) {
+                Ok(found) => {
+                    self.left_out = found.left_out;
+                    return Ok(Some(Record::Indexes(found.definitions)));
+                }
+                Err(why) => (format!("{count} search indexes"), why),
+            },
+            (indexes::DICTIONARIES, _) => {
+                ("the dictionaries of FT.DICTADD".into(), "they are not supported")
+            }
+            _ => (format!("data of the module {name}"), NO_MODULES),
+        };
+        Ok(Some(Record::Skipped { what, why: why.into(), key: None }))
+    }
+
     /// Slots that another node was moving to this one. It still owned them, so its file has their
     /// keys.
     fn import(&mut self, reader: &mut Reader<'_>) -> Result<Record<'static>, ReadFault> {
@@ -178,6 +227,7 @@ impl RdbReader {
     }
 }
 
+const DAMAGED_INDEXES: FileFault = "the definitions of indexes are damaged, or of a newer version";
 const NO_MODULES: FileFault = "modules are not supported";
 const WRITE_WHILE_SAVED: FileFault = "it has writes that were made while it was saved, as Valkey \
     stores them on a replica: let the server save it again with SAVE";
@@ -228,12 +278,6 @@ fn skipped(
         Err(fault) => return Err(format!("{what} and all after it: {fault}").into()),
     };
     Ok(Record::Skipped { what, why, key: Some((database, key)) })
-}
-
-fn module_data(reader: &mut Reader<'_>) -> Result<Record<'static>, ReadFault> {
-    let what = format!("data of the module {}", skip::module_name(reader.length()?));
-    skip::module_data(reader)?;
-    Ok(Record::Skipped { what, why: NO_MODULES.into(), key: None })
 }
 
 /// The names of what modules know of the next key.

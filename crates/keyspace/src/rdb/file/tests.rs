@@ -72,6 +72,15 @@ fn records(file: &[u8]) -> Vec<(u64, String, Option<u64>)> {
                     Record::Library(code) => {
                         found.push((98, String::from_utf8(code.into_owned()).unwrap(), None));
                     }
+                    Record::Indexes(definitions) => {
+                        for (db, change) in definitions.changes() {
+                            found.push((
+                                db.into(),
+                                String::from_utf8(change.join(&b' ')).unwrap(),
+                                None,
+                            ));
+                        }
+                    }
                     Record::End => break,
                 }
             }

@@ -7,7 +7,7 @@ use super::super::{
     Dialect, RdbTarget, VERSION, VERSION_FIELD_EXPIRIES, VERSION_VALKEY, VERSION_WITHOUT_LISTPACKS,
     put_for, put_found, writer,
 };
-use super::{FileFault, name_of, opcode};
+use super::{FileFault, INDEXES_FIELD, name_of, opcode};
 use crate::access::Found;
 use crate::locks::Unit;
 use crate::packed::Packed;
@@ -101,6 +101,11 @@ impl RdbWriter {
             out.push(opcode::FIELD);
             writer::put_string(out, name.as_bytes());
             writer::put_string(out, text.as_bytes());
+        }
+        if !meta.catalog.definitions().is_empty() {
+            out.push(opcode::FIELD);
+            writer::put_string(out, INDEXES_FIELD);
+            writer::put_string(out, &meta.catalog.definitions().encode());
         }
         for (name, library) in meta.catalog.libraries().iter() {
             if !self.target.has_listpacks {

@@ -1,16 +1,23 @@
-//! Commands on a draft that name no keys, but may access all: FLUSHALL, DBSIZE, KEYS, SCAN.
+//! Commands on a draft that name no keys, but may access all: FLUSHALL, DBSIZE, KEYS, SCAN, searches.
 
 use resp::Reply;
 
-use super::Draft;
-use crate::command::{Args, Coverage, DatabaseCommand, lookup};
+use super::{Draft, Origin};
+use crate::command::{Args, Coverage, DatabaseCommand, Group, lookup};
+use crate::indexes::{self, Overlay};
 use crate::keyspace::{Call, Keyspace};
+use crate::long_work::LongWork;
 use crate::number::parse_i64;
 
 impl Draft {
     /// Runs a command that names no keys but may access all: FLUSHALL, DBSIZE, KEYS.
     pub(super) fn call_without_keys(&mut self, call: &Call<'_>, reply: &mut dyn FnMut(Reply<'_>)) {
         let db = usize::from(call.db);
+        if call.command.spec.group == Group::Search && !call.command.run.writes() {
+            return reply(self.search(call));
+        } else if call.command.spec.group == Group::Search {
+            self.copy_indexed(call);
+        }
         if call.command.run.writes() {
             let mut refused = false;
             self.databases_changed = true;
@@ -39,6 +46,36 @@ impl Draft {
             }
             Some(base_db) => reply(self.read_merged(call, base_db)),
         }
+    }
+
+    /// This draft's part of a search.
+    fn search(&mut self, call: &Call<'_>) -> Reply<'static> {
+        let copied =
+            |db: u8| self.copied_keys[usize::from(db)].keys().map(|key| &key[..]).collect();
+        let base = self.base_databases[usize::from(call.db)].map(|db| (db, copied(db)));
+        let overlay = Overlay { keyspace: &self.overlay, db: call.db, base };
+        let (part, has_hidden_expiry) =
+            indexes::part_of_draft(&self.base, &overlay, call.args, self.now_ms);
+        if has_hidden_expiry {
+            self.need_entry();
+        }
+        part
+    }
+
+    /// Copies the keys that are about to be deleted with their index, so that later commands miss them.
+    fn copy_indexed(&mut self, call: &Call<'_>) {
+        let catalog = self.overlay.catalog();
+        let found = catalog.definitions().find(call.db, call.args[1]);
+        let Some(((_, definition), base_db)) = found.zip(self.base_databases[usize::from(call.db)])
+        else {
+            return;
+        };
+        let base = self.base.clone();
+        base.long_work.run(LongWork::Write, usize::MAX, || {
+            for key in indexes::doomed_keys(&base, base_db, definition, self.now_ms) {
+                self.copy_up(call.db, &key, Origin::Base);
+            }
+        });
     }
 
     /// Answers a read of a whole database of which some keys are in the overlay.

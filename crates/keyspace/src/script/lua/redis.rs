@@ -15,7 +15,7 @@ use super::{
     COPIED_BYTES_MAX, MESSAGE_BYTES_MAX, NativeError, NativeResult, bytes_argument, function,
     function_with_outcome, message_of,
 };
-use crate::command::{Flags, Run, lookup};
+use crate::command::{Flags, Group, Run, lookup};
 use crate::keyspace::Call;
 use crate::publish::Published;
 use crate::script::WRONG_COUNT;
@@ -161,13 +161,14 @@ fn run(
     if !spec.accepts(args.len()) {
         return Err(WRONG_COUNT.into());
     }
-    if spec.flags.has(Flags::NOSCRIPT) || matches!(command.run, Run::Draft(_)) {
+    let is_search = spec.group == Group::Search;
+    if spec.flags.has(Flags::NOSCRIPT) || (matches!(command.run, Run::Draft(_)) && !is_search) {
         return Err(NOT_FROM_SCRIPTS.into());
     }
     if let Some(refusal) = host.denies(args, false) {
         return Err(refusal);
     }
-    let writes = command.run.writes();
+    let writes = command.run.writes() || spec.flags.has(Flags::WRITE);
     if writes && script.reads_only {
         return Err(READ_ONLY.into());
     }
@@ -194,6 +195,9 @@ fn run(
     }
     if host.is_cluster() {
         stay_in_slot(script, &call, &**host)?;
+    }
+    if is_search {
+        return answer(crate::indexes::run_on_draft(draft, &**host, call.db, args));
     }
     let mut answered = Err(String::new());
     draft.call(&call, &mut |reply| answered = answer(reply));

@@ -50,6 +50,8 @@ const WITHOUT_CASE: &[&str] = &[
     "ringfort.forget-scripts",
     "ringfort.library",
     "ringfort.delete-libraries",
+    "ringfort.index",
+    "ringfort.delete-indexed",
     // They only run other commands.
     "ringfort.at",
     "ringfort.import",

@@ -8,6 +8,10 @@ use redis_source::Command;
 use super::dirty::Key;
 use super::rewrite;
 
+mod indexes;
+
+pub(super) use self::indexes::{INDEX, describe};
+
 /// What to do for a command of the source.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
@@ -17,8 +21,8 @@ pub(super) enum Plan {
     CrossSlot(Vec<u16>, Command),
     /// Empty one database, or all.
     Flush(Option<u8>),
-    /// Run a command about functions on every shard.
-    OnAllShards(Vec<Bytes>),
+    /// Run a command about functions or indexes on every shard, in this database.
+    OnAllShards(u8, Vec<Bytes>),
     /// Load a new snapshot: the cluster has no such command.
     FullResync,
     /// Copy its keys from the source: here it could have another effect.
@@ -46,12 +50,15 @@ pub(super) fn plan(command: Command, now_ms: u64) -> Plan {
         return Plan::Refused(format!("database {database} does not exist in the cluster"));
     };
     let args = rewrite::without_limit(rewrite::to_absolute_times(args, now_ms));
+    if let Some(plan) = indexes::plan(database, &args) {
+        return plan;
+    }
     let words: Vec<&[u8]> = args.iter().map(|arg| &arg[..]).collect();
     let Some(row) = keyspace::lookup(&words).filter(|row| row.spec.accepts(words.len())) else {
         return Plan::Unknown(database, args);
     };
     match row.spec.coverage {
-        Coverage::Scripts => return Plan::OnAllShards(args),
+        Coverage::Scripts => return Plan::OnAllShards(0, args),
         Coverage::Database(DatabaseCommand::Flush) => return Plan::Flush(Some(database)),
         Coverage::Database(DatabaseCommand::FlushAll) => return Plan::Flush(None),
         Coverage::Database(DatabaseCommand::Swap) => return Plan::FullResync,
@@ -161,11 +168,24 @@ mod tests {
     fn commands_without_keys_concern_databases_functions_or_nothing() {
         assert_eq!(plan_of("FLUSHDB ASYNC"), Plan::Flush(Some(2)));
         assert_eq!(plan_of("FLUSHALL"), Plan::Flush(None));
-        assert_eq!(plan_of("FUNCTION FLUSH"), Plan::OnAllShards(words("FUNCTION FLUSH")));
+        assert_eq!(plan_of("FUNCTION FLUSH"), Plan::OnAllShards(0, words("FUNCTION FLUSH")));
         assert_eq!(plan_of("SWAPDB 0 1"), Plan::FullResync);
-        for line in ["FT.CREATE i", "GET", "KEYS *"] {
+        for line in ["TS.QUERYINDEX i", "GET", "KEYS *"] {
             assert_eq!(plan_of(line), Plan::Unknown(2, words(line)));
         }
+    }
+
+    #[test]
+    fn changes_of_indexes_run_on_all_shards_unless_they_delete_keys() {
+        for (line, change) in [
+            ("FT._CREATEIFNX i SCHEMA g TAG", "put i SCHEMA g TAG"),
+            ("FT._DROPINDEXIFX i", "drop i"),
+            ("FT.DROP i KEEPDOCS", "drop i"),
+            ("FT.ALIASUPDATE a i", "alias a i"),
+        ] {
+            assert_eq!(plan_of(line), Plan::OnAllShards(2, words(&format!("{INDEX} {change}"))));
+        }
+        assert_eq!(plan_of("FT.DROPINDEX i DD"), Plan::FullResync);
     }
 
     #[test]

@@ -1,0 +1,336 @@
+//! One index of a replica, and how it is brought up to date.
+//!
+//! Two kinds of work are left to it. The keys that writes have noted are few, and are all indexed in one step. The keys
+//! of whole slots, after the index was created or slots were replaced, are indexed in many steps. Searches wait for
+//! both.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use search::{Definition, Error, Index, Record, SlotSet, Statistics, Store};
+
+use super::notes::Notes;
+use super::records::{Stored, is_of_type};
+use crate::keyspace::Keyspace;
+use crate::packed::Packed;
+use crate::slot::{SLOTS, slot_of};
+use crate::slot_data::SlotData;
+
+/// The work of one step over whole slots, in bytes of text: some tens of milliseconds, for which searches wait.
+const STEP_WEIGHT: usize = 1 << 20;
+
+/// The same for a search on a thread for which others wait, and how long that waits for the index's lock.
+const QUICK_WEIGHT: usize = 64 << 10;
+const QUICK_WAIT: Duration = Duration::from_millis(2);
+
+/// What it costs to look at a key, and to index one, beside its bytes.
+const LOOK_WEIGHT: usize = 4;
+const INDEX_WEIGHT: usize = 256;
+
+/// See the module's documentation.
+pub struct LiveIndex {
+    name: Box<[u8]>,
+    definition: Arc<Definition>,
+    /// Its database's place in storage, which SWAPDB does not change.
+    stored: u8,
+    built: RwLock<Built>,
+    pub(super) notes: Mutex<Notes>,
+    /// As of the last step.
+    statistics: Mutex<Statistics>,
+    bytes: AtomicUsize,
+}
+
+/// An index with the work on whole slots that it still needs.
+pub(super) struct Built {
+    pub(super) index: Index,
+    /// The slots whose keys may be missing, and the hash at which the scan of the first one goes on.
+    unscanned: SlotSet,
+    next_hash: u32,
+    /// Keys of replaced slots, which may be gone.
+    doubtful: Vec<Box<[u8]>>,
+    /// Counts that work.
+    pub(super) progress: u64,
+}
+
+impl Built {
+    /// The slots that it lacks, and at least 1 while any work on slots is left.
+    pub(super) fn unscanned_slots(&self) -> u64 {
+        (self.unscanned.count() as u64).max((!self.doubtful.is_empty()).into())
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.doubtful.is_empty() && self.unscanned.first().is_none()
+    }
+}
+
+impl LiveIndex {
+    /// `scans`: it gets the keys that exist, and not only those of later writes.
+    pub(super) fn new(
+        name: &[u8],
+        definition: Arc<Definition>,
+        stored: u8,
+        scans: bool,
+    ) -> LiveIndex {
+        let mut unscanned = SlotSet::default();
+        if scans {
+            unscanned.insert_range(0, SLOTS - 1);
+        }
+        let mut statistics = Statistics::default();
+        statistics.unscanned_slots = unscanned.count() as u64;
+        let built = Built {
+            index: Index::new(definition.clone()),
+            unscanned,
+            next_hash: 0,
+            doubtful: Vec::new(),
+            progress: 0,
+        };
+        LiveIndex {
+            name: name.into(),
+            definition,
+            stored,
+            built: RwLock::new(built),
+            notes: Mutex::default(),
+            statistics: Mutex::new(statistics),
+            bytes: AtomicUsize::new(0),
+        }
+    }
+
+    /// The name that clients gave it.
+    pub fn name(&self) -> &[u8] {
+        &self.name
+    }
+
+    /// Its database's place in storage.
+    pub fn stored(&self) -> u8 {
+        self.stored
+    }
+
+    /// Its size as of a moment ago. It does not wait for a step.
+    pub fn statistics(&self) -> Statistics {
+        self.statistics.lock().clone()
+    }
+
+    pub(super) fn definition(&self) -> &Arc<Definition> {
+        &self.definition
+    }
+
+    pub(super) fn is_of(&self, definition: &Arc<Definition>, stored: u8) -> bool {
+        Arc::ptr_eq(&self.definition, definition) && self.stored == stored
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.notes.lock().is_retired = true;
+    }
+
+    /// Makes one step. Returns whether the index then has all keys.
+    pub fn catch_up(&self, keyspace: &Keyspace) -> bool {
+        self.current(keyspace, false).is_some_and(|built| built.is_whole())
+    }
+
+    /// Indexes the noted keys if there are too many.
+    pub(super) fn relieve(&self, keyspace: &Keyspace) {
+        if self.notes.lock().is_full() {
+            self.step(keyspace, &mut self.built.write(), 0);
+        }
+    }
+
+    /// The index with all writes that have ended, after a step if it needs one. Whole slots may still be missing.
+    /// `None`: the caller `is_quick`, and that would take long.
+    pub(super) fn current(
+        &self,
+        keyspace: &Keyspace,
+        is_quick: bool,
+    ) -> Option<RwLockReadGuard<'_, Built>> {
+        let built = if is_quick { self.built.try_read_for(QUICK_WAIT)? } else { self.built.read() };
+        let notes = self.notes.lock();
+        if notes.is_empty() && built.is_whole() {
+            return Some(built);
+        } else if is_quick && notes.weight > QUICK_WEIGHT {
+            return None;
+        }
+        drop((notes, built));
+        let mut built =
+            if is_quick { self.built.try_write_for(QUICK_WAIT)? } else { self.built.write() };
+        self.step(keyspace, &mut built, if is_quick { QUICK_WEIGHT } else { STEP_WEIGHT });
+        Some(RwLockWriteGuard::downgrade(built))
+    }
+
+    /// Notes are taken last: a scan reads each slot at another moment, and they make up the difference.
+    fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
+        loop {
+            self.work_on_slots(keyspace, built, &mut weight_left);
+            let Notes { changed, replaced, .. } = {
+                let _between_writes = keyspace.writer_when_free();
+                let mut notes = self.notes.lock();
+                let rest = Notes { is_retired: notes.is_retired, ..Notes::default() };
+                std::mem::replace(&mut *notes, rest)
+            };
+            changed.into_keys().for_each(|key| _ = self.refresh(keyspace, &mut built.index, &key));
+            let Some(replaced) = replaced else { break };
+            built.doubtful.extend(built.index.take_slots(&replaced));
+            built.unscanned.add(&replaced);
+            built.next_hash = 0;
+            weight_left = weight_left.saturating_sub(QUICK_WEIGHT);
+            if weight_left == 0 {
+                break;
+            }
+        }
+        self.publish(built);
+        keyspace.indexes.count_bytes();
+    }
+
+    fn publish(&self, built: &Built) {
+        let mut statistics = built.index.statistics();
+        statistics.unscanned_slots = built.unscanned_slots();
+        self.bytes.store(statistics.bytes as usize, Ordering::Relaxed);
+        *self.statistics.lock() = statistics;
+    }
+
+    fn work_on_slots(&self, keyspace: &Keyspace, built: &mut Built, weight_left: &mut usize) {
+        while *weight_left > 0 {
+            let weight = match (built.doubtful.pop(), built.unscanned.first()) {
+                (Some(key), _) => self.refresh(keyspace, &mut built.index, &key),
+                (None, Some(slot)) => self.scan(keyspace, built, slot, *weight_left),
+                (None, None) => return built.doubtful.shrink_to_fit(),
+            };
+            built.progress += 1;
+            *weight_left = weight_left.saturating_sub(weight);
+        }
+    }
+
+    /// Indexes the next keys of a slot. Returns the weight of that.
+    fn scan(&self, keyspace: &Keyspace, built: &mut Built, slot: u16, weight_max: usize) -> usize {
+        let (mut found, mut weight, mut rest) = (Vec::new(), 1, None);
+        if let Some(data) = self.lock_slot(keyspace, slot) {
+            let mut last = None;
+            for (hash, packed) in data.table().iter_from(built.next_hash) {
+                if weight >= weight_max && last.is_some_and(|last| last != hash) {
+                    rest = Some(hash);
+                    break;
+                }
+                (last, weight) = (Some(hash), weight + LOOK_WEIGHT);
+                if self.definition.covers(packed.key()) && is_of_type(packed, &self.definition) {
+                    weight += INDEX_WEIGHT + packed.heap_bytes() / 4;
+                    found.push(packed.clone());
+                }
+            }
+        }
+        built.next_hash = rest.unwrap_or(0);
+        if rest.is_none() {
+            built.unscanned.remove(slot);
+        }
+        for record in found.into_iter().map(Stored::whole) {
+            built.index.put(record.packed.key(), slot, Some(&record));
+        }
+        weight
+    }
+
+    /// Indexes a key as it was when the notes were last taken. Returns the weight of that.
+    fn refresh(&self, keyspace: &Keyspace, index: &mut Index, key: &[u8]) -> usize {
+        // A slot that was replaced since is scanned anew anyway.
+        let record = self.read(keyspace, key).unwrap_or(None).map(Stored::whole);
+        index.put(key, slot_of(key), record.as_ref().map(|record| record as &dyn Record));
+        INDEX_WEIGHT + record.map_or(0, |record| record.packed.heap_bytes() / 4)
+    }
+
+    /// A key as it was when the notes were last taken, if it had the index's type.
+    fn read(&self, keyspace: &Keyspace, key: &[u8]) -> search::Result<Option<Packed>> {
+        let slot = slot_of(key);
+        let data = self.lock_slot(keyspace, slot);
+        let notes = self.notes.lock();
+        if notes.is_retired || notes.replaced.as_ref().is_some_and(|slots| slots.contains(slot)) {
+            return Err(Error::Interrupted);
+        }
+        let now = || {
+            data.as_ref()?
+                .get(keyspace.hashed(key))
+                .filter(|it| is_of_type(it, &self.definition))
+                .cloned()
+        };
+        Ok(notes.changed.get(key).cloned().unwrap_or_else(now))
+    }
+
+    fn lock_slot<'k>(&self, keyspace: &'k Keyspace, slot: u16) -> Option<MutexGuard<'k, SlotData>> {
+        Some(
+            keyspace.long_work.lock(&keyspace.stored(self.stored).slots()?[usize::from(slot)].data),
+        )
+    }
+
+    /// Whether it has missed writes because it was dropped.
+    pub(super) fn is_retired(&self) -> bool {
+        self.notes.lock().is_retired
+    }
+}
+
+/// The graphs of its vectors. Only the background task calls these.
+impl LiveIndex {
+    /// Makes one step towards graphs with all vectors; `false`: they have them. Searches go on while it is planned.
+    pub fn link(&self) -> bool {
+        let planned = self.built.read().index.plan_graph();
+        let Some(change) = planned else { return false };
+        let mut built = self.built.write();
+        built.index.change_graph(change);
+        self.publish(&built);
+        true
+    }
+
+    /// Whether a field has a graph.
+    pub fn has_graph(&self) -> bool {
+        self.definition.has_graph()
+    }
+
+    /// The vectors in its graphs, and how many were ever linked or removed.
+    pub fn graph_progress(&self) -> (u64, u64) {
+        self.built.read().index.graph_progress()
+    }
+
+    /// Its graphs, for [`LiveIndex::adopt_graphs`].
+    pub fn save_graphs(&self) -> Vec<u8> {
+        self.built.read().index.save_graphs()
+    }
+
+    /// Takes the links of saved graphs, before [`LiveIndex::link`] is first called. Returns how many vectors they had.
+    pub fn adopt_graphs(&self, saved: &[u8]) -> u64 {
+        let mut built = self.built.write();
+        let adopted = built.index.adopt_graphs(saved);
+        self.publish(&built);
+        adopted
+    }
+}
+
+/// The keys of an index at the moment that it shows, for as long as it is locked.
+pub(super) struct AtMoment<'m> {
+    pub(super) keyspace: &'m Keyspace,
+    pub(super) live: &'m LiveIndex,
+}
+
+impl AtMoment<'_> {
+    pub(super) fn packed(&self, key: &[u8]) -> search::Result<Packed> {
+        let packed = self.live.read(self.keyspace, key)?;
+        debug_assert!(packed.is_some(), "every write is noted");
+        packed.ok_or(Error::Interrupted)
+    }
+}
+
+impl Store for AtMoment<'_> {
+    fn get(&self, key: &[u8]) -> search::Result<Box<dyn Record + '_>> {
+        Ok(Box::new(Stored::whole(self.packed(key)?)))
+    }
+}
+
+/// Records that are not as the index has them: those of a draft, and hashes with fields that have expired.
+#[derive(Default)]
+pub(super) struct Apart(pub(super) BTreeMap<Box<[u8]>, Stored>);
+
+impl Store for Apart {
+    fn get(&self, key: &[u8]) -> search::Result<Box<dyn Record + '_>> {
+        Ok(Box::new(self.0.get(key).ok_or(Error::Interrupted)?.clone()))
+    }
+}

@@ -1,0 +1,145 @@
+//! Search: keeps the indexes of the crate `search` in step with the keys, and has its commands (decision 0049).
+//!
+//! A write does not touch an index. It only notes its key, with the value that the key had before (`notes`). Whoever
+//! needs the index next brings it up to date (`live`): a search, or the shard's background task. The index then shows
+//! one moment between two writes, and the notes keep that moment's values readable while later writes go on.
+//!
+//! Invariants:
+//! - Apply never reads an index. Searches run alone or on a draft, and definitions change by internal commands.
+//! - Lock order: an index, the writer, a slot, an index's notes.
+//!
+//! `rows` has the commands, `records` shows keys as records, `reading` makes a shard's part of a search, and `drafting`
+//! runs the commands in transactions and scripts.
+
+mod drafting;
+mod live;
+mod notes;
+mod reading;
+mod records;
+mod rows;
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use search::{Cursors, Definition};
+
+pub(crate) use self::drafting::run_on_draft;
+pub use self::live::LiveIndex;
+pub(crate) use self::notes::Watchers;
+pub use self::reading::QuickSearch;
+pub(crate) use self::reading::{Overlay, part_of_draft};
+pub(crate) use self::rows::{COMMANDS, INTERNAL_COMMANDS, doomed_keys};
+use crate::keyspace::{Keyspace, Writer};
+use crate::long_work::LongWork;
+
+/// The indexes of a keyspace. None of this is replicated.
+#[derive(Default)]
+pub(crate) struct Indexes {
+    all: Mutex<Vec<Arc<LiveIndex>>>,
+    /// Those whose definitions are gone, until the background task frees them.
+    retired: Mutex<Vec<Arc<LiveIndex>>>,
+    /// Tells that task of new work. Without it, the keyspace keeps no indexes.
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The sum of their sizes.
+    bytes: AtomicUsize,
+    /// The notes of one have reached their limit.
+    is_behind: AtomicBool,
+    cursors: Mutex<Cursors>,
+}
+
+impl Indexes {
+    fn wake(&self) {
+        self.wake.get().into_iter().for_each(|wake| wake());
+    }
+
+    fn count_bytes(&self) {
+        let all = self.all.lock();
+        self.bytes.store(all.iter().map(|index| index.bytes()).sum(), Ordering::Relaxed);
+    }
+
+    fn find(&self, definition: &Arc<Definition>, stored: u8) -> Option<Arc<LiveIndex>> {
+        self.all.lock().iter().find(|index| index.is_of(definition, stored)).cloned()
+    }
+}
+
+impl Keyspace {
+    /// Keeps an index for each definition from now on. `wake` is called when one has work for
+    /// [`LiveIndex::catch_up`], or when they have changed. It must be quick.
+    pub fn keep_indexes(&self, wake: impl Fn() + Send + Sync + 'static) {
+        let _ = self.indexes.wake.set(Box::new(wake));
+        self.follow_definitions(&mut self.writer(), false);
+    }
+
+    /// The indexes that it keeps.
+    pub fn live_indexes(&self) -> Vec<Arc<LiveIndex>> {
+        self.indexes.all.lock().clone()
+    }
+
+    /// The same, each with the number by which clients know its database.
+    pub fn indexes_by_database(&self) -> impl Iterator<Item = (u8, Arc<LiveIndex>)> {
+        let db_of = |index: &LiveIndex| {
+            (0..self.databases()).find(|db| self.stored_at(*db) == index.stored())
+        };
+        self.live_indexes().into_iter().filter_map(move |index| Some((db_of(&index)?, index)))
+    }
+
+    /// Whether it has any index or cursor.
+    pub fn holds_search_memory(&self) -> bool {
+        !self.indexes.all.lock().is_empty() || !self.indexes.cursors.lock().is_empty()
+    }
+
+    /// Frees the indexes that were dropped, which takes long, and the cursors that are idle.
+    pub fn free_search_memory(&self, now_ms: u64) {
+        let retired = std::mem::take(&mut *self.indexes.retired.lock());
+        drop(retired);
+        self.indexes.cursors.lock().expire(now_ms);
+    }
+
+    /// The memory of its indexes.
+    pub fn index_bytes(&self) -> usize {
+        self.indexes.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Call it between entries. If writes have outrun the background task, it indexes them here, which limits the
+    /// notes. That never involves a graph.
+    #[inline]
+    pub fn relieve_indexes(&self) {
+        if self.indexes.is_behind.load(Ordering::Relaxed) {
+            self.indexes.is_behind.store(false, Ordering::Relaxed);
+            let relieve = || self.live_indexes().iter().for_each(|index| index.relieve(self));
+            self.long_work.run(LongWork::Write, usize::MAX, relieve);
+        }
+    }
+
+    /// Makes the indexes those of the definitions. `is_by_client`: a command has just made the new ones, so their
+    /// SKIPINITIALSCAN counts.
+    pub(crate) fn follow_definitions(&self, writer: &mut Writer, is_by_client: bool) {
+        if self.indexes.wake.get().is_none() {
+            return;
+        }
+        let (catalog, before) = (self.catalog(), self.live_indexes());
+        let index_for = |(db, name, definition): (u8, &[u8], &Arc<Definition>)| {
+            let stored = self.stored_at(db);
+            let known = before.iter().find(|index| index.is_of(definition, stored)).cloned();
+            let is_altered =
+                || before.iter().any(|index| index.name() == name && index.stored() == stored);
+            known.unwrap_or_else(|| {
+                let scans = !(is_by_client && definition.skips_initial_scan()) || is_altered();
+                Arc::new(LiveIndex::new(name, definition.clone(), stored, scans))
+            })
+        };
+        let usable = catalog.definitions().iter().filter(|(db, ..)| *db < self.databases());
+        let all: Vec<Arc<LiveIndex>> = usable.map(index_for).collect();
+        if all.is_empty() && before.is_empty() {
+            return;
+        }
+        let gone =
+            before.into_iter().filter(|index| !all.iter().any(|kept| Arc::ptr_eq(kept, index)));
+        self.indexes.retired.lock().extend(gone.inspect(|index| index.retire()));
+        writer.watchers = Watchers::of(&all);
+        *self.indexes.all.lock() = all;
+        self.indexes.count_bytes();
+        self.indexes.wake();
+    }
+}

@@ -1,0 +1,115 @@
+//! What writes tell an index: which of its keys have changed since it was last brought up to date, and what they were.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use search::SlotSet;
+
+use super::live::LiveIndex;
+use super::records::is_of_type;
+use crate::keyspace::Keyspace;
+use crate::locks::{Held, Unit};
+use crate::packed::Packed;
+use crate::slot_data::Hashed;
+
+/// What a key counts beside its bytes. Indexing one costs about as much as splitting this much text.
+const KEY_WEIGHT: usize = 512;
+
+/// The weight at which apply indexes the keys itself: at most 16,384 keys, or some tenths of a second.
+const WEIGHT_MAX: usize = 8 << 20;
+
+/// The changes that an index has not seen.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// Each key with its value before the first of them, if that had the index's type.
+    pub(super) changed: BTreeMap<Box<[u8]>, Option<Packed>>,
+    /// The slots whose keys were all replaced.
+    pub(super) replaced: Option<SlotSet>,
+    /// About the work to index the changed keys, in bytes of text.
+    pub(super) weight: usize,
+    /// The index gets no more notes, since its definition is gone.
+    pub(super) is_retired: bool,
+}
+
+impl Notes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.changed.is_empty() && self.replaced.is_none()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.weight >= WEIGHT_MAX
+    }
+}
+
+/// The indexes that writes have to tell. The writer has them, so that it needs no lock to find none.
+#[derive(Default)]
+pub(crate) struct Watchers {
+    indexes: Vec<Arc<LiveIndex>>,
+    /// A bit for each byte with which a prefix begins.
+    first_bytes: [u64; 4],
+}
+
+impl Watchers {
+    pub(super) fn of(indexes: &[Arc<LiveIndex>]) -> Watchers {
+        let mut first_bytes = [0; 4];
+        for prefix in indexes.iter().flat_map(|index| index.definition().prefixes()) {
+            match prefix.first() {
+                Some(byte) => first_bytes[usize::from(byte / 64)] |= 1 << (byte % 64),
+                None => first_bytes = [u64::MAX; 4],
+            }
+        }
+        Watchers { indexes: indexes.to_vec(), first_bytes }
+    }
+
+    /// `false`: no index covers the key. All other writes pay only for this.
+    #[inline]
+    pub(crate) fn may_cover(&self, key: &[u8]) -> bool {
+        !self.indexes.is_empty()
+            && key
+                .first()
+                .is_none_or(|byte| self.first_bytes[usize::from(byte / 64)] & 1 << (byte % 64) != 0)
+            && self.indexes.iter().any(|index| index.definition().covers(key))
+    }
+
+    /// Call it before a key changes, with its slot locked until it has.
+    #[cold]
+    pub(crate) fn note(&self, keyspace: &Keyspace, held: &Held<'_>, hashed: Hashed<'_>) {
+        let covers = |index: &&Arc<LiveIndex>| {
+            index.stored() == held.unit.stored() && index.definition().covers(hashed.key)
+        };
+        for index in self.indexes.iter().filter(covers) {
+            let mut notes = index.notes.lock();
+            if notes.changed.contains_key(hashed.key) {
+                continue;
+            }
+            let before =
+                held.data.get(hashed).filter(|packed| is_of_type(packed, index.definition()));
+            let was_empty = notes.is_empty();
+            notes.weight += KEY_WEIGHT
+                + hashed.key.len()
+                + before.map_or(0, Packed::heap_bytes).min(WEIGHT_MAX / 8);
+            notes.changed.insert(hashed.key.into(), before.cloned());
+            if notes.is_full() {
+                keyspace.indexes.is_behind.store(true, Ordering::Relaxed);
+            }
+            drop(notes);
+            if was_empty {
+                keyspace.indexes.wake();
+            }
+        }
+    }
+
+    /// Call it when all keys of a locked slot are replaced.
+    pub(crate) fn note_slot(&self, keyspace: &Keyspace, unit: Unit) {
+        for index in self.indexes.iter().filter(|index| index.stored() == unit.stored()) {
+            let mut notes = index.notes.lock();
+            let was_empty = notes.is_empty();
+            notes.replaced.get_or_insert_default().insert(unit.slot());
+            drop(notes);
+            if was_empty {
+                keyspace.indexes.wake();
+            }
+        }
+    }
+}

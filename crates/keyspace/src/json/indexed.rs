@@ -1,0 +1,72 @@
+//! What an index reads of a document. A path that is malformed, or costs too much, selects nothing.
+
+use resp::Reply;
+use search::Datum;
+
+use super::document::Document;
+use super::node::Node;
+use super::path::Path;
+use super::print;
+use crate::budget::{BYTES_MAX, Budget};
+
+/// The steps of one path beyond those that its document's size allows. Indexing has no client to refuse.
+const STEPS_MAX: u64 = 1 << 20;
+
+fn budget() -> Budget {
+    let budget = Budget::new();
+    budget.begin(STEPS_MAX);
+    budget
+}
+
+/// Fails with the reply if a schema's path is malformed.
+pub(crate) fn check_path(path: &[u8]) -> Result<(), Reply<'static>> {
+    Path::parse(path, &budget()).map(drop)
+}
+
+fn nodes<'d>(document: &'d Document, path: &[u8], budget: &Budget) -> Vec<&'d Node> {
+    let select = |path: Path| path.select(&document.root, &document.effort(budget)).ok();
+    Path::parse(path, budget).ok().and_then(select).unwrap_or_default()
+}
+
+/// The values at a path.
+pub(crate) fn select<'d>(document: &'d Document, path: &[u8]) -> Vec<Datum<'d>> {
+    let budget = budget();
+    let (nodes, effort) = (nodes(document, path, &budget), document.effort(&budget));
+    let datum = |node: &'d Node| match node {
+        Node::Array(items) => {
+            effort.visit(items.len()).map(|()| Datum::Array(items.iter().map(item).collect()))
+        }
+        // A path may select one text many times, and each would be split into words.
+        Node::Text(text) => effort.spend_work(text.len()).map(|()| item(node)),
+        other => Ok(item(other)),
+    };
+    nodes.into_iter().map(datum).collect::<Result<_, _>>().unwrap_or_default()
+}
+
+fn item(node: &Node) -> Datum<'_> {
+    match node {
+        Node::Null => Datum::Null,
+        Node::Bool(is_true) => Datum::Bool(*is_true),
+        Node::Integer(number) => Datum::Integer(*number),
+        Node::Unsigned(number) => Datum::Double(*number as f64),
+        Node::Double(number) => Datum::Double(*number),
+        Node::Text(text) => Datum::Text(text.to_bytes()),
+        Node::Array(_) | Node::Object(_) => Datum::Nested,
+    }
+}
+
+/// The first value at a path as JSON text, or an array of all.
+pub(crate) fn print_selected(document: &Document, path: &[u8], all: bool) -> Option<Vec<u8>> {
+    let nodes = nodes(document, path, &budget());
+    if !all {
+        return print::text(nodes.first()?).ok();
+    }
+    let mut text = Vec::new();
+    for node in &nodes {
+        (text.len() <= document.heap_bytes + BYTES_MAX).then_some(())?;
+        text.push(if text.is_empty() { b'[' } else { b',' });
+        text.extend(print::text(node).ok()?);
+    }
+    text.push(b']');
+    (!nodes.is_empty()).then_some(text)
+}

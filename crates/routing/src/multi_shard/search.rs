@@ -1,0 +1,255 @@
+//! FT.SEARCH and the other reads of search: asks the leaders of all slots, and joins their parts (decision 0049).
+//!
+//! Each leader first waits for the transactions that it has prepared, and then answers from one moment. So a search
+//! finds every acknowledged write. It locks nothing, and may see only some shards' part of a transaction that is under
+//! way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base::long_work;
+use base::random::random_u64;
+use futures::future::join_all;
+use keyspace::command::Flags;
+use keyspace::slot::SLOTS;
+use keyspace::{Args, Command, encode_ranges};
+use resp::{Protocol, Reply, Value};
+use search::{Budget, CursorRequest, Error, Joined, Part, Request, Round, Wait};
+use shard::{Flaw, RunAs, ScriptUser, Segment, copying};
+use tokio::time::{Instant, sleep};
+
+use super::{ShardClient, encode_slots_argument, reply};
+use crate::router::Router;
+
+/// Rounds that may be repeated because slots or definitions have changed, and the delay before each.
+const INTERRUPTIONS_MAX: usize = 100;
+const RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// Parts of this size take a millisecond to join.
+const QUICK_BYTES_MAX: usize = 128 << 10;
+
+/// The key whose shard keeps the cursors.
+const CURSORS_KEY: &[u8] = b"";
+
+/// Whether a user may read all keys with a prefix.
+pub type MayRead = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
+/// Who searches.
+pub struct Searcher {
+    /// The client's database.
+    pub db: u8,
+    /// The shape of the reply.
+    pub protocol: Protocol,
+    /// The user that a change of definitions runs as.
+    pub user: Option<ScriptUser>,
+    /// The user's permissions.
+    pub may_read: MayRead,
+}
+
+/// Runs a command of the group Search that is in no transaction. Returns its reply, and about the size of that.
+pub async fn search(
+    router: &Arc<Router>,
+    searcher: Searcher,
+    command: &Command,
+    args: Args<'_>,
+) -> (Reply<'static>, usize) {
+    let client = ShardClient::new(router, searcher.db, None);
+    let mut searching = Searching { client, searcher, bytes: 0 };
+    let answer = match command.spec.flags {
+        flags if flags.has(Flags::WRITE) => Ok(searching.change(args).await),
+        flags if flags.has(Flags::NO_MULTI) => searching.read_cursor(args).await,
+        _ => searching.read(args).await,
+    };
+    (answer.unwrap_or_else(Reply::from), searching.bytes)
+}
+
+struct Searching {
+    client: ShardClient,
+    searcher: Searcher,
+    /// The size of the shards' last answers.
+    bytes: usize,
+}
+
+impl Searching {
+    /// Changes definitions on all shards at once, also where clients have Redis Cluster's rules.
+    async fn change(&self, args: Args<'_>) -> Reply<'static> {
+        let mut segment = Box::<Segment>::default();
+        segment.request.protocol = Protocol::Resp3;
+        segment.request.script(self.searcher.db, args, false, RunAs(self.searcher.user.clone()));
+        let segment = self.client.router.execute_on_any_slots(segment).await;
+        segment.response.into_replies().next().map_or(Reply::Null, reply)
+    }
+
+    async fn read(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
+        let request = copying(args.iter().map(|arg| arg.len()).sum(), || Request::parse(args))?;
+        let mut round = Round::new(self.client.router.topology().sole_owner().is_none());
+        let (mut progress, mut interruptions) = (Progress { seen: 0, at: Instant::now() }, 0);
+        loop {
+            let answers = self.ask(&round, args).await;
+            // While slots move, the shard that has had them all answers for some only.
+            if answers.len() > 1 && !std::mem::replace(&mut round.is_shared, true) {
+                continue;
+            }
+            self.bytes =
+                answers.iter().map(|(_, answer)| bytes_of(answer).map_or(0, <[u8]>::len)).sum();
+            match self.join(&request, &round, &answers) {
+                Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
+                Ok(Ok(Joined::Cursor(mut later))) => {
+                    // Clients keep it in a signed integer, or in a double.
+                    (later.request.id, later.request.token) =
+                        (random_u64() >> 11 | 1, random_u64());
+                    self.ask_cursors(&later.request).await?;
+                    return Ok(later.reply(self.searcher.protocol));
+                }
+                Ok(Ok(Joined::Again(next))) => (round, interruptions) = (next, interruptions + 1),
+                Ok(Err(waits)) => round.is_settled |= self.wait(&waits, &mut progress).await?,
+                Err(Error::Interrupted) => {
+                    interruptions += 1;
+                    sleep(RETRY_DELAY).await;
+                }
+                Err(error) => return Err(error),
+            }
+            if interruptions > INTERRUPTIONS_MAX {
+                return Err(Error::Interrupted);
+            }
+        }
+    }
+
+    /// The answers for all slots, each with its shard.
+    async fn ask(&self, round: &Round, args: Args<'_>) -> Vec<(u32, Value)> {
+        let (client, round) = (&self.client, round.encode());
+        let topology = client.router.topology();
+        // Whole ranges are much quicker to name than single slots, and are right unless slots move.
+        let owners = topology.shards().iter().filter(|it| !topology.ranges(it.id).is_empty());
+        let asked = owners.filter(|_| topology.migration().is_none()).map(|shard| {
+            let slots = encode_ranges(
+                topology.ranges(shard.id).iter().map(|range| (range.first, range.last)),
+            );
+            let (shard, round) = (shard.id, &round);
+            async move {
+                (
+                    shard,
+                    client
+                        .execute_on(
+                            shard,
+                            &[&[b"ringfort.search", &slots[..], round], args].concat(),
+                        )
+                        .await,
+                )
+            }
+        });
+        let answers = join_all(asked.collect::<Vec<_>>()).await.into_iter();
+        let mut answers: Vec<(u32, Value)> =
+            answers.filter_map(|(shard, answer)| Some((shard, answer?))).collect();
+        let covered = answers.iter().flat_map(|(shard, _)| topology.ranges(*shard));
+        if covered.map(|range| range.last - range.first + 1).sum::<u16>() < SLOTS
+            && !Flaw::SearchLeavesSlots.is_planted()
+        {
+            let is_left =
+                |slot: &u16| answers.iter().all(|(shard, _)| *shard != topology.owner(*slot));
+            let args_for = |_, slots: &[u16]| {
+                let head =
+                    [b"ringfort.search".to_vec(), encode_slots_argument(slots), round.clone()];
+                head.into_iter().chain(args.iter().map(|arg| arg.to_vec())).collect()
+            };
+            let left: Vec<u16> = (0..SLOTS).filter(is_left).collect();
+            answers.extend(client.execute_on_owners(left, args_for).await);
+        }
+        answers
+    }
+
+    /// Joins the answers, unless some shards have to be asked again. Long work does not hold up Raft's thread.
+    fn join(
+        &self,
+        request: &Request<'_>,
+        round: &Round,
+        answers: &[(u32, Value)],
+    ) -> search::Result<Result<Joined, Vec<(u32, Wait)>>> {
+        let join = |budget: Budget| {
+            let parts: Vec<Part> = answers
+                .iter()
+                .map(|(_, it)| Part::decode(bytes_of(it)?))
+                .collect::<Result<_, _>>()?;
+            let waits: Vec<_> = answers
+                .iter()
+                .zip(&parts)
+                .filter_map(|((shard, _), part)| Some((*shard, part.waits()?)))
+                .collect();
+            match waits.is_empty() {
+                true => search::join(
+                    request,
+                    (round, parts),
+                    self.searcher.protocol,
+                    &self.searcher.may_read,
+                    &budget,
+                )
+                .map(Ok),
+                false => Ok(Err(waits)),
+            }
+        };
+        match (self.bytes <= QUICK_BYTES_MAX).then(|| join(Budget::quick())) {
+            None | Some(Err(Error::TooLong)) => long_work::run(|| join(Budget::full())),
+            Some(joined) => joined,
+        }
+    }
+
+    /// Does what shards wait for. Returns whether the logs of all have passed the time of the request.
+    async fn wait(&self, waits: &[(u32, Wait)], progress: &mut Progress) -> search::Result<bool> {
+        let steps = waits.iter().filter_map(|(_, wait)| {
+            if let Wait::Building(steps) = wait { Some(*steps) } else { None }
+        });
+        let seen = steps.reduce(u64::wrapping_add);
+        match seen {
+            // Building takes as long as the data is large. Only silence is limited.
+            Some(seen) if seen != progress.seen => {
+                *progress = Progress { seen, at: Instant::now() }
+            }
+            _ if progress.at.elapsed() > self.client.router.forward_timeout() => {
+                return Err(Error::Interrupted);
+            }
+            _ => {}
+        }
+        if seen.is_some() {
+            sleep(RETRY_DELAY).await;
+            return Ok(false);
+        }
+        let written = join_all(
+            waits.iter().map(|(shard, _)| self.client.execute_on(*shard, &[b"ringfort.time"])),
+        )
+        .await;
+        Ok(written.iter().all(|answer| matches!(answer, Some(Value::Status(_)))))
+    }
+
+    async fn read_cursor(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
+        let mut request = CursorRequest::parse(args)?;
+        request.token = random_u64();
+        let page = self.ask_cursors(&request).await?;
+        self.bytes = page.len();
+        copying(page.len(), || request.reply(&page, self.searcher.protocol))
+    }
+
+    async fn ask_cursors(&self, request: &CursorRequest) -> search::Result<Vec<u8>> {
+        let encoded = copying(self.bytes, || request.encode());
+        match super::read_key(&self.client.router, 0, &[b"ringfort.cursor", &encoded, CURSORS_KEY])
+            .await
+        {
+            Reply::Bulk(page) => Ok(page.into_owned()),
+            Reply::Error(text) => Err(Error::of_text(&text)),
+            _ => Err(Error::Interrupted),
+        }
+    }
+}
+
+/// How far the shards had built their indexes, and when that was new.
+struct Progress {
+    seen: u64,
+    at: Instant,
+}
+
+fn bytes_of(answer: &Value) -> search::Result<&[u8]> {
+    match answer {
+        Value::Bulk(bytes) => Ok(bytes),
+        Value::Error(text) => Err(Error::of_text(text)),
+        _ => Err(Error::Interrupted),
+    }
+}
