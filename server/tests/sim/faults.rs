@@ -414,7 +414,8 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         | Planted::UnknownIsRepeated
         | Planted::TokenForgotten
         | Planted::Across(_)
-        | Planted::Messages(_) => {
+        | Planted::Messages(_)
+        | Planted::Search(_) => {
             vec![Kind::Kill, Kind::Isolate]
         }
         Planted::RepliesCross

@@ -40,6 +40,7 @@ mod os;
 mod pipelines;
 mod planted;
 mod runs;
+mod searches;
 mod stories;
 mod subscribers;
 mod threads;
@@ -139,7 +140,9 @@ fn set_now(now_ns: u64) {
 /// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
 fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     os::begin(options.seed);
-    if let Some(Planted::Across(flaw) | Planted::Messages(flaw)) = options.planted {
+    if let Some(Planted::Across(flaw) | Planted::Messages(flaw) | Planted::Search(flaw)) =
+        options.planted
+    {
         flaw.plant();
     }
     trace::begin(options.is_traced, || {
@@ -248,6 +251,9 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
     if options.has_transactions {
         transactions::start(world, random)?;
         messages = has_subscribers(options).then(|| subscribers::start(world, random));
+        if has_searches(options) {
+            world.add_client(searches::run(&world.clients, 0, random));
+        }
         first_ns = world.now_ns;
         world.faults.begin(first_ns);
     }
@@ -293,6 +299,11 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
     world.invariants.judge_comparisons()?;
     invariants::judge(&world.clients.history.borrow())?;
     expect_enough(options, world)
+}
+
+/// Whether a run with transactions has an index too.
+fn has_searches(options: &RunOptions) -> bool {
+    options.planted.map_or(!has_subscribers(options), |it| matches!(it, Planted::Search(_)))
 }
 
 /// Whether a run with transactions has publishers and subscribers too.

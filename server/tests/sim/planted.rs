@@ -2,7 +2,7 @@
 //! and the simulation has to find it.
 //!
 //! They are in the simulated settings, disks, clocks and clients, so that the server's own code does not
-//! change. Only those of transactions across shards and of messages are in the server, as a [`Flaw`].
+//! change. Only those of transactions across shards, of messages and of searches are in the server, as a [`Flaw`].
 
 use shard::Flaw;
 
@@ -53,11 +53,13 @@ pub enum Planted {
     Across(Flaw),
     /// A mistake in the delivery of messages.
     Messages(Flaw),
+    /// A mistake in searches across shards.
+    Search(Flaw),
 }
 
 /// All planted bugs: the name for `--planted`, the bug, and parts of the violations that count as finding it.
 /// Other violations do not, such as that too little was tested.
-pub const ALL: [(&str, Planted, &[&str]); 31] = [
+pub const ALL: [(&str, Planted, &[&str]); 33] = [
     ("answer-before-fsync", Planted::AnswerBeforeFsync, LOST_ENTRIES),
     ("data-not-synced", Planted::DataNotSynced, LOST_ENTRIES),
     ("names-not-synced", Planted::NamesNotSynced, LOST_ENTRIES),
@@ -93,6 +95,8 @@ pub const ALL: [(&str, Planted, &[&str]); 31] = [
     ("repeats-delivered", Planted::Messages(Flaw::RepeatsDelivered), &["has arrived twice"]),
     ("gaps-ignored", Planted::Messages(Flaw::GapsIgnored), &["is missing on an open"]),
     ("subscribed-early", Planted::Messages(Flaw::SubscribedEarly), &["is missing on an open"]),
+    ("search-past-prepared", Planted::Search(Flaw::SearchPastPrepared), &["searches: "]),
+    ("search-leaves-slots", Planted::Search(Flaw::SearchLeavesSlots), &["searches: "]),
 ];
 
 /// A replica lacks entries that it had acknowledged. That shows in the logs, or the replica cannot continue, or

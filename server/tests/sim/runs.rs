@@ -148,7 +148,7 @@ fn one_seed() {
     };
     let is_traced = env::var_os("SIM_TRACE").is_some();
     let has_transactions = env::var_os("SIM_TRANSACTIONS").is_some()
-        || matches!(planted, Some(Planted::Across(_) | Planted::Messages(_)));
+        || matches!(planted, Some(Planted::Across(_) | Planted::Messages(_) | Planted::Search(_)));
     let seconds = number("SIM_SECONDS").unwrap_or(SECONDS);
     // Only a machine has replicas of other shards to predict with.
     let has_machines = env::var_os("SIM_FLEET").is_some()

@@ -15,7 +15,7 @@ use crate::history::Outcome;
 use crate::net::{Host, address};
 use crate::node::Death;
 use crate::transactions::{self, Client};
-use crate::{CLIENT_PORT, MS, Report, RunOptions, invariants, os, pipelines, trace};
+use crate::{CLIENT_PORT, MS, Report, RunOptions, invariants, os, pipelines, searches, trace};
 
 /// Machines that may run. Clients try them all.
 const HOSTS: usize = 5;
@@ -118,6 +118,7 @@ impl Run {
                 .spawn(now_ns, Client::new(&self.clients, name, self.random.branch()).work(role));
         }
         outside.spawn(now_ns, pipelines::run(&self.clients, now_ns, &mut self.random));
+        outside.spawn(now_ns, searches::run(&self.clients, now_ns, &mut self.random));
     }
 
     /// Returns when all replicas have all writes.
