@@ -32,9 +32,9 @@ struct Language {
     needed: bool,
 }
 
-const LANGUAGES: [Language; 8] = [
+const LANGUAGES: [Language; 9] = [
     Language {
-        clients: "redis-py, Celery, RQ, django-redis",
+        clients: "redis-py, Celery, RQ, django-redis, redisvl, Redis OM",
         tools: tools::ensure_python,
         files: &["python/requirements.txt"],
         install: |folder| python(folder, "python/requirements.txt"),
@@ -45,6 +45,13 @@ const LANGUAGES: [Language; 8] = [
         tools: tools::ensure_python,
         files: &["python-redis5/requirements.txt"],
         install: |folder| python(folder, "python-redis5/requirements.txt"),
+        needed: true,
+    },
+    Language {
+        clients: "LangGraph",
+        tools: tools::ensure_python,
+        files: &["python-langgraph/requirements.txt"],
+        install: |folder| python(folder, "python-langgraph/requirements.txt"),
         needed: true,
     },
     Language {

@@ -16,7 +16,7 @@ use crate::programs::url_with_password;
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Runs a program that checks itself.
-fn expect_to_pass(mut program: Command) {
+pub(crate) fn expect_to_pass(mut program: Command) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let (_fleet, balancer) = Fleet::balanced(AS_DEPLOYED);
     program.env("REDIS_URL", url_with_password(balancer.port));

@@ -31,6 +31,7 @@ mod psync;
 mod pubsub;
 mod releases;
 mod scripts;
+mod search;
 mod tools;
 mod tracing;
 mod users;

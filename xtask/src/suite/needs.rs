@@ -7,7 +7,7 @@ use crate::tools::{self, Tool};
 use crate::{clients, minio, redis};
 
 /// What `cargo xtask test` needs. Only long tests need the other clients, which take minutes to compile.
-pub(super) const USUAL: [&str; 10] = [
+pub(super) const USUAL: [&str; 11] = [
     "root",
     "faketime",
     "profilers",
@@ -18,11 +18,12 @@ pub(super) const USUAL: [&str; 10] = [
     "exporter",
     "node",
     "frameworks",
+    "search",
 ];
 
 type Provide = fn() -> TaskResult;
 
-const NEEDS: [(&str, Provide); 13] = [
+const NEEDS: [(&str, Provide); 14] = [
     ("root", || tools::expect_root().and_then(|()| tools::ensure(&tools::FOR_FAULTS))),
     ("faketime", || tools::ensure(&[tools::FAKETIME])),
     ("profilers", || tools::ensure(&tools::PROFILERS)),
@@ -40,6 +41,7 @@ const NEEDS: [(&str, Provide); 13] = [
     ("python", || clients::install_named(&["redis-py"])),
     ("node", || clients::install_named(&["ioredis"])),
     ("frameworks", || clients::install_named(&["Celery", "arq", "BullMQ", "Redisson", "Sidekiq"])),
+    ("search", || clients::install_named(&["LangGraph", "redisvl"])),
     // Their tests run with those that could be installed, and name the others as not run.
     ("clients", || clients::install().map(drop)),
 ];
