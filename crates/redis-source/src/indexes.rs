@@ -1,4 +1,5 @@
-//! The definitions of a source's search indexes, as FT.INFO describes them. That leaves out aliases and EF_RUNTIME.
+//! The definitions of a source's search indexes, as FT.INFO describes them. That leaves out aliases, PHONETIC and
+//! EF_RUNTIME.
 
 use bytes::Bytes;
 use keyspace::Record;
@@ -23,9 +24,11 @@ const FLAGS: [&str; 8] = [
     "NOINDEX",
 ];
 
-/// The definitions, and a record for each one that cannot be taken over. A source without search has none.
+/// The definitions of the selected database, and a record for each one that cannot be taken over. A source without
+/// search has none.
 pub(crate) async fn definitions(
     connection: &mut Connection,
+    database: u8,
 ) -> Result<Vec<Record<'static>>, SourceError> {
     let (mut definitions, mut records) = (Definitions::default(), Vec::new());
     let names = match connection.call(&["FT._LIST"]).await? {
@@ -48,7 +51,7 @@ pub(crate) async fn definitions(
                 .and_then(|words| {
                     let words =
                         [&b"put"[..], &name].into_iter().chain(words.iter().map(Vec::as_slice));
-                    definitions.apply(0, &words.collect::<Vec<_>>())
+                    definitions.apply(database, &words.collect::<Vec<_>>())
                 }),
         };
         if let Err(Error::Refused(why)) = taken {

@@ -10,6 +10,9 @@ use crate::{Address, Endpoint, Position, SourceError, info};
 
 /// How many keys a step of SCAN looks at. A source is blocked for less than a millisecond.
 const SCAN_COUNT: &str = "500";
+
+/// For a source that does not say how many it has.
+const DEFAULT_DATABASES: usize = 16;
 /// Values in flight. Each may be large, but each batch costs a round trip.
 const VALUES_MAX: usize = 32;
 /// Commands in flight if their replies are short.
@@ -83,9 +86,23 @@ impl Keys {
         Ok(libraries.into_iter().filter_map(code).collect())
     }
 
-    /// The definitions of its search indexes.
+    /// The definitions of its search indexes. Redis has them only in database 0, and lists them in every other one.
     pub(crate) async fn indexes(&mut self) -> Result<Vec<keyspace::Record<'static>>, SourceError> {
-        crate::indexes::definitions(&mut self.connection).await
+        let mut databases = 1;
+        if self.connection.text(&["INFO", "server"]).await?.contains("ringfort_version:") {
+            let reply = self.connection.call(&["CONFIG", "GET", "databases"]).await?;
+            let count =
+                if let Value::Array(mut pair) = reply { pair.pop().and_then(bulk) } else { None };
+            databases = count
+                .and_then(|it| str::from_utf8(&it).ok()?.parse().ok())
+                .unwrap_or(DEFAULT_DATABASES);
+        }
+        let mut records = Vec::new();
+        for database in (0..=u8::MAX).take(databases) {
+            self.select(database.into()).await?;
+            records.extend(crate::indexes::definitions(&mut self.connection, database).await?);
+        }
+        Ok(records)
     }
 
     pub(crate) async fn connect(

@@ -67,3 +67,23 @@ fn indexes_and_aliases_come_back_from_files_and_from_an_archive() {
         assert_eq!(found(&mut client, "late", "@n:[1\t1]"), ["j"], "{backup}");
     }
 }
+
+#[test]
+fn an_import_by_scanning_copies_the_indexes_of_all_databases() {
+    let ([source, target], spool) = (
+        [(); 2].map(|()| Standalone::start(&["fsync=no"])),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
+    run(
+        &mut source.client(),
+        "FT.CREATE zero SCHEMA g TAG SEPARATOR /; HSET k g a,b; SELECT 3; FT.CREATE three SCHEMA t TEXT",
+    );
+    let (address, spool) =
+        (format!("redis://127.0.0.1:{}", source.port), spool.path().display().to_string());
+    let (is_done, text) =
+        admin(target.port, &["import", &address, "--once", "--scan", "--spool", &spool]);
+    assert!(is_done && text.contains("1 keys copied"), "{text}");
+    let mut client = target.client();
+    assert_eq!(found(&mut client, "zero", r"@g:{a\,b}"), ["k"]);
+    assert_eq!(run(&mut client, "SELECT 3; FT._LIST").to_string(), "[+three]");
+}
