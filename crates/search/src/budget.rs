@@ -1,11 +1,17 @@
-//! What one shard, or the coordinator, may spend on a query. Work is counted, since this crate has no clock.
+//! What one shard, or the coordinator, may spend on a query. Work is counted, so that a busy machine does not
+//! change which queries fail. The clock only ends those whose steps take much longer than they are counted for.
 
 use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
 /// A step is about a nanosecond, so this is some seconds.
 const STEPS_MAX: u64 = 4_000_000_000;
+
+/// The time of a query whatever its steps, and the steps between two looks at the clock.
+const TIME_MAX: Duration = Duration::from_secs(10);
+const STEPS_PER_LOOK: u64 = 1 << 20;
 
 /// Steps for a millisecond of TIMEOUT. Rather too many: a query should not fail before its time.
 const STEPS_PER_MS: u64 = 2_000_000;
@@ -21,17 +27,23 @@ const BYTES_MAX: usize = 512 << 20;
 pub struct Budget {
     steps: Cell<u64>,
     bytes: Cell<usize>,
+    until: Option<Instant>,
 }
 
 impl Budget {
     /// The budget of a query.
     pub fn full() -> Budget {
-        Budget { steps: Cell::new(STEPS_MAX), bytes: Cell::new(BYTES_MAX) }
+        Budget { until: Some(Instant::now() + TIME_MAX), ..Budget::counted() }
+    }
+
+    /// The same without the clock, for what all replicas have to agree on.
+    pub(crate) fn counted() -> Budget {
+        Budget { steps: Cell::new(STEPS_MAX), bytes: Cell::new(BYTES_MAX), until: None }
     }
 
     /// A few milliseconds, for a first attempt that is repeated elsewhere if it needs more.
     pub fn quick() -> Budget {
-        Budget { steps: Cell::new(QUICK_STEPS), ..Budget::full() }
+        Budget { steps: Cell::new(QUICK_STEPS), ..Budget::counted() }
     }
 
     /// Lowers it to a TIMEOUT; 0 is none.
@@ -44,8 +56,14 @@ impl Budget {
     /// Counts steps.
     #[inline]
     pub fn spend(&self, steps: u64) -> Result<()> {
-        self.steps.set(self.steps.get().checked_sub(steps).ok_or(Error::TooLong)?);
-        Ok(())
+        let left = self.steps.get().checked_sub(steps).ok_or(Error::TooLong)?;
+        let is_due = self.steps.replace(left) / STEPS_PER_LOOK != left / STEPS_PER_LOOK;
+        if is_due && self.is_late() { Err(Error::TooLong) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn is_late(&self) -> bool {
+        self.until.is_some_and(|until| Instant::now() > until)
     }
 
     /// The steps that are left.
@@ -65,5 +83,18 @@ impl Budget {
     /// Returns bytes that are no longer kept.
     pub(crate) fn release(&self, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_ends_after_its_time_although_it_has_steps_left() {
+        let late =
+            Budget { until: Some(Instant::now() - Duration::from_millis(1)), ..Budget::counted() };
+        assert_eq!((0..STEPS_PER_LOOK).try_for_each(|_| late.spend(1)), Err(Error::TooLong));
+        assert_eq!(Budget::full().spend(STEPS_MAX), Ok(()));
     }
 }

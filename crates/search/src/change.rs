@@ -43,6 +43,11 @@ impl<'a> Change<'a> {
             "FT.ALIASADD" if self.shards.iter().all(|it| it.alias(self.db, name).is_some()) => {
                 return Err("Alias already exists".into());
             }
+            "FT.ALIASADD" | "FT.ALIASUPDATE"
+                if self.find(name).is_some_and(|(found, _)| found == name) =>
+            {
+                return Err("Alias conflicts with an existing index name".into());
+            }
             "FT.ALIASADD" | "FT.ALIASUPDATE" => self.alias(name, rest[0])?,
             "FT.ALIASDEL" => {
                 let index = self.aliased(name).ok_or("Alias does not exist")?;
@@ -103,7 +108,11 @@ impl<'a> Change<'a> {
     fn drop(&self, name: &[u8], deletes_keys: bool) -> Result<Plan<'a>> {
         let (name, _) = self.find(name).ok_or("Unknown Index name")?;
         let found = self.shards.iter().filter_map(|shard| shard.find(self.db, name));
-        let concerns = found.map(|(_, definition)| definition.clone()).collect();
+        let concerns: Vec<_> = found.map(|(_, definition)| definition.clone()).collect();
+        // Which keys such an index has is not replicated.
+        if deletes_keys && concerns.iter().any(|definition| definition.skips_initial_scan) {
+            return Err("ERR this would also delete the keys that SKIPINITIALSCAN has left out: use FT.DROPINDEX without DD".into());
+        }
         Ok(Plan { record: vec![b"drop", name], concerns, empties: deletes_keys.then_some(name) })
     }
 

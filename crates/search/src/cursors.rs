@@ -6,6 +6,7 @@
 //! Invariant: a request that is sent again gets the same page, so none is skipped.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use resp::{Protocol, Reply};
 
@@ -29,6 +30,8 @@ pub struct CursorRequest {
     pub id: u64,
     /// A random number that tells this request from the others.
     pub token: u64,
+    /// The client's user, who gets only its own cursors. `None`: it may read all keys.
+    pub user: Option<Arc<[u8]>>,
     /// The rows of a new cursor, and how long it may be idle.
     new: Option<(Vec<Row>, u64)>,
     /// The rows of a page; 0: as before.
@@ -36,7 +39,7 @@ pub struct CursorRequest {
     deletes: bool,
 }
 
-wire_struct!(CursorRequest { id, token, new, count, deletes });
+wire_struct!(CursorRequest { id, token, user, new, count, deletes });
 
 /// The answer to a [`CursorRequest`].
 #[derive(Clone, Debug, Default)]
@@ -82,6 +85,7 @@ pub struct Cursors {
 }
 
 struct Cursor {
+    user: Option<Arc<[u8]>>,
     rows: VecDeque<Row>,
     /// The size of those, and of the last page.
     bytes: usize,
@@ -95,7 +99,7 @@ struct Cursor {
 impl Cursors {
     /// Answers an encoded [`CursorRequest`].
     pub fn run(&mut self, request: &[u8], now_ms: u64) -> Result<Vec<u8>> {
-        let CursorRequest { id, token, new, count, deletes } = wire::decode(request)?;
+        let CursorRequest { id, token, user, new, count, deletes } = wire::decode(request)?;
         self.expire(now_ms);
         if let Some((rows, idle_ms)) = new {
             let bytes = rows.iter().map(Row::bytes).sum();
@@ -103,12 +107,21 @@ impl Cursors {
             let last = (token, Page::default());
             self.all.insert(
                 id,
-                Cursor { rows: rows.into(), bytes, count, idle_ms, used_ms: now_ms, last },
+                Cursor {
+                    user: user.clone(),
+                    rows: rows.into(),
+                    bytes,
+                    count,
+                    idle_ms,
+                    used_ms: now_ms,
+                    last,
+                },
             );
         }
         let found = self
             .all
             .get_mut(&id)
+            .filter(|cursor| user.is_none() || user == cursor.user)
             .filter(|cursor| cursor.last.0 == token || !cursor.rows.is_empty());
         let cursor =
             found.ok_or(if deletes { "Cursor does not exist" } else { "Cursor not found" })?;

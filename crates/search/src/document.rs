@@ -68,7 +68,7 @@ fn passes_filter(definition: &Definition, key: &[u8], record: &dyn Record) -> bo
         let value = if **name == *b"__key" { Value::text(key) } else { first(record, path) };
         row.set(name, value);
     }
-    filter.evaluate(&row, &Budget::full()).is_ok_and(|value| value.is_true())
+    filter.evaluate(&row, &Budget::counted()).is_ok_and(|value| value.is_true())
 }
 
 fn content<'r>(

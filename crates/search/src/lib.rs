@@ -1,4 +1,4 @@
-//! Search over hashes and JSON documents, with the commands of Redis' query engine. No clock, no I/O, no Raft.
+//! Search over hashes and JSON documents, with the commands of Redis' query engine. No I/O, no Raft.
 //!
 //! # The parts
 //!

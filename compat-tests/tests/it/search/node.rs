@@ -155,8 +155,15 @@ fn a_user_reaches_only_indexes_whose_keys_are_all_its_own() {
         "FT.CREATE mine PREFIX 1 m: SCHEMA g TAG; FT.ALIASADD alias i; HSET d:secret g x; HSET m:a g x",
     );
     run(&mut client, "ACL SETUSER reader on >pw ~m:* +@read; ACL SETUSER owner on >pw ~m:* +@all");
+    let cursor = run(&mut client, "HSET d:too g x; FT.AGGREGATE i * LOAD * WITHCURSOR COUNT 1")
+        .items()[1]
+        .integer();
     for user in ["reader", "owner"] {
         run(&mut client, &format!("AUTH {user} pw"));
+        assert_eq!(
+            say(&mut client, &format!("FT.CURSOR READ mine {cursor}")).to_string(),
+            "-Cursor not found"
+        );
         assert_eq!(found(&mut client, "mine", "*"), ["m:a"]);
         for line in [
             "FT.SEARCH i *",
@@ -171,9 +178,25 @@ fn a_user_reaches_only_indexes_whose_keys_are_all_its_own() {
             assert!(reply.starts_with("-NOPERM"), "{user}, {line}: {reply}");
         }
     }
+    assert!(
+        say(&mut client, "FT.ALIASADD i mine").is_error(),
+        "it would get the name after a drop"
+    );
     let script = say(&mut client, "EVAL return(redis.call('ft.search','i','*')) 0");
     let transaction = run(&mut client, "MULTI; FT.SEARCH i *; EXEC");
     assert!(script.is_error() && transaction.items()[0].is_error(), "{script}, {transaction}");
+}
+
+#[test]
+fn dropping_an_index_deletes_no_key_that_it_does_not_have() {
+    let (_node, mut client) = start();
+    run(&mut client, "HSET d:old n 1; HSET d:wrong n text; SET d:string 1; HSET other n 1");
+    run(&mut client, "FT.CREATE new PREFIX 1 d: SKIPINITIALSCAN SCHEMA n NUMERIC");
+    assert!(say(&mut client, "FT.DROPINDEX new DD").is_error());
+    assert_eq!(run(&mut client, "DBSIZE").integer(), 4);
+    run(&mut client, "FT.DROPINDEX i DD");
+    assert_eq!(run(&mut client, "EXISTS d:old").integer(), 0);
+    assert_eq!(run(&mut client, "DBSIZE").integer(), 3);
 }
 
 #[test]

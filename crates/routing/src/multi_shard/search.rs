@@ -96,9 +96,8 @@ impl Searching {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
                     // Clients keep it in a signed integer, or in a double.
-                    (later.request.id, later.request.token) =
-                        (random_u64() >> 11 | 1, random_u64());
-                    self.ask_cursors(&later.request).await?;
+                    later.request.id = random_u64() >> 11 | 1;
+                    self.ask_cursors(&mut later.request).await?;
                     return Ok(later.reply(self.searcher.protocol));
                 }
                 Ok(Ok(Joined::Again(next))) => (round, interruptions) = (next, interruptions + 1),
@@ -222,13 +221,14 @@ impl Searching {
 
     async fn read_cursor(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
         let mut request = CursorRequest::parse(args)?;
-        request.token = random_u64();
-        let page = self.ask_cursors(&request).await?;
+        let page = self.ask_cursors(&mut request).await?;
         self.bytes = page.len();
         copying(page.len(), || request.reply(&page, self.searcher.protocol))
     }
 
-    async fn ask_cursors(&self, request: &CursorRequest) -> search::Result<Vec<u8>> {
+    async fn ask_cursors(&self, request: &mut CursorRequest) -> search::Result<Vec<u8>> {
+        request.token = random_u64();
+        request.user = self.searcher.user.as_ref().map(|it| it.user.name[..].into());
         let encoded = copying(self.bytes, || request.encode());
         match super::read_key(&self.client.router, 0, &[b"ringfort.cursor", &encoded, CURSORS_KEY])
             .await

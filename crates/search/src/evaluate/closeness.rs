@@ -2,7 +2,7 @@
 
 use roaring::RoaringBitmap;
 
-use super::{CHECK_STEPS, Evaluation, ascending};
+use super::{CHECK_STEPS, Evaluation, ascending, steps_among};
 use crate::error::Result;
 use crate::index::GAP;
 use crate::query::{Closeness, Node};
@@ -57,15 +57,21 @@ impl Evaluation<'_> {
                 for field in self.view.index.entry(id).cells.iter() {
                     is_close = is_close
                         || self.find_places(&present, field, places)?
-                            && are_close(places, closeness);
+                            && self.check(places, closeness)?;
                 }
             } else if !is_close {
                 self.find_places_in_all(&present, id, places)?;
-                is_close = are_close(places, closeness);
+                is_close = self.check(places, closeness)?;
             }
             passed.extend(is_close.then_some(id));
         }
         Ok(ascending(passed))
+    }
+
+    fn check(&self, places: &[Vec<u64>], closeness: Closeness) -> Result<bool> {
+        self.budget
+            .spend((places.iter().map(Vec::len).sum::<usize>() * places.len()) as u64 * 8)?;
+        Ok(are_close(places, closeness))
     }
 
     /// Finds the places of each operand in all texts of a record, which follow each other in the schema's order.
@@ -100,7 +106,7 @@ impl Evaluation<'_> {
             places.clear();
             let by_field = operand.iter().flat_map(|term| &self.terms[*term].by_field);
             for (_, numbers) in by_field.filter(|(of, _)| *of == field) {
-                self.budget.spend(CHECK_STEPS + 2 * cell.len() as u64)?;
+                self.budget.spend(CHECK_STEPS + steps_among(numbers) * cell.len() as u64)?;
                 let is_wanted = |word: &u32| match &numbers[..] {
                     [only] => word == only,
                     _ => numbers.binary_search(word).is_ok(),
@@ -117,7 +123,7 @@ impl Evaluation<'_> {
                 return Ok(false);
             }
             places.sort_unstable();
-            self.budget.spend((places.len() * operands.len()) as u64 * 8)?;
+            self.budget.spend(places.len() as u64 * 10)?;
         }
         Ok(true)
     }

@@ -304,6 +304,11 @@ impl<'e> Evaluation<'e> {
     }
 }
 
+/// The steps to look for a word among these.
+fn steps_among(numbers: &[u32]) -> u64 {
+    2 + 2 * u64::from(numbers.len().max(1).ilog2())
+}
+
 /// The members of a set, in ascending order.
 pub(crate) fn listed(ids: &RoaringBitmap) -> Vec<u32> {
     let mut list = Vec::with_capacity(ids.len() as usize);

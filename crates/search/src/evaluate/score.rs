@@ -3,7 +3,7 @@
 use roaring::RoaringBitmap;
 
 use super::closeness::{self, Operand};
-use super::{CHECK_STEPS, Evaluation, Found, Matches, listed};
+use super::{CHECK_STEPS, Evaluation, Found, Matches, listed, steps_among};
 use crate::arguments::upper;
 use crate::error::{Result, shown};
 use crate::index::{Entry, LENGTH_UNITS};
@@ -245,7 +245,7 @@ impl Evaluation<'_> {
                 [only] => (cell.iter().filter(|word| **word == only).count(), cell.len() / 4),
                 _ => (
                     cell.iter().filter(|word| numbers.binary_search(word).is_ok()).count(),
-                    cell.len() * 4,
+                    cell.len() * steps_among(numbers) as usize,
                 ),
             };
             self.budget.spend(CHECK_STEPS + steps as u64)?;

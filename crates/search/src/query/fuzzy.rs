@@ -40,7 +40,7 @@ impl<'f> Fuzzy<'f> {
         while let Some((word, number)) = words.next() {
             let size = word.len() * (self.wanted.len() + 1);
             budget.keep(size)?;
-            budget.spend(LEAP_STEPS + 3 * size as u64)?;
+            budget.spend(LEAP_STEPS + 8 * size as u64)?;
             numbers.extend(self.matches(word).then_some(number));
             if let Some(next) = self.next_after(word) {
                 words = dictionary.from(&next);

@@ -164,6 +164,23 @@ impl<'p> Parser<'p> {
         Ok(field.map_or(Node::Nothing, |(position, ..)| Node::Tags(position, patterns)))
     }
 
+    /// Clients escape punctuation in a parameter too, and Redis takes it either way.
+    fn tag_text(&self, text: Text<'p>) -> Result<Cow<'p, [u8]>> {
+        let value = self.text(text)?;
+        if !matches!(text, Text::Parameter(_)) || !value.contains(&b'\\') {
+            return Ok(value);
+        }
+        let mut bytes = value.iter().copied().peekable();
+        let next = || {
+            let byte = bytes.next()?;
+            let is_escaped = |next: &u8| {
+                byte == b'\\' && (next.is_ascii_punctuation() || next.is_ascii_whitespace())
+            };
+            Some(bytes.next_if(is_escaped).unwrap_or(byte))
+        };
+        Ok(std::iter::from_fn(next).collect())
+    }
+
     /// One tag. Its words are joined by single spaces.
     fn tag(&mut self, is_case_sensitive: bool) -> Result<Option<Pattern>> {
         let cased = |tag: &[u8]| if is_case_sensitive { tag.to_vec() } else { lower(tag).into() };
@@ -175,10 +192,10 @@ impl<'p> Parser<'p> {
                     return Ok(Some(Pattern::wildcard(&cased(pattern))));
                 }
                 Kind::Affix(before, text, after) if !before || words.is_empty() => {
-                    words.push(self.text(text)?);
+                    words.push(self.tag_text(text)?);
                     return Ok(affix(before, cased(&words.join(&b' ')), after));
                 }
-                Kind::Text(text) => words.push(self.text(text)?),
+                Kind::Text(text) => words.push(self.tag_text(text)?),
                 _ => return Err(self.lexer.error(token.at)),
             }
             if !matches!(self.lexer.peek(), Kind::Text(_) | Kind::Affix(..)) {

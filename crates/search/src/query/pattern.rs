@@ -10,7 +10,7 @@ use crate::text::Language;
 const EXPANSIONS_MAX: usize = 100_000;
 
 /// The steps to get to the next word of a dictionary.
-const WORD_STEPS: u64 = 15;
+const WORD_STEPS: u64 = 60;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Pattern {
 
     /// The numbers of its words, in ascending order.
     pub(crate) fn expand(&self, dictionary: &Dictionary, budget: &Budget) -> Result<Vec<u32>> {
-        budget.spend(10 * WORD_STEPS)?;
+        budget.spend(3 * WORD_STEPS)?;
         let mut numbers: Vec<u32> = match self {
             Pattern::Stem(_) if !dictionary.is_stemmed() => Vec::new(),
             Pattern::Word(word) | Pattern::Stem(word) => {

@@ -67,6 +67,7 @@ fn a_parameter_is_never_read_as_a_query() {
         assert!(found("@n:[$v $v]", value).starts_with("-Invalid numeric value"), "{value}");
     }
     assert_eq!(found("@g:{$v}", "x | secret}"), "1 odd");
+    assert_eq!(found("@g:{$v}", r"x\ \|\ secret\}"), "1 odd");
 }
 
 #[test]
