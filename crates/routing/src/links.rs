@@ -148,6 +148,12 @@ impl Links {
         Links { identity, peers, leaders, runner, next_id, breaks: Arc::default(), by_node }
     }
 
+    /// Runs a task on Raft's runtime, whichever thread calls it.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let _entered = self.runner.0.enter();
+        self.runner.1.spawn(task);
+    }
+
     /// Sends a segment. It always comes back to its receiver.
     pub(crate) fn send(&self, to: NodeId, shard: u32, segment: Box<Segment>, deadline: Instant) {
         let sent_at = Instant::now();
@@ -290,8 +296,7 @@ impl Links {
                     way,
                     was_heard: was_heard.clone(),
                 };
-                let _entered = self.runner.0.enter();
-                self.runner.1.spawn(run(context, link_requests));
+                self.spawn(run(context, link_requests));
                 sender
             }
         };

@@ -58,6 +58,24 @@ fn three_shards_give_the_replies_and_scores_of_one() {
     }
 }
 
+/// One shard's part outlasts the time for which the others keep an idle transaction.
+#[test]
+#[ignore = "cargo xtask long"]
+fn a_transaction_with_a_long_search_ends_at_every_machine() {
+    let fleet = Fleet::start(3, 3, AS_DEPLOYED);
+    let mut clients: Vec<Client> = fleet.ports().into_iter().filter_map(log_in).collect();
+    run(
+        &mut clients[0],
+        &format!("FT.CREATE i SCHEMA t TEXT; HSET k t {}", "aa\t".repeat(100_000)),
+    );
+    let phrase = format!("\"{}\"", "aa\t".repeat(3000));
+    for (round, client) in (1..).zip(&mut clients) {
+        let replies = run(client, &format!("MULTI; INCR n; FT.SEARCH i {phrase}; EXEC"));
+        assert_eq!(replies.items()[0].integer(), round);
+        assert!(replies.items()[1].to_string().starts_with("-Timeout limit"), "{replies}");
+    }
+}
+
 /// Sets the end of the test, also when that fails.
 struct Stop<'a>(&'a AtomicBool);
 

@@ -245,13 +245,15 @@ impl<'r> Attempt<'r> {
             && self.sessions.contains_key(&shard)
             && run.keys.is_empty()
             && !run.is_partial;
+        let is_whole = has_parts
+            && (run.locks_all || self.sessions.get(&shard).is_some_and(|it| it.slots.is_some()));
         let step = Step { session: SessionId::encode(session), ..step(self.id, Action::Run(run)) };
         pulse.sessions.lock().insert(shard, session);
         async move {
             if is_idle {
                 return (asked, answer_with(Status::Done));
             }
-            let answer = router.send_step(shard, step, flags).await;
+            let answer = router.send_step_of((shard, is_whole), step, flags).await;
             pulse.sessions.lock().insert(shard, session.or(SessionId::decode(answer.session)));
             (asked, answer)
         }

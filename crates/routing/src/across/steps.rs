@@ -11,6 +11,7 @@ use proto::transaction::step::Action;
 use proto::transaction::{Answer, Status, Step};
 use raft::NodeId;
 use shard::{WatchFlag, copying};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use transaction::BatchId;
 
@@ -41,9 +42,20 @@ impl Router {
     }
 
     /// Sends a step once. `flags` are those of its watches, in case that this node leads.
-    pub(crate) async fn send_step(
+    pub(crate) fn send_step(
         &self,
         shard: u32,
+        step: Step,
+        flags: Vec<Arc<WatchFlag>>,
+    ) -> impl Future<Output = Answer> {
+        self.send_step_of((shard, false), step, flags)
+    }
+
+    /// The same, where `is_whole` says that its session has the whole shard. Such a step may work for seconds, so it
+    /// does not run on the caller's task, which has to keep the other sessions open.
+    pub(super) async fn send_step_of(
+        &self,
+        (shard, is_whole): (u32, bool),
         mut step: Step,
         flags: Vec<Arc<WatchFlag>>,
     ) -> Answer {
@@ -51,7 +63,11 @@ impl Router {
         if !matches!(step.action, Some(Action::Await(_))) {
             step.forget = self.batches.forgettable.lock().remove(&shard).unwrap_or_default();
         }
-        if self.leads(shard) {
+        if is_whole && self.leads(shard) {
+            let (own, (sender, answer)) = (self.shard.clone(), oneshot::channel());
+            self.links.spawn(async move { drop(sender.send(own.step(step, flags).await)) });
+            return answer.await.unwrap_or_else(|_| answer_with(Status::Unknown));
+        } else if self.leads(shard) {
             return self.shard.step(step, flags).await;
         }
         let Some(leader) = self.leader_of(shard).filter(|leader| *leader != self.node_id) else {
