@@ -8,7 +8,7 @@ use super::server::BASE;
 use super::{Scope, ServerCommand, ServerRun};
 
 const SUGGESTIONS: &str = "Not supported: search with a prefix, as in `wor*`.";
-const SYNONYMS: &str = "Not supported: name the synonyms in the query, as in `boat|ship`.";
+const SYNONYMS: &str = "Not supported: name the synonyms in the query, as alternatives.";
 const SPELLING: &str = "Not supported: search for similar words, as in `%word%`.";
 const PLANS: &str = "Not supported: SLOWLOG has the queries that take long.";
 const DOCUMENTS: &str = "Not supported: use the commands of hashes or of JSON.";

@@ -42,7 +42,23 @@ const ERRORS: [(&str, &str, &str); 24] = [
 /// Crates whose texts never become error replies.
 const OTHER_CRATES: [&str; 6] = ["admin", "archive", "compat-tests", "ebpf", "operator", "xtask"];
 /// Words that begin a text as a code would, and are neither codes nor in the reference of commands.
-const NOT_CODES: [&str; 4] = ["PRI", "PROTOCOL", "SLEEP", "TLS"];
+const NOT_CODES: [&str; 15] = [
+    "ALTER",
+    "DIALECT",
+    "LANGUAGE",
+    "MISSING",
+    "OFFSET",
+    "PRI",
+    "PROTOCOL",
+    "SCORE",
+    "SLEEP",
+    "STOPWORDS",
+    "TAG",
+    "TEXT",
+    "TLS",
+    "VECTOR",
+    "WITHCURSOR",
+];
 
 #[test]
 fn the_error_reference_matches_the_table() {
