@@ -71,6 +71,42 @@ const KEYLESS: [&str; 61] = [
     "waitaof",
 ];
 
+/// The commands of search, which have no keys either.
+const SEARCH: [&str; 32] = [
+    "ft._list",
+    "ft.add",
+    "ft.aggregate",
+    "ft.aliasadd",
+    "ft.aliasdel",
+    "ft.aliasupdate",
+    "ft.alter",
+    "ft.config",
+    "ft.create",
+    "ft.cursor",
+    "ft.del",
+    "ft.dictadd",
+    "ft.dictdel",
+    "ft.dictdump",
+    "ft.drop",
+    "ft.dropindex",
+    "ft.explain",
+    "ft.explaincli",
+    "ft.get",
+    "ft.hybrid",
+    "ft.info",
+    "ft.mget",
+    "ft.profile",
+    "ft.search",
+    "ft.spellcheck",
+    "ft.sugadd",
+    "ft.sugdel",
+    "ft.sugget",
+    "ft.suglen",
+    "ft.syndump",
+    "ft.synupdate",
+    "ft.tagvals",
+];
+
 /// Commands whose first key is the second argument.
 const KEY_SECOND: [&str; 18] = [
     "pfdebug",
@@ -100,14 +136,15 @@ const KEY_THIRD: [&str; 8] =
 /// Commands whose first key is not their first argument, with its position. 0 if they have no key, or if it
 /// follows the word STREAMS.
 pub fn first_key_positions() -> impl Iterator<Item = (&'static str, u32)> {
-    let no_position = KEYLESS.into_iter().chain(["xread", "xreadgroup"]).map(|name| (name, 0));
+    let no_position =
+        KEYLESS.into_iter().chain(SEARCH).chain(["xread", "xreadgroup"]).map(|name| (name, 0));
     let second = KEY_SECOND.into_iter().map(|name| (name, 2));
     no_position.chain(second).chain(KEY_THIRD.into_iter().map(|name| (name, 3)))
 }
 
 /// Whether a command of this name takes keys.
 pub fn takes_keys(name: &[u8]) -> bool {
-    !is_in(name, &KEYLESS)
+    !is_in(name, &KEYLESS) && !is_in(name, &SEARCH)
 }
 
 fn is_in(name: &[u8], list: &[&str]) -> bool {
