@@ -66,7 +66,7 @@ impl Keyspace {
         self.follow_definitions(&mut self.writer(), false);
     }
 
-    /// Forgets scripts, functions and definitions when the last slot has left, since this shard will miss their changes.
+    /// Forgets scripts, functions and definitions when the last slot has left, since this shard will miss changes.
     pub fn clear_catalog(&self) {
         self.edit_catalog(|catalog| *catalog = Default::default());
         self.follow_definitions(&mut self.writer(), false);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use cluster::admin::proto::{ImportCommand, ImportRequest, ImportResponse};
-use keyspace::command::{Coverage, Flags, Run, Spec};
+use keyspace::command::{Coverage, Flags, Group, Run, Spec};
 use keyspace::slot::slot_of;
 use resp::{Protocol, ReplyDecoder, Value};
 use shard::MESSAGE_BYTES_MAX;
@@ -46,7 +46,7 @@ pub(super) async fn import(
         let args: Vec<&[u8]> = command.args.iter().map(|arg| &arg[..]).collect();
         let is_for_all = |spec: &Spec| {
             matches!(spec.coverage, Coverage::Scripts)
-                || matches!(spec.name, "ringfort.index" | "ft.alter")
+                || (spec.group == Group::Search && spec.flags.has(Flags::WRITE))
         };
         let db = check(node, command.database, &args, is_for_all)?;
         for shard in node.router.topology().shards() {

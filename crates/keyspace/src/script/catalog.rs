@@ -1,4 +1,4 @@
-//! The scripts, libraries of functions and definitions of indexes that a shard has: replicated, and part of checkpoints.
+//! A shard's scripts, libraries of functions and definitions of indexes: replicated, and part of checkpoints.
 //!
 //! Holds only their source code, and how the libraries described their functions when they were
 //! loaded. The engine compiles it when a script runs (`lua`), so most replicas never do.

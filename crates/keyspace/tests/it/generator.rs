@@ -397,12 +397,12 @@ impl Generator {
             self.generate_limit(&mut args);
         } else if ["ringfort.import"].contains(&spec.name) {
             args = self.import();
-        } else if spec.name == "ringfort.index" {
+        } else if ["ringfort.index"].contains(&spec.name) {
             let changes =
                 ["put i SCHEMA a TAG", "put i ON JSON SCHEMA $.a TAG", "alias a i", "drop i"];
             let change = changes[self.random.below(changes.len())];
             args.extend(change.split(' ').map(|word| word.as_bytes().to_vec()));
-        } else if spec.name == "ringfort.delete-indexed" {
+        } else if ["ringfort.delete-indexed"].contains(&spec.name) {
             args.push(b"a".to_vec());
         } else if spec.name.starts_with("ringfort.restore-part") {
             // Always the same value, so that the last command finds its part.

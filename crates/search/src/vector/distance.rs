@@ -3,8 +3,8 @@
 //! Sums have a fixed number of lanes, and multiplication and addition are never fused. So every processor gets the
 //! same bits, and shards on different machines agree on the order of their results.
 //!
-//! Most comparisons only show that a vector is too far, and their time is that of reading it from memory. So a vector of
-//! FLOAT32 has the upper halves of all its numbers first. Those give a lower bound of the distance, which is mostly
+//! Most comparisons only show that a vector is too far, and their time is that of reading it from memory. So a vector
+//! of FLOAT32 has the upper halves of all its numbers first. Those give a lower bound of the distance, which is mostly
 //! enough. The results are the same as without that.
 
 use std::ops::{Add, Mul, Range, Sub};

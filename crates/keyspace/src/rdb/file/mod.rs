@@ -10,8 +10,8 @@
 //!
 //! A key that cannot be loaded is named, and the file continues after it.
 //!
-//! Leaves out: data of modules other than search indexes, how recently or often keys were used, and the state of streams that
-//! Redis 7.0 does not know.
+//! Leaves out: data of modules other than search indexes, how recently or often keys were used, and the state of
+//! streams that Redis 7.0 does not know.
 
 mod checksum;
 mod join;
