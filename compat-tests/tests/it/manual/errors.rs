@@ -15,7 +15,7 @@ const BEGIN: &str = "<!-- generated from compat-tests/tests/it/manual/errors.rs:
 const ERRORS: [(&str, &str, &str); 24] = [
     ("UNKNOWN", "The command may or may not have been executed: the leader or its quorum was lost, only some shards answered, or the token of ONCE has expired.", "Read the data before you resend it, or resend it with its unexpired ONCE token."),
     ("CLUSTERDOWN", "The shard has no leader with a quorum, or a key is locked by a transaction that needs such a shard. The command was not executed.", "Retry. If it persists, [recover the shard](../operate/recover.md#lost-majority)."),
-    ("TRYAGAIN", "The key's slot is moving to another shard.", "Retry."),
+    ("TRYAGAIN", "The key's slot is moving to another shard, or a search's index is changing.", "Retry."),
     ("MOVED", "Another node serves the key. The command was not executed.", "Use a cluster client, or [forwarding](../concepts/redirects.md)."),
     ("CROSSSLOT", "The keys are in different hash slots.", "Use [a hash tag](../concepts/redirects.md#keys-of-several-slots), or forwarding."),
     ("BUSY", "A write waited too long for [a running script](../develop/transactions-and-scripts.md#slow-scripts). It was not executed.", "Retry, or send SCRIPT KILL or FUNCTION KILL."),
