@@ -2,7 +2,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
-    ringfort.dev/version: "0.4.0"
+    ringfort.dev/version: "0.5.0"
   name: kvstores.ringfort.dev
 spec:
   group: ringfort.dev
@@ -817,7 +817,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
-    ringfort.dev/version: "0.4.0"
+    ringfort.dev/version: "0.5.0"
   name: kvstorebackups.ringfort.dev
 spec:
   group: ringfort.dev

@@ -145,7 +145,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: ringfort-operator:0.4.0
+          image: ringfort-operator:0.5.0
           imagePullPolicy: IfNotPresent
           args: [run]
           env:
@@ -162,7 +162,7 @@ spec:
                 fieldRef:
                   fieldPath: status.podIP
             - name: RINGFORT_IMAGE
-              value: ringfort:0.4.0
+              value: ringfort:0.5.0
             - name: CONCURRENT_UPGRADES
               value: "1"
             - name: RUST_LOG

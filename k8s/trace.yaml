@@ -24,7 +24,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: trace
-          image: ringfort-trace:0.4.0
+          image: ringfort-trace:0.5.0
           imagePullPolicy: IfNotPresent
           args: [--cgroup=/host/cgroup, --pod-logs=/host/pods, --port=6379, --json, --slow=10ms]
           resources:

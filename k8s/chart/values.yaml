@@ -1,8 +1,8 @@
 # The operator's image. No images are published: push them to your registry, and set image,
 # ringfortImage and traceImage (docs/kubernetes/install.md).
-image: ringfort-operator:0.4.0
+image: ringfort-operator:0.5.0
 # The server image of stores that do not set spec.image.
-ringfortImage: ringfort:0.4.0
+ringfortImage: ringfort:0.5.0
 # Always, IfNotPresent or Never.
 imagePullPolicy: IfNotPresent
 # Secrets with which these images are pulled, such as [{name: registry}]. Stores name their own:
@@ -25,7 +25,7 @@ memory: 128Mi
 # pods.
 trace: false
 # The tracer's image.
-traceImage: ringfort-trace:0.4.0
+traceImage: ringfort-trace:0.5.0
 # The tracer's arguments: by default it shows slow commands on the stores' client port.
 traceArguments: --port=6379, --json, --slow=10ms
 # Whether to install a PodMonitor and alerts for the Prometheus operator, and a dashboard for Grafana.

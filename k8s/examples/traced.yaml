@@ -8,7 +8,7 @@ spec:
   podTemplate:
     containers:
       - name: trace
-        image: ringfort-trace:0.4.0
+        image: ringfort-trace:0.5.0
         args: [--cgroup=/host/cgroup, --pod-logs=/host/pods, --pod=$(POD_UID), --port=6379, --json]
         env:
           - name: POD_UID

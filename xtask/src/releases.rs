@@ -7,8 +7,8 @@ use crate::shell::{TaskResult, cargo, command, output, run, server, target};
 use crate::verify;
 
 /// The versions that were released and their commits, the oldest first.
-const RELEASES: [(&str, &str); 3] =
-    [("0.1.0", "c0956636"), ("0.2.0", "7412bdcc"), ("0.3.0", "f42537fc")];
+const RELEASES: [(&str, &str); 4] =
+    [("0.1.0", "c0956636"), ("0.2.0", "7412bdcc"), ("0.3.0", "f42537fc"), ("0.4.0", "32ada75b")];
 /// The version of the latest release.
 pub(crate) const PREVIOUS_RELEASE: &str = RELEASES[RELEASES.len() - 1].0;
 /// The variable that tells the tests where the older server is.

@@ -19,8 +19,11 @@ pub const REDIS_8: Level = 2;
 /// recovery, and the replies of Redis 8.8.
 pub const TRANSACTIONS: Level = 3;
 
-/// Version 0.4.0: the node record, with a data folder's incarnation and the rest of its state; messages in entries.
+/// Release 0.4.0: the node record, with a data folder's incarnation and the rest of its state; messages in entries.
 pub const INCARNATIONS: Level = 4;
 
+/// Version 0.5.0: probes between processes, and relayed connections.
+pub const HEALTH: Level = 5;
+
 /// The highest level that this version understands.
-pub const MAX: Level = INCARNATIONS;
+pub const MAX: Level = HEALTH;
