@@ -45,6 +45,12 @@ impl Definitions {
         Some((name, definition))
     }
 
+    /// Only what [`Definitions::find`] needs for this name.
+    pub(crate) fn only(&self, db: u8, name: &[u8]) -> Definitions {
+        let found = self.find(db, name).map(|(_, it)| ((db, Bytes::from(name)), it.clone()));
+        Definitions { indexes: found.into_iter().collect(), ..Definitions::default() }
+    }
+
     /// The index that an alias stands for.
     pub(crate) fn alias(&self, db: u8, alias: &[u8]) -> Option<&[u8]> {
         self.aliases.get(&(db, alias.into())).map(|name| &name[..])

@@ -30,6 +30,11 @@ impl Error {
         Error::Refused(format!("ERR {what} is not supported: do without it"))
     }
 
+    /// The error for a user who may not read all keys of an index.
+    pub(crate) fn no_permission() -> Error {
+        "NOPERM User does not have the required permissions to query the index".into()
+    }
+
     /// The error for what another node sent.
     pub(crate) fn malformed() -> Error {
         "ERR another node sent a malformed part of a search".into()

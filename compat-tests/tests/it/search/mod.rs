@@ -3,6 +3,7 @@
 mod backups;
 mod cluster;
 mod node;
+mod permissions;
 
 use std::time::Duration;
 

@@ -70,6 +70,12 @@ impl Drafting<'_> {
         Ok(replies.iter().map(part).collect::<search::Result<_>>()?)
     }
 
+    /// The definitions with which each shard answers a command.
+    fn definitions(&mut self, args: Args<'_>) -> Answer<Vec<Definitions>> {
+        let parts = self.parts(&Round::default(), args)?;
+        Ok(parts.into_iter().filter_map(Part::into_definitions).collect())
+    }
+
     fn search(&mut self, args: Args<'_>) -> Answer {
         let request = Request::parse(args)?;
         if request.has_cursor() {
@@ -79,16 +85,16 @@ impl Drafting<'_> {
         }
         let mut round = Round::new(self.draft.shards_state().is_some());
         let (may_access, budget) = (self.may_access, Budget::full());
+        let may_read = |prefix: &[u8]| may_access(prefix, false);
+        if let Some(lookup) = request.definition_lookup(&may_read) {
+            for definitions in self.definitions(&lookup)? {
+                request.authorize(self.db, &definitions, &may_read)?;
+            }
+        }
         for _ in 0..ROUNDS_MAX {
             let parts = self.parts(&round, args)?;
             let join = |parts, protocol| {
-                search::join(
-                    &request,
-                    (&round, parts),
-                    protocol,
-                    &|it| may_access(it, false),
-                    &budget,
-                )
+                search::join(&request, (&round, parts), protocol, &may_read, &budget)
             };
             // A script chooses its protocol later.
             match join(parts.clone(), Protocol::Resp2)? {
@@ -104,10 +110,14 @@ impl Drafting<'_> {
     }
 
     fn change(&mut self, args: Args<'_>) -> Answer {
-        let parts = self.parts(&Round::default(), &[b"ft._list"])?;
-        let shards: Vec<Definitions> =
-            parts.into_iter().filter_map(Part::into_definitions).collect();
-        let plan = Change { db: self.db, args, shards: &shards }.plan()?;
+        let shards = self.definitions(&[b"ft._list"])?;
+        let plan = Change { db: self.db, args, shards: &shards }.plan().map_err(|error| {
+            // The error may describe the index's fields.
+            let named = shards.iter().filter_map(|shard| shard.find(self.db, args[1]));
+            let mut prefixes = named.flat_map(|(_, definition)| definition.prefixes());
+            let may_know = prefixes.all(|prefix| (self.may_access)(prefix, false));
+            if may_know { error } else { Error::from(NO_PERMISSION) }
+        })?;
         for definition in &plan.concerns {
             if !definition
                 .prefixes()

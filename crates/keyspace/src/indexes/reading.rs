@@ -45,12 +45,13 @@ pub(super) struct Reading<'r> {
 }
 
 impl Reading<'_> {
-    pub(super) fn part(&self, db: u8) -> search::Result<Part> {
+    pub(super) fn part(&self, db: u8, may_read: &dyn Fn(&[u8]) -> bool) -> search::Result<Part> {
         let (keyspace, version) = (self.keyspace, self.keyspace.map_version());
         let catalog = keyspace.catalog();
         let Some(name) = self.request.index() else {
-            return Ok(Part::of_definitions(db, (**catalog.definitions()).clone()));
+            return Ok(self.request.part_of_definitions(db, catalog.definitions()));
         };
+        self.request.authorize(db, catalog.definitions(), may_read)?;
         let (name, definition) =
             catalog.definitions().find(db, name).ok_or_else(|| self.request.no_such_index())?;
         let live =
@@ -163,7 +164,7 @@ fn draft_part(
     let (&Reading { keyspace, request, now_ms, .. }, catalog) =
         (reading, overlay.keyspace.catalog());
     let Some(name) = request.index() else {
-        return Ok(Part::of_definitions(overlay.db, (**catalog.definitions()).clone()));
+        return Ok(request.part_of_definitions(overlay.db, catalog.definitions()));
     };
     let (name, definition) =
         catalog.definitions().find(overlay.db, name).ok_or_else(|| request.no_such_index())?;
@@ -233,7 +234,7 @@ impl Keyspace {
                 search::join(request, (round, vec![part]), protocol, may_read, &Budget::quick())
             }
         };
-        match reading.part(db).and_then(join) {
+        match reading.part(db, may_read).and_then(join) {
             Ok(Joined::Reply(reply)) => Some(reply),
             Err(error @ Error::Refused(_)) => Some(error.into()),
             _ => None,

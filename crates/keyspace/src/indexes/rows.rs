@@ -312,8 +312,9 @@ fn part(view: &View<'_>, args: Args<'_>) -> search::Result<Part> {
     }
     let (round, request) = (&Round::decode(args[2])?, &Request::parse(&args[3..])?);
     let (keyspace, now_ms) = (view.keyspace, view.now_ms());
+    // The coordinator has checked the user's permissions.
     Reading { keyspace, request, round, slots: Some(slots), now_ms, is_quick: false }
-        .part(view.db())
+        .part(view.db(), &|_| true)
 }
 
 /// Whether a key belongs into an index. It follows from the key alone, so all replicas agree.

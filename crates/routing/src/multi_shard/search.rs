@@ -82,6 +82,31 @@ impl Searching {
 
     async fn read(&mut self, args: Args<'_>) -> search::Result<Reply<'static>> {
         let request = copying(args.iter().map(|arg| arg.len()).sum(), || Request::parse(args))?;
+        self.authorize(&request).await?;
+        let answer = self.query(&request, args).await;
+        if answer.is_err() {
+            // The name may have passed to another index meanwhile. Parts have their index's prefixes, but errors do not.
+            self.authorize(&request).await?;
+        }
+        answer
+    }
+
+    /// Checks the user's permissions by the leaders' definitions: this node's may be old, and a gateway has none.
+    async fn authorize(&self, request: &Request<'_>) -> search::Result<()> {
+        let Searcher { db, may_read, .. } = &self.searcher;
+        let Some(lookup) = request.definition_lookup(may_read) else { return Ok(()) };
+        for (_, answer) in self.ask(&Round::default(), &lookup).await {
+            let definitions = Part::decode(bytes_of(&answer)?)?.into_definitions();
+            request.authorize(*db, &definitions.ok_or(Error::Interrupted)?, may_read)?;
+        }
+        Ok(())
+    }
+
+    async fn query(
+        &mut self,
+        request: &Request<'_>,
+        args: Args<'_>,
+    ) -> search::Result<Reply<'static>> {
         let mut round = Round::new(self.client.router.topology().sole_owner().is_none());
         let (mut progress, mut interruptions) = (Progress { seen: 0, at: Instant::now() }, 0);
         loop {
@@ -92,7 +117,7 @@ impl Searching {
             }
             self.bytes =
                 answers.iter().map(|(_, answer)| bytes_of(answer).map_or(0, <[u8]>::len)).sum();
-            match self.join(&request, &round, &answers) {
+            match self.join(request, &round, &answers) {
                 Ok(Ok(Joined::Reply(reply))) => return Ok(reply),
                 Ok(Ok(Joined::Cursor(mut later))) => {
                     // Clients keep it in a signed integer, or in a double.

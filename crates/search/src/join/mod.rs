@@ -51,7 +51,7 @@ pub fn join(
 ) -> Result<Joined> {
     let indexes = || parts.iter().filter_map(|part| part.index.as_ref());
     if !indexes().flat_map(|(_, prefixes)| prefixes).all(|prefix| may_read(prefix)) {
-        return Err("NOPERM User does not have the required permissions to query the index".into());
+        return Err(Error::no_permission());
     }
     let digest = indexes().next().map(|(digest, _)| *digest);
     if indexes().any(|(other, _)| Some(*other) != digest) {

@@ -10,7 +10,9 @@ pub(crate) use self::hybrid::{Fusion, Hybrid};
 pub(crate) use self::options::Options;
 pub(crate) use self::search::{Highlight, Search};
 use crate::arguments::{Args, Arguments, is, parsed, upper};
+use crate::definitions::Definitions;
 use crate::error::{Error, Result, shown};
+use crate::part::Part;
 use crate::pipeline::Pipeline;
 use crate::wire::Bytes;
 
@@ -69,6 +71,31 @@ impl<'a> Request<'a> {
     /// The name or alias of its index; `None`: it is about all definitions.
     pub fn index(&self) -> Option<&'a [u8]> {
         (!matches!(self.kind, Kind::List | Kind::Config(_))).then_some(self.index)
+    }
+
+    /// The command that asks a shard for what [`Request::authorize`] needs, and touches no index. `None`: there is
+    /// nothing to check. Version 0.4.0 ignores the name, and answers with all definitions.
+    pub fn definition_lookup(&self, may_read: &dyn Fn(&[u8]) -> bool) -> Option<[&'a [u8]; 2]> {
+        self.index().filter(|_| !may_read(b"")).map(|name| [b"ft._list", name])
+    }
+
+    /// Fails unless the index exists among one shard's definitions, and the user may read all keys with its prefixes.
+    /// It has to precede the query, whose errors and duration depend on the data.
+    pub fn authorize(
+        &self,
+        db: u8,
+        definitions: &Definitions,
+        may_read: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<()> {
+        let Some(name) = self.index() else { return Ok(()) };
+        let (_, definition) = definitions.find(db, name).ok_or_else(|| self.no_such_index())?;
+        definition.prefixes().all(may_read).then_some(()).ok_or_else(Error::no_permission)
+    }
+
+    /// A shard's answer if the request has no index.
+    pub fn part_of_definitions(&self, db: u8, all: &Definitions) -> Part {
+        let is_lookup = matches!(self.kind, Kind::List) && !self.index.is_empty();
+        Part::of_definitions(db, if is_lookup { all.only(db, self.index) } else { all.clone() })
     }
 
     /// Whether it is answered while its index is being built.
