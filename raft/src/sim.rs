@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
-use crate::log::{Log, LogOptions};
+use crate::log::{Log, LogOptions, LogThreads};
 use crate::recovery::folder::Folder;
 use crate::recovery::refill::Refill;
 use crate::{GroupId, NodeRecord, NodeState, SimDisk, Storage, StorageOptions, StorageResult};
@@ -53,7 +53,12 @@ pub fn confuse_foundings(state: &mut NodeState, stranger: &NodeState) {
 impl Storage {
     /// The storage of a simulated node: `disk` has the log and the packs, and the folder in `options` everything else.
     /// Must be called on the runtime that the node runs on.
-    pub fn simulated(disk: &SimDisk, options: &StorageOptions) -> StorageResult<Storage> {
+    /// With [`LogThreads::simulated`], the log shares its machine's journal.
+    pub fn simulated(
+        disk: &SimDisk,
+        options: &StorageOptions,
+        threads: Option<&LogThreads>,
+    ) -> StorageResult<Storage> {
         let log_options = LogOptions {
             fsync: options.fsync,
             file_bytes_max: FILE_BYTES_MAX,
@@ -61,6 +66,7 @@ impl Storage {
             ..LogOptions::default()
         };
         let record = NodeRecord::open_locked(&options.dir)?;
+        threads.map_or(Ok(()), |threads| threads.replay_into(disk))?;
         let refill = Refill::new(Arc::clone(&record));
         if refill.is_asked() {
             let before = LogOptions { thread: false, ..log_options };
@@ -72,8 +78,11 @@ impl Storage {
             disk.format();
             refill.moved()?;
         }
-        let log =
-            Log::simulated(disk, LogOptions { end_min: record.get().own.log_end, ..log_options })?;
+        let log_options = LogOptions { end_min: record.get().own.log_end, ..log_options };
+        let log = match threads {
+            Some(threads) => Log::open_with(Arc::new(disk.clone()), log_options, threads.clone())?,
+            None => Log::simulated(disk, log_options)?,
+        };
         let packs = Arc::new(disk.clone());
         let storage = Storage::from_parts(log, packs, &options.cluster, options.node)?;
         Ok(storage.with(refill, Folder::new(record)))

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -215,6 +216,18 @@ impl Storage {
     /// Whether the log has waited for the disk for much longer than any working disk takes.
     pub(crate) fn disk_hangs(&self) -> bool {
         self.log.disk_hangs()
+    }
+
+    /// How long a sync of the log has recently taken: the median of the last three, without the time that is due to a
+    /// large size, or zero before the first. At least the age of the sync that the log is waiting for.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.log.sync_time()
+    }
+
+    /// Asks for a small write and its sync if there was none lately, so that [`Storage::sync_time`] follows an idle
+    /// disk. Does not block.
+    pub(crate) fn refresh_sync_time(&self) {
+        self.log.refresh_sync_time();
     }
 
     pub(crate) fn folder(&self) -> &Arc<Folder> {

@@ -73,6 +73,7 @@ struct State {
     crashed: bool,
     lie: SkippedSyncs,
     sync_time_max: Duration,
+    sync_delay: Duration,
     /// `None`: syncs take no time.
     sync_times: Option<Rng>,
     hang: Hang,
@@ -147,6 +148,11 @@ impl SimDisk {
             (Some(Rng::with_seed(seed)), sync_time_max, lie);
     }
 
+    /// Adds this to the time of every sync.
+    pub fn delay_syncs(&self, delay: Duration) {
+        self.state.lock().sync_delay = delay;
+    }
+
     /// Lets the log's writes and syncs hang, or go on.
     pub fn hang(&self, hang: Hang) {
         self.state.lock().hang = hang;
@@ -167,7 +173,7 @@ impl SimDisk {
         let micros_max = state.sync_time_max.as_micros() as usize;
         Duration::from_micros(
             state.sync_times.as_mut().map_or(0, |random| random.usize(..=micros_max)) as u64,
-        )
+        ) + state.sync_delay
     }
 
     /// Starts the process again on a machine that went on running: nothing is lost, and nothing
@@ -432,6 +438,14 @@ impl File for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // This crate's tests have real threads, which wait here.
+        if cfg!(test) {
+            let delay = self.state.lock().sync_delay;
+            std::thread::sleep(delay);
+            while self.state.lock().hang == Hang::Timed {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
         let mut state = self.state.lock();
         let gate = state.gate();
         let is_pack =

@@ -49,6 +49,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod watched_disk;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -59,13 +60,15 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 
+use self::disk_wait::DiskWait;
 pub(crate) use self::group_log::{GroupLog, GroupReader};
 pub(crate) use self::journal::{read_beside, replay};
 use self::queue::Shared;
 pub(crate) use self::recovery::is_cut_short;
 use self::state::{GroupState, Inner};
 pub use self::threads::LogThreads;
-use self::writer::{Sizes, Writer};
+use self::watched_disk::WatchedDisk;
+use self::writer::{Item, Op, Sizes, Writer};
 use crate::GroupId;
 use crate::disk::{Disk, File, RealDisk};
 use crate::types::{LogId, Vote};
@@ -241,7 +244,7 @@ impl Log {
     }
 
     /// Reads everything back, and begins to accept requests.
-    fn open_with(
+    pub(crate) fn open_with(
         disk: Arc<dyn Disk>,
         options: LogOptions,
         threads: LogThreads,
@@ -266,6 +269,10 @@ impl Log {
         options: LogOptions,
         threads: Option<LogThreads>,
     ) -> Result<Arc<Shared>, LogError> {
+        let wait = Arc::new(DiskWait::new(
+            threads.as_ref().map(LogThreads::job_progress).unwrap_or_default(),
+        ));
+        let disk: Arc<dyn Disk> = Arc::new(WatchedDisk { disk, wait: Arc::clone(&wait) });
         let files = Files::default();
         let recovered = recovery::recover(&*disk, &files)?;
         let (sequence, offset) = recovered.start.previous;
@@ -298,7 +305,7 @@ impl Log {
         };
         let writer =
             start().map_err(|source: io::Error| LogError::Io { path: disk.path(""), source })?;
-        Ok(Arc::new(Shared::new(writer, disk, files, groups, options, threads)))
+        Ok(Arc::new(Shared::new(writer, disk, wait, files, groups, options, threads)))
     }
 
     /// One group's part of the log. One handle at a time may append; any number may read.
@@ -330,9 +337,23 @@ impl Log {
         self.shared.options.fsync
     }
 
-    /// Whether what is being written or synced is long overdue.
+    /// Whether the write or sync that it waits for is long overdue, be it that of another log.
     pub(crate) fn disk_hangs(&self) -> bool {
         self.shared.disk_wait.is_overdue()
+    }
+
+    /// How long a sync has recently taken.
+    pub(crate) fn sync_time(&self) -> Duration {
+        self.shared.disk_wait.sync_time()
+    }
+
+    /// Queues a small write and its sync, unless there was a sync lately.
+    pub(crate) fn refresh_sync_time(&self) {
+        let any_group = self.shared.groups.lock().values().next().cloned();
+        if let Some(group) = any_group.filter(|_| self.shared.disk_wait.claim_probe()) {
+            // The next append reports a failure.
+            let _ = self.shared.submit(Item { group, op: Op::Probe, done: None });
+        }
     }
 
     /// The groups the log knows.

@@ -12,13 +12,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use openraft::EntryPayload;
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::disk_wait::{DiskWait, Waiting};
+use super::disk_wait::DiskWait;
 use super::journal::Round;
 use super::threads::{LogThreads, ending_turn};
 use super::writer::{Item, LARGE_SYNC_BYTES, Op, Writer};
@@ -43,7 +44,7 @@ pub(super) struct Shared {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Files,
     pub(super) groups: Groups,
-    pub(super) disk_wait: DiskWait,
+    pub(super) disk_wait: Arc<DiskWait>,
     pub(super) durable_end: Arc<Mutex<super::LogEnd>>,
     queue: Mutex<Queue>,
     /// `None`: callers write, or a simulation's task.
@@ -98,6 +99,7 @@ impl Shared {
     pub(super) fn new(
         writer: Writer,
         disk: Arc<dyn Disk>,
+        disk_wait: Arc<DiskWait>,
         files: Files,
         groups: Groups,
         options: LogOptions,
@@ -108,7 +110,7 @@ impl Shared {
             disk,
             files,
             groups,
-            disk_wait: DiskWait::default(),
+            disk_wait,
             queue: Mutex::default(),
             threads,
             level: OnceLock::new(),
@@ -213,7 +215,15 @@ impl Shared {
             return;
         }
         #[cfg(feature = "sim")]
-        self.task_wake.notify_one();
+        {
+            self.task_wake.notify_one();
+            match self.threads.as_ref().and_then(LogThreads::simulated_disk) {
+                Some(disk) if disk.has_stopped() => return,
+                // No task runs while this thread waits. They skip the turns of a closed log.
+                Some(_) => queue.is_scheduled = false,
+                None => {}
+            }
+        }
         self.unscheduled.wait_while(&mut queue, |queue| queue.is_scheduled);
         drop(queue);
         if self.options.thread && self.threads.is_none() {
@@ -275,7 +285,7 @@ impl Shared {
     pub(super) fn turn(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         let is_tick_due = std::mem::take(&mut queue.is_tick_due);
-        let waiting = self.disk_wait.begin(queue.bytes);
+        self.disk_wait.allow_for(queue.bytes as u64);
         if queue.urgent {
             queue.busy = true;
             let items = take(&mut queue);
@@ -298,7 +308,6 @@ impl Shared {
             self.tick();
         }
         self.link_to_journal();
-        drop(waiting);
         self.end_turn(is_tick_due);
     }
 
@@ -315,6 +324,7 @@ impl Shared {
     }
 
     fn end_turn(self: &Arc<Self>, has_ticked: bool) {
+        self.disk_wait.end();
         let mut queue = self.queue.lock();
         (queue.busy, queue.is_scheduled) = (false, false);
         if queue.closed {
@@ -349,21 +359,11 @@ impl Shared {
         queue.busy = true;
         let (is_tick_due, mut items) = (std::mem::take(&mut queue.is_tick_due), take(&mut queue));
         drop(queue);
-        let waiting = self.disk_wait.begin(0);
         let must_sync = items.iter().any(|item| self.must_sync(item));
         let written = writer.put_all(&mut items);
         let is_patched = written.is_ok() && must_sync && writer.add_patch(round);
         let log = self;
-        Some(StagedTurn {
-            log,
-            writer,
-            waiting,
-            items,
-            written,
-            must_sync,
-            is_patched,
-            is_tick_due,
-        })
+        Some(StagedTurn { log, writer, items, written, must_sync, is_patched, is_tick_due })
     }
 
     /// Syncs the file in which the journal's patches belong, while later ones are added.
@@ -392,7 +392,7 @@ impl Shared {
         match &item.op {
             // A snapshot may replace what was truncated. If that reappeared after a power cut, it would
             // follow the snapshot.
-            Op::Vote(_) | Op::Truncate(_) => true,
+            Op::Vote(_) | Op::Truncate(_) | Op::Probe => true,
             Op::Append(_) if fsync == Fsync::Always => true,
             Op::Append(entries) => entries.iter().any(|entry| match &entry.payload {
                 EntryPayload::Normal(payload) => fsync.covers(item.group.id, &payload.0),
@@ -487,7 +487,6 @@ impl Finish {
 pub(super) struct StagedTurn<'a> {
     log: &'a Arc<Shared>,
     writer: MutexGuard<'a, Writer>,
-    waiting: Waiting<'a>,
     items: VecDeque<Item>,
     written: io::Result<()>,
     must_sync: bool,
@@ -496,12 +495,14 @@ pub(super) struct StagedTurn<'a> {
 }
 
 impl StagedTurn<'_> {
-    /// Answers the requests. `is_durable`: the journal has the round's patches.
-    pub(super) fn finish(self, is_durable: bool) {
+    /// Answers the requests. `is_durable`: the journal has the round's patches, which `took` so long.
+    pub(super) fn finish(self, is_durable: bool, took: Duration) {
         let StagedTurn { log, mut writer, items, mut written, is_tick_due, .. } = self;
         if self.is_patched && is_durable {
             writer.patched();
+            log.disk_wait.add_sample(took);
         } else if self.must_sync {
+            log.disk_wait.begin_turn();
             written = written.and_then(|()| writer.sync());
         }
         if written.is_ok() {
@@ -514,8 +515,26 @@ impl StagedTurn<'_> {
         if is_tick_due {
             log.unless_poisoned(Writer::mark);
         }
-        drop(self.waiting);
         log.end_turn(is_tick_due);
+    }
+}
+
+/// A simulated turn waits first, and then writes in an instant. It must leave out what was queued while it waited.
+#[cfg(feature = "sim")]
+impl Shared {
+    /// The number of queued requests, and whether any needs a sync.
+    pub(super) fn queued(&self) -> (usize, bool) {
+        let queue = self.queue.lock();
+        (queue.items.len(), queue.items.iter().any(|item| self.must_sync(item)))
+    }
+
+    /// Removes all but the first requests, to be submitted again. `None`: the log was closed.
+    pub(super) fn take_after(&self, count: usize) -> Option<VecDeque<Item>> {
+        let mut queue = Some(self.queue.lock()).filter(|queue| !queue.closed)?;
+        let count = count.min(queue.items.len());
+        let later = queue.items.split_off(count);
+        queue.bytes -= later.iter().map(item_bytes).sum::<usize>();
+        Some(later)
     }
 }
 
@@ -528,9 +547,10 @@ pub(super) async fn run_as_task(shared: Arc<Shared>, disk: crate::SimDisk) {
             biased;
             () = shared.task_wake.notified() => {}
             _ = ticks.tick() => {
-                let _waiting = shared.disk_wait.begin(0);
+                shared.disk_wait.begin_turn();
                 disk.wait_while(crate::Hang::Timed).await;
                 shared.tick();
+                shared.disk_wait.end();
                 continue;
             }
         }
@@ -547,10 +567,11 @@ pub(super) async fn run_as_task(shared: Arc<Shared>, disk: crate::SimDisk) {
                 take(&mut queue)
             };
             disk.wait_while(crate::Hang::Untimed).await;
-            let _waiting = shared.disk_wait.begin(0);
+            shared.disk_wait.begin_turn();
             tokio::time::sleep(disk.sync_time()).await;
             disk.wait_while(crate::Hang::Timed).await;
             shared.work(items);
+            shared.disk_wait.end();
         }
     }
 }
@@ -565,6 +586,8 @@ fn take(queue: &mut Queue) -> VecDeque<Item> {
 fn item_bytes(item: &Item) -> usize {
     match &item.op {
         Op::Append(entries) => entries.iter().map(state::memory_bytes).sum(),
-        Op::Vote(_) | Op::Committed(_) | Op::Truncate(_) | Op::Purge(_) => record::HEADER_BYTES,
+        Op::Vote(_) | Op::Committed(_) | Op::Truncate(_) | Op::Purge(_) | Op::Probe => {
+            record::HEADER_BYTES
+        }
     }
 }

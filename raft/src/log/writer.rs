@@ -40,6 +40,8 @@ pub(super) enum Op {
     Committed(Option<LogId>),
     Truncate(Option<LogId>),
     Purge(LogId),
+    /// A small write, which only serves to time its sync.
+    Probe,
 }
 
 /// A request in the queue.
@@ -349,6 +351,9 @@ impl Writer {
             Op::Truncate(id) => {
                 self.encode(&Header::of_log_id(group.id, Kind::Truncate, id.as_ref()), &[])?;
                 self.effects.push(Effect::Truncated(Arc::clone(group), id));
+            }
+            Op::Probe => {
+                self.encode(&Header::plain(0, Kind::Mark, 0), &[])?;
             }
             Op::Purge(id) => {
                 self.encode(&Header::of_log_id(group.id, Kind::Purge, Some(&id)), &[])?;

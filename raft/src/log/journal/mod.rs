@@ -51,7 +51,7 @@ pub(super) struct Journal {
 pub(super) enum Place {
     /// A machine's folder.
     Machine(PathBuf),
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     Disk(Arc<dyn Disk>, u64),
 }
 
@@ -88,7 +88,7 @@ impl Journal {
     pub(super) fn open(&self) -> io::Result<()> {
         let (disk, bytes): (Arc<dyn Disk>, _) = match &self.place {
             Place::Machine(dir) => (Arc::new(RealDisk::open(&dir.join(FOLDER))?), JOURNAL_BYTES),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "sim"))]
             Place::Disk(disk, bytes) => (Arc::clone(disk), *bytes),
         };
         self.delete_unneeded();
@@ -178,7 +178,7 @@ impl Round<'_> {
     }
 }
 
-fn file_name(id: u64) -> String {
+pub(super) fn file_name(id: u64) -> String {
     format!("{id:016x}")
 }
 

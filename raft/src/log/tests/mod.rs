@@ -9,3 +9,4 @@ mod old;
 mod reading;
 mod script;
 mod suite;
+mod waiting;

@@ -5,6 +5,9 @@
 //!
 //! Invariant: a log is in at most one turn or round, or waits for one. Its queue's flag `is_scheduled` says so.
 
+#[cfg(feature = "sim")]
+mod tasks;
+
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
@@ -15,6 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::TICK;
+use super::disk_wait::Progress;
 use super::journal::{Journal, Place};
 use super::queue::Shared;
 
@@ -25,12 +29,18 @@ const OPEN_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct LogThreads(Arc<Pool>);
 
+#[derive(Default)]
 struct Pool {
     state: Mutex<State>,
     wake: Condvar,
     /// Jobs that run at once. A round comes on top.
     jobs_max: usize,
     journal: Option<Journal>,
+    job_progress: Arc<Progress>,
+    round_progress: Arc<Progress>,
+    /// What replaces the threads in a simulation.
+    #[cfg(feature = "sim")]
+    tasks: Option<tasks::Tasks>,
 }
 
 #[derive(Default)]
@@ -73,8 +83,11 @@ impl LogThreads {
     }
 
     pub(super) fn new(jobs_max: usize, place: Option<Place>) -> LogThreads {
-        let (state, wake) = Default::default();
-        LogThreads(Arc::new(Pool { state, wake, jobs_max, journal: place.map(Journal::new) }))
+        LogThreads(Arc::new(Pool { jobs_max, journal: place.map(Journal::new), ..Pool::default() }))
+    }
+
+    pub(super) fn job_progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.0.job_progress)
     }
 
     /// Serves a log from now on.
@@ -122,6 +135,7 @@ impl LogThreads {
         if !is_linked || state.logs.len() < 2 {
             return self.0.push(state, Job::Turn(log));
         }
+        log.disk_wait.schedule(&self.0.round_progress);
         state.round.push(log);
         if state.round.len() == 1 && !state.is_in_round {
             drop(state);
@@ -158,6 +172,10 @@ impl Drop for StartsRound {
 
 impl Pool {
     fn wake_a_thread(self: &Arc<Pool>) {
+        #[cfg(feature = "sim")]
+        if let Some(tasks) = &self.tasks {
+            return tasks.wake();
+        }
         if !TAKES_NEXT.get() && !self.wake.notify_one() {
             let mut state = self.state.lock();
             let busy = state.running_jobs + usize::from(state.is_in_round);
@@ -170,6 +188,9 @@ impl Pool {
     }
 
     fn push(self: &Arc<Pool>, mut state: MutexGuard<'_, State>, job: Job) {
+        if let Job::Turn(log) = &job {
+            log.disk_wait.schedule(&self.job_progress);
+        }
         state.jobs.push_back(job);
         // Unlock first. Otherwise parking_lot hands the mutex to the sleeping thread, and the next request spins until
         // that thread runs.
@@ -216,6 +237,7 @@ impl Pool {
             state.is_in_round = true;
             MutexGuard::unlocked(state, || {
                 call_for_help(has_more);
+                self.round_progress.advance();
                 self.round(&logs);
             });
             state.is_in_round = false;
@@ -225,6 +247,7 @@ impl Pool {
             let has_more = may_take_job(state);
             MutexGuard::unlocked(state, || {
                 call_for_help(has_more);
+                self.begin_job(&job);
                 self.do_job(job);
             });
             state.running_jobs -= 1;
@@ -247,7 +270,19 @@ impl Pool {
             self.push(self.state.lock(), Job::FreeHalf(id));
         }
         let is_durable = round.commit();
-        staged.into_iter().for_each(|turn| turn.finish(is_durable));
+        let took = self.round_progress.elapsed();
+        for turn in staged {
+            // Each may need a sync of its own.
+            self.round_progress.advance();
+            turn.finish(is_durable, took);
+        }
+    }
+
+    fn begin_job(&self, job: &Job) {
+        self.job_progress.advance();
+        if let Job::Turn(log) = job {
+            log.disk_wait.begin_turn();
+        }
     }
 
     fn do_job(&self, job: Job) {
