@@ -5,8 +5,8 @@ use clap::ValueEnum;
 use crate::shell::{Steps, TaskResult, cargo, run as run_program};
 use crate::{faults, fuzz, kube, releases, sim, suite};
 
-/// Seeds of nodes, with transactions across shards, and of machines: about forty minutes on two cores.
-const SEEDS: [u64; 3] = [600, 60, 60];
+/// Seeds of nodes, with transactions across shards, of machines, and of liveness: about an hour on two cores.
+const SEEDS: [u64; 4] = [600, 60, 60, 510];
 const FUZZ_SECONDS: u32 = 120;
 const UPGRADE_ROUNDS: u64 = 2;
 
@@ -42,6 +42,9 @@ pub(crate) fn run(parts: &[Part]) -> TaskResult {
                 });
                 steps.run("simulation of machines", || {
                     sim::run_seeds_of_today(SEEDS[2], sim::Kind::Machines)
+                });
+                steps.run("simulation of liveness", || {
+                    sim::run_seeds_of_today(SEEDS[3], sim::Kind::Liveness)
                 });
             }
             Part::Faults => steps.run("faults", || faults::run(&[])),

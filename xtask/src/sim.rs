@@ -34,6 +34,9 @@ pub(crate) struct Options {
     /// Run machines that join, are drained, replaced and recovered; `--seconds` is the number of these changes.
     #[arg(long, conflicts_with_all = ["transactions", "planted"])]
     machines: bool,
+    /// Let one fault last for ever, and check that the healthy machines serve in time; `--seconds` scales how long.
+    #[arg(long, conflicts_with_all = ["transactions", "machines", "planted"])]
+    liveness: bool,
     /// Plant a bug that the simulation has to find: one by name, or `all`.
     #[arg(long)]
     planted: Option<String>,
@@ -48,6 +51,7 @@ pub(crate) enum Kind {
     Nodes,
     Transactions,
     Machines,
+    Liveness,
 }
 
 /// Runs so many seeds that no earlier day has had.
@@ -63,6 +67,7 @@ pub(crate) fn run_seeds_of_today(seeds: u64, kind: Kind) -> TaskResult {
         trace: false,
         transactions,
         machines,
+        liveness: kind == Kind::Liveness,
         planted: None,
         optimised: false,
     })
@@ -77,6 +82,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
             "transactions_across_shards_are_strictly_serializable_whatever_happens"
         }
         (None, None) if options.machines => "machines_grow_drain_and_recover_whatever_happens",
+        (None, None) if options.liveness => "healthy_machines_serve_beside_a_lasting_fault",
         (None, None) => "clusters_keep_their_promises_whatever_happens",
     };
     let mut tests = suite::cargo_test();
@@ -91,6 +97,7 @@ pub(crate) fn run(options: &Options) -> TaskResult {
     tests.envs(options.trace.then_some(("SIM_TRACE", "1")));
     tests.envs(options.transactions.then_some(("SIM_TRANSACTIONS", "1")));
     tests.envs(options.machines.then_some(("SIM_FLEET", "1")));
+    tests.envs(options.liveness.then_some(("SIM_LIVENESS", "1")));
     tests.envs(options.planted.as_ref().map(|name| ("SIM_PLANTED", name)));
     run_program(&mut tests)
 }

@@ -56,6 +56,7 @@ pub struct Workload {
     /// The first reply that no node may give.
     unexpected: Option<String>,
     counts: Counts,
+    is_single_redis: bool,
 }
 
 /// An operation in flight.
@@ -121,7 +122,13 @@ impl Workload {
             rings: Default::default(),
             unexpected: None,
             counts: Counts::default(),
+            is_single_redis: false,
         }
+    }
+
+    /// Says whether the cluster is a single Redis. Only that may put back what it has popped too late.
+    pub fn set_single_redis(&mut self, is_single_redis: bool) {
+        self.is_single_redis = is_single_redis;
     }
 
     /// Chooses a client's next operation.
@@ -286,7 +293,7 @@ impl Workload {
                 let job = reply.items()?.get(1)?.number()?;
                 self.rings[Ring::Popped as usize].pops.push((span, job));
             }
-            (Kind::Pop, Some(_)) if attempt.waited >= POP_LATE => {
+            (Kind::Pop, Some(_)) if self.is_single_redis && attempt.waited >= POP_LATE => {
                 self.rings[Ring::Popped as usize].pops_late.push(span);
             }
             (Kind::Inspect { ring }, Some(reply)) => {

@@ -47,7 +47,9 @@ const PIPELINE: usize = 3;
 /// How the refusal of a command begins that an older node would not understand.
 const TOO_NEW: &str = "ERR not every node of the";
 /// Timeouts of BLPOP.
-const POP_SECONDS: [&str; 3] = ["0.05", "0.2", "0.6"];
+const POP_SECONDS: [f64; 3] = [0.05, 0.2, 0.6];
+/// So long after its timeout, a single Redis puts back what BLPOP has removed, and answers nil.
+const POP_LATE_SECONDS: f64 = 1.0;
 
 /// What the clients share.
 pub struct Clients {
@@ -61,8 +63,13 @@ pub struct Clients {
     pub over: Cell<bool>,
     /// The number of clients that have not stopped.
     pub busy: Cell<usize>,
-    /// Whether they send BLPOP. A single Redis puts back what it pops too late, which is not linearizable.
-    pub pops: Cell<bool>,
+    /// Searches that have returned results.
+    pub searches: Cell<u64>,
+    /// Multiplies the pauses between operations.
+    pub pause_factor: Cell<u32>,
+    /// The longest wait for an answer.
+    pub answer_timeout: Cell<Duration>,
+    is_single_redis: Cell<bool>,
     /// They connect to the first so many hosts.
     pub servers: usize,
     /// How many of [`KINDS`] they use.
@@ -122,7 +129,10 @@ impl Clients {
             violation: RefCell::default(),
             over: Cell::new(false),
             busy: Cell::new(0),
-            pops: Cell::new(true),
+            searches: Cell::new(0),
+            pause_factor: Cell::new(1),
+            answer_timeout: Cell::new(ANSWER_TIMEOUT),
+            is_single_redis: Cell::new(false),
             servers,
             kinds: KINDS.len() as u64 - u64::from(!is_full),
             has_forms: is_full,
@@ -130,6 +140,12 @@ impl Clients {
             keys: RefCell::default(),
             numbers: Cell::new(0),
         })
+    }
+
+    /// Tells the checkers whether the cluster may put back what it has popped.
+    pub fn set_single_redis(&self, is_single_redis: bool) {
+        self.is_single_redis.set(is_single_redis);
+        self.transactions.borrow_mut().set_single_redis(is_single_redis);
     }
 
     fn number(&self) -> i64 {
@@ -164,8 +180,8 @@ impl Clients {
             (2, _) => Command::Push(number),
             (3, 0 | 1) => Command::Members,
             (3, _) => Command::Add(number),
-            (5, 0 | 1) if self.pops.get() => Command::Pop,
-            (5, 0..=2) => Command::List,
+            (5, 0 | 1) => Command::Pop,
+            (5, 2) => Command::List,
             (5, _) => Command::Push(number),
             (6, 0..=2) => Command::Get,
             (6, _) => Command::SetFor { value: number, ms: random.between(LIFE_MS.0, LIFE_MS.1) },
@@ -184,7 +200,11 @@ impl Clients {
         self.busy.set(self.busy.get() + 1);
         let mut client = Client::new(&self, name, random.branch());
         while !self.over.get() {
-            sleep(Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))).await;
+            sleep(
+                Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))
+                    * self.pause_factor.get(),
+            )
+            .await;
             let (key, key_id, command) = self.choose_command(&mut random);
             let outcome = if command == Command::Count && random.percent(30) {
                 client.count_in_pipeline(&key).await
@@ -204,7 +224,11 @@ impl Clients {
         self.busy.set(self.busy.get() + 1);
         let mut client = Client::new(&self, name, random.branch());
         while !self.over.get() {
-            sleep(Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))).await;
+            sleep(
+                Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))
+                    * self.pause_factor.get(),
+            )
+            .await;
             let key_id = (random.below(self.kinds) as usize, random.below(KEYS));
             let key = self.key(key_id);
             client.operate(&key, reading_command(&key)).await;
@@ -221,7 +245,11 @@ impl Clients {
         // A counter that no other client uses.
         let key_id = (1, KEYS);
         while !self.over.get() {
-            sleep(Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))).await;
+            sleep(
+                Duration::from_millis(random.between(PAUSE_MS.0, PAUSE_MS.1))
+                    * self.pause_factor.get(),
+            )
+            .await;
             for _ in 0..ATTEMPTS_MAX {
                 let key = self.key(key_id);
                 match client.operate(&key, Command::Count).await {
@@ -276,7 +304,7 @@ impl Client<'_> {
             random,
             connections: BTreeMap::new(),
             preferred,
-            answer_timeout: ANSWER_TIMEOUT,
+            answer_timeout: all.answer_timeout.get(),
         }
     }
 
@@ -381,8 +409,18 @@ impl Client<'_> {
                 Form::Once(token) => args(&["ONCE", key, token]),
             };
             requests[0].splice(..0, prefix);
-            let replies = self.send(host, &requests).await?;
-            return Ok(interpret(command, &replies));
+            let sent_at = Instant::now();
+            let answer =
+                self.send(host, &requests).await.map(|replies| interpret(command, &replies));
+            if *command == Command::Pop && self.all.is_single_redis.get() {
+                let is_late =
+                    sent_at.elapsed().as_secs_f64() >= pop_seconds(key) + POP_LATE_SECONDS;
+                self.all.history.borrow_mut().operations[operation].may_put_back = match &answer {
+                    Ok(Answer::Values(popped)) => popped.is_empty() && is_late,
+                    other => matches!(other, Ok(Answer::Unknown) | Err(SendError::Unanswered)),
+                };
+            }
+            return answer;
         };
         // If the connection is lost here, nothing was written yet.
         let watched = self.send(host, &[args(&["WATCH", key]), args(&["GET", key])]).await;
@@ -487,6 +525,10 @@ fn reading_command(key: &str) -> Command {
     }
 }
 
+fn pop_seconds(key: &str) -> f64 {
+    POP_SECONDS[key.len() % POP_SECONDS.len()]
+}
+
 fn args(args: &[&str]) -> Vec<String> {
     args.iter().map(|arg| (*arg).to_owned()).collect()
 }
@@ -503,7 +545,7 @@ fn requests(key: &str, command: &Command) -> Vec<Vec<String>> {
         Command::Swap(to) => one(&["GETSET", key, &to.to_string()]),
         Command::Count => one(&["INCR", key]),
         Command::Push(value) => one(&["RPUSH", key, &value.to_string()]),
-        Command::Pop => one(&["BLPOP", key, POP_SECONDS[key.len() % POP_SECONDS.len()]]),
+        Command::Pop => one(&["BLPOP", key, &pop_seconds(key).to_string()]),
         Command::List => one(&["LRANGE", key, "0", "-1"]),
         Command::Add(value) => one(&["SADD", key, &value.to_string()]),
         Command::Members => one(&["SMEMBERS", key]),

@@ -3,7 +3,7 @@
 //! The servers run the released code, with its sockets and timers. The operating system below it is simulated
 //! (`os`): time, randomness, TCP (`net`), and the disks for logs and checkpoints. Clients send commands while
 //! faults are injected, and `invariants` are checked all the time. At the end all faults are repaired, and the
-//! replicas must converge. A seed gives the same trace on every machine.
+//! replicas must converge. A seed can be replayed.
 //!
 //! ```text
 //! world    the event loop: the event that is due first happens first
@@ -14,11 +14,12 @@
 //! accidents  follow the faults: missing volumes, wrong clocks, a disk that hangs, exchanged addresses, copies, no DNS
 //! upgrade  begins at the previous release's feature level, and raises it while faults are injected
 //! fleet    machines as `ringfort start` runs them: growth, drains, replacements and recoveries, and idle traffic
+//! liveness  one fault lasts for ever, and the healthy machines have to serve in time
 //! runs     many seeds, each in a process of its own, since a process keeps global state
 //! stories  one fault at a fixed moment, and exactly what clients get, and when
 //! ```
 //!
-//! Left out: TLS, and a machine's journal, which `raft` crashes at every step in its own tests.
+//! Left out: TLS.
 
 #![cfg(target_os = "linux")]
 // `pub` only means that other modules use an item.
@@ -28,10 +29,12 @@ mod accidents;
 mod aim;
 mod clients;
 mod copies;
+mod deployment;
 mod faults;
 mod fleet;
 mod history;
 mod invariants;
+mod liveness;
 mod machine;
 mod names;
 mod net;
@@ -57,6 +60,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::accidents::Accident;
+use self::clients::Clients;
 use self::faults::{Faults, Kind};
 use self::history::Outcome;
 use self::node::Plan;
@@ -100,6 +104,8 @@ pub struct RunOptions {
     pub has_transactions: bool,
     /// Whether it runs machines, and changes them (`fleet`).
     pub has_machines: bool,
+    /// Whether one fault lasts for ever (`liveness`).
+    pub checks_liveness: bool,
     /// A planted bug, which the run should find.
     pub planted: Option<Planted>,
 }
@@ -137,6 +143,11 @@ fn set_now(now_ns: u64) {
     NOW_US.store(now_ns / 1_000, Ordering::Relaxed);
 }
 
+/// The true time.
+fn now_ms() -> u64 {
+    NOW_US.load(Ordering::Relaxed) / 1_000
+}
+
 /// Runs one seed on this thread. It must be a new thread: its random generators are seeded at their first use.
 fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     os::begin(options.seed);
@@ -148,8 +159,9 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
     trace::begin(options.is_traced, || {
         (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))
     });
-    if options.has_machines {
-        let report = fleet::changes::run(options, dir);
+    if options.has_machines || options.checks_liveness {
+        let run = if options.checks_liveness { liveness::run } else { fleet::changes::run };
+        let report = run(options, dir);
         os::end();
         return report;
     }
@@ -231,7 +243,7 @@ fn is_single_redis(options: &RunOptions) -> bool {
 }
 
 fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Result<(), String> {
-    world.clients.pops.set(!is_single_redis(options));
+    world.clients.set_single_redis(is_single_redis(options));
     let is_upgraded = is_upgraded(options);
     if is_upgraded {
         upgrade::begin(world)?;
@@ -250,7 +262,8 @@ fn run_world(options: &RunOptions, world: &mut World, random: &mut Random) -> Re
     let mut messages = None;
     if options.has_transactions {
         transactions::start(world, random)?;
-        messages = has_subscribers(options).then(|| subscribers::start(world, random));
+        let clients = world.clients.clone();
+        messages = has_subscribers(options).then(|| subscribers::start(world, &clients, random));
         if has_searches(options) {
             world.add_client(searches::run(&world.clients, 0, random));
         }
@@ -322,7 +335,7 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
         |world| (world.clients.busy.get() == 0).then_some(()),
     )?;
     if world.plan.transactions.is_some() {
-        transactions::write_all(world, random.branch());
+        world.add_client(transactions::write_all(&world.clients, random.branch()));
         let error = "transactions: some keys cannot be written after the last fault was repaired";
         wait_until(world, FINISH_NS, error, |world| (world.clients.busy.get() == 0).then_some(()))?;
         transactions::check(&world.clients)?;
@@ -354,6 +367,9 @@ fn read_and_converge(world: &mut World, random: &mut Random) -> Result<(), Strin
 fn expect_enough(options: &RunOptions, world: &World) -> Result<(), String> {
     if options.has_transactions {
         transactions::expect_enough(world, options.seconds)?;
+        if has_searches(options) {
+            searches::expect_enough(&world.clients, options.seconds)?;
+        }
     }
     let history = world.clients.history.borrow();
     let done =
@@ -395,24 +411,31 @@ fn wait_until(
 }
 
 fn report(world: &World, violation: Option<String>) -> Report {
-    let history = world.clients.history.borrow();
-    let count = |wanted: fn(&Outcome) -> bool| {
-        let outcomes = history.operations.iter().filter_map(|operation| operation.outcome.as_ref());
-        outcomes.filter(|outcome| wanted(outcome)).count() as u64
-    };
     let faults = world.faults.counts.iter().map(|(kind, count)| (format!("{kind:?}"), *count));
-    let transactions = world.clients.transactions.borrow().counts();
-    Report {
-        violation,
-        simulated_ms: world.now_ns / MS,
-        done: count(|outcome| matches!(outcome, Outcome::Done(_))) + transactions.done,
-        refused: count(|outcome| *outcome == Outcome::NotExecuted) + transactions.failed,
-        unknown: count(|outcome| *outcome == Outcome::Unknown) + transactions.unknown,
-        across: transactions.done_across,
-        leaders: world.invariants.seen.leaders,
-        entries: world.invariants.seen.entries,
-        compared: world.invariants.seen.compared,
-        faults: faults.chain(world.faults.steps_hit.clone()).collect(),
-        checksum: trace::checksum(),
+    let faults = faults.chain(world.faults.steps_hit.clone()).collect();
+    let invariants::Seen { leaders, entries, compared, .. } = world.invariants.seen;
+    Report { leaders, entries, compared, faults, ..Report::of(&world.clients, violation) }
+}
+
+impl Report {
+    /// What the clients know of a run that ends now.
+    fn of(clients: &Clients, violation: Option<String>) -> Report {
+        let history = clients.history.borrow();
+        let count = |wanted: fn(&Outcome) -> bool| {
+            let outcomes =
+                history.operations.iter().filter_map(|operation| operation.outcome.as_ref());
+            outcomes.filter(|outcome| wanted(outcome)).count() as u64
+        };
+        let transactions = clients.transactions.borrow().counts();
+        Report {
+            violation,
+            simulated_ms: now_ms(),
+            done: count(|outcome| matches!(outcome, Outcome::Done(_))) + transactions.done,
+            refused: count(|outcome| *outcome == Outcome::NotExecuted) + transactions.failed,
+            unknown: count(|outcome| *outcome == Outcome::Unknown) + transactions.unknown,
+            across: transactions.done_across,
+            checksum: trace::checksum(),
+            ..Report::default()
+        }
     }
 }

@@ -34,6 +34,12 @@ const RETRANSMIT_NS: u64 = 200_000_000;
 /// Longest pause between two attempts to send again into a link that was cut.
 const RETRANSMIT_NS_MAX: u64 = 1_000_000_000;
 
+/// The delay if a later packet reveals the loss, and if the lost packet was to open the connection.
+const FAST_RETRANSMIT_NS: u64 = 10_000_000;
+const RECONNECT_NS: u64 = 1_000_000_000;
+/// Losses of one packet in a row, which then take 25 s.
+const LOSSES_MAX: u32 = 7;
+
 /// The address of a machine.
 pub fn address(host: Host, port: u16) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, host as u8 + 1), port)
@@ -52,6 +58,28 @@ pub struct LinkQuality {
     pub delay_ns_max: u64,
 }
 
+/// The path from one machine to another.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Link {
+    pub delay_ns: u64,
+    /// Most that is added to that.
+    pub jitter_ns: u64,
+    /// Retransmissions are lost as often.
+    pub loss_percent: u64,
+}
+
+impl Link {
+    /// The time that losses cost a packet. As in TCP, the timeout doubles with each.
+    fn retransmission_ns(self, packet: &Packet, random: &mut Random) -> u64 {
+        let losses = (0..LOSSES_MAX).take_while(|_| random.percent(self.loss_percent)).count();
+        match packet {
+            Packet::Connect | Packet::Welcome => RECONNECT_NS * ((1 << losses) - 1),
+            _ if losses == 1 && random.percent(50) => FAST_RETRANSMIT_NS,
+            _ => RETRANSMIT_NS * ((1 << losses) - 1),
+        }
+    }
+}
+
 /// Writes to sockets, and their bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
@@ -67,6 +95,8 @@ pub struct Net {
     distance_ns: u64,
     /// On all links.
     pub link_quality: LinkQuality,
+    /// Links that are long or lossy, by sender and receiver.
+    pub links: BTreeMap<(Host, Host), Link>,
     /// Links that are cut, as sender and receiver.
     cut: BTreeSet<(Host, Host)>,
     /// Where new connections arrive that are meant for a machine's peer port, as if its name had an outdated address.
@@ -163,6 +193,7 @@ impl Net {
             now_ns: 0,
             random: Random::new(seed ^ 0x6e65_7477_6f72_6b00),
             link_quality: LinkQuality::default(),
+            links: BTreeMap::new(),
             cut: BTreeSet::new(),
             misdirected: BTreeMap::new(),
             names: Names::default(),
@@ -317,6 +348,15 @@ impl Net {
         }
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let direction = &mut connection.directions[side];
+        if let Some(link) =
+            self.links.get(&(connection.ends[side].host, connection.ends[1 - side].host))
+        {
+            latency += link.delay_ns + self.random.between(0, link.jitter_ns);
+            // Behind a packet that is still on its way, TCP sends both in one segment.
+            if direction.packets.is_empty() {
+                latency += link.retransmission_ns(&packet, &mut self.random);
+            }
+        }
         let at = (self.now_ns + latency).max(direction.last_ns).next_multiple_of(TICK_NS);
         direction.last_ns = at;
         direction.packets.push_back((at, packet));

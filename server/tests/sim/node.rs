@@ -323,7 +323,7 @@ async fn run(
     stop_request: &Notify,
 ) -> Result<(), serve::ServeError> {
     let sockets = listener::bind_sockets(&config, &Default::default())?;
-    let storage = Storage::simulated(log, &serve::storage_options(&config));
+    let storage = Storage::simulated(log, &serve::storage_options(&config), None);
     let storage = storage?.at(site, None);
     handle.borrow_mut().storage = Some(storage.clone());
     let (node, groups) = serve::start(config, sockets.bound, storage, Default::default()).await?;

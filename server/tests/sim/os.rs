@@ -216,6 +216,31 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, bytes: size_t, flags: c_uint
     bytes as ssize_t
 }
 
+/// Whether this thread runs a simulated node, or its blocking work.
+fn is_of_a_node() -> bool {
+    SIMULATES.get() || threads::monotonic_ns().is_some()
+}
+
+/// A node's run id contains the process id, and is sent to other nodes. The simulated one is above any real one.
+#[unsafe(no_mangle)]
+extern "C" fn getpid() -> libc::pid_t {
+    if is_of_a_node() {
+        return libc::pid_t::MAX;
+    }
+    // SAFETY: it has no arguments.
+    unsafe { libc::syscall(libc::SYS_getpid) as libc::pid_t }
+}
+
+/// A node's small files are real, but need not survive a real crash.
+#[unsafe(no_mangle)]
+extern "C" fn fsync(descriptor: c_int) -> c_int {
+    if is_of_a_node() {
+        return 0;
+    }
+    // SAFETY: the kernel checks the descriptor.
+    unsafe { libc::syscall(libc::SYS_fsync, c_long::from(descriptor)) as c_int }
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(
     poll: c_int,

@@ -7,6 +7,7 @@
 //! | `SIM_SECONDS` | for how many simulated seconds each seed injects faults |
 //! | `SIM_TRANSACTIONS` | clients send transactions across shards, if set |
 //! | `SIM_FLEET` | seeds run machines, if set; `SIM_SECONDS` is then the number of changes |
+//! | `SIM_LIVENESS` | one fault lasts for ever, if set |
 //! | `SIM_PLANTED` | a planted bug to find, or `all` |
 //! | `SIM_SEED` | runs only this seed, in this process |
 //! | `SIM_TRACE` | prints its trace, if set |
@@ -21,7 +22,7 @@ use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::planted::{ALL, Planted};
-use super::{Report, RunOptions, simulate, trace};
+use super::{Report, RunOptions, liveness, simulate, trace};
 
 /// The prefix of the line with the report.
 const REPORT_PREFIX: &str = "simulated: ";
@@ -44,13 +45,19 @@ const PROCESSOR_SECONDS_MAX: u64 = 60;
 struct Variant<'a> {
     has_transactions: bool,
     has_machines: bool,
+    checks_liveness: bool,
     planted: Option<&'a str>,
 }
 
 impl Variant<'_> {
     /// Its flag for `cargo xtask sim`, without the dashes.
     fn word(self) -> Option<&'static str> {
-        self.has_machines.then_some("machines").or(self.has_transactions.then_some("transactions"))
+        let words = [
+            (self.checks_liveness, "liveness"),
+            (self.has_machines, "machines"),
+            (self.has_transactions, "transactions"),
+        ];
+        words.into_iter().find_map(|(is_set, word)| is_set.then_some(word))
     }
 }
 
@@ -69,6 +76,7 @@ fn run_in_process(seed: u64, seconds: u64, variant: Variant<'_>, traced: bool) -
     run.envs(variant.planted.map(|name| ("SIM_PLANTED", name)));
     run.envs(variant.has_transactions.then_some(("SIM_TRANSACTIONS", "1")));
     run.env_remove("SIM_FLEET").envs(variant.has_machines.then_some(("SIM_FLEET", "1")));
+    run.env_remove("SIM_LIVENESS").envs(variant.checks_liveness.then_some(("SIM_LIVENESS", "1")));
     run.envs(traced.then_some(("SIM_TRACE", "1")));
     // The process creates its folder in this one, and does not delete it if it exits with a violation.
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -153,14 +161,23 @@ fn one_seed() {
     // Only a machine has replicas of other shards to predict with.
     let has_machines = env::var_os("SIM_FLEET").is_some()
         || planted == Some(Planted::Across(shard::Flaw::PredictionTrusted));
-    let options = RunOptions { seed, seconds, is_traced, has_transactions, has_machines, planted };
+    let checks_liveness = env::var_os("SIM_LIVENESS").is_some();
+    let options = RunOptions {
+        seed,
+        seconds,
+        is_traced,
+        has_transactions,
+        has_machines,
+        checks_liveness,
+        planted,
+    };
     let dir = tempfile::tempdir().expect("a temporary folder");
     let keep_trace = move || {
         if planted.is_none() {
             trace::keep(&trace_file(
                 seed,
                 seconds,
-                Variant { has_transactions, has_machines, planted: None },
+                Variant { has_transactions, has_machines, checks_liveness, planted: None },
             ));
         }
     };
@@ -200,6 +217,13 @@ fn transactions_across_shards_are_strictly_serializable_whatever_happens() {
 #[ignore = "cargo xtask test"]
 fn machines_grow_drain_and_recover_whatever_happens() {
     expect_no_violation(SEEDS_MACHINES, Variant { has_machines: true, ..Variant::default() });
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn healthy_machines_serve_beside_a_lasting_fault() {
+    let variant = Variant { checks_liveness: true, ..Variant::default() };
+    expect_no_violation(liveness::KINDS.len() as u64, variant);
 }
 
 fn expect_no_violation(seeds: u64, variant: Variant<'_>) {
@@ -257,8 +281,11 @@ fn add(total: &mut Report, one: &Report) {
 #[ignore = "cargo xtask test"]
 fn a_seed_gives_the_same_trace_byte_for_byte() {
     expect_same_trace(1, 2, Variant::default());
-    // Not a single Redis: its events repeat, but some bytes of its messages do not.
-    expect_same_trace(3, 1, Variant { has_transactions: true, ..Variant::default() });
+    // A single Redis, with searches.
+    expect_same_trace(1, 1, Variant { has_transactions: true, ..Variant::default() });
+    // Subscribers, and a power cut of all machines.
+    expect_same_trace(6, 1, Variant { has_machines: true, ..Variant::default() });
+    expect_same_trace(0, 2, Variant { checks_liveness: true, ..Variant::default() });
 }
 
 fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {
@@ -280,6 +307,24 @@ fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {
 #[ignore = "cargo xtask test"]
 fn a_planted_loss_of_data_is_found() {
     expect_found("checkpoint-not-synced");
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_planted_bug_of_locks_is_found() {
+    expect_found("read-past-lock");
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_planted_bug_of_messages_is_found() {
+    expect_found("subscribed-early");
+}
+
+#[test]
+#[ignore = "cargo xtask test"]
+fn a_planted_bug_of_search_is_found() {
+    expect_found("search-past-prepared");
 }
 
 #[test]

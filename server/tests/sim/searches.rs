@@ -1,13 +1,16 @@
-//! A search finds every acknowledged write exactly once, or it fails.
+//! A search finds every acknowledged write exactly once, or it fails. Some have to succeed during the faults, and
+//! after them one of each client alone, and one in a transaction.
 //!
 //! Two clients count up the field `n` of some hashes, and search after each write. The first hashes are pairs, which
 //! are only written together, so a search within a transaction has to find the same number in both.
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use test_support::Random;
 use test_transactions::Reply;
+use tokio::time::Instant;
 
 use super::clients::{Clients, PAUSE_MS};
 use super::transactions::Client;
@@ -16,11 +19,16 @@ const KEYS: usize = 8;
 const PAIRS: usize = 3;
 /// After those of the other clients.
 const NAME: usize = 40;
+/// Searches with results in each simulated second of faults. A run with fewer fails, since it tested too little.
+const SEARCHES_MIN: u64 = 2;
+/// Time for the last searches: less than the run waits for its clients.
+const LAST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Both clients, until the run is over. Each call needs another `name` for its index.
 pub fn run(all: &Rc<Clients>, name: u64, random: &mut Random) -> impl Future<Output = ()> + use<> {
     let acknowledged = Rc::new(RefCell::new([0; KEYS]));
     let [one, other] = [0, 1].map(|it| Searcher {
+        has_index: false,
         client: Client::new(all, NAME + it, random.branch()),
         random: random.branch(),
         index: format!("found{name}"),
@@ -31,7 +39,16 @@ pub fn run(all: &Rc<Clients>, name: u64, random: &mut Random) -> impl Future<Out
     }
 }
 
+/// Fails if too few searches have returned results in this many seconds of faults.
+pub fn expect_enough(all: &Clients, seconds: u64) -> Result<(), String> {
+    match all.searches.get() {
+        count if count >= SEARCHES_MIN * seconds => Ok(()),
+        count => Err(format!("too little was tested: {count} searches have returned results")),
+    }
+}
+
 struct Searcher {
+    has_index: bool,
     client: Client,
     random: Random,
     index: String,
@@ -41,18 +58,37 @@ struct Searcher {
 
 impl Searcher {
     async fn work(mut self) {
-        let mut has_index = false;
         while !self.client.all.over.get() {
-            self.client.pause(PAUSE_MS).await;
-            if !has_index {
-                has_index = self.create().await;
-                continue;
-            }
-            self.write().await;
-            if let Err(why) = self.search().await {
-                self.client.all.violation.replace(Some(format!("searches: {why}")));
+            let is_in_transaction = self.random.below(8) == 0;
+            let has_results = self.write_and_search(is_in_transaction).await;
+            self.client.all.searches.update(|count| count + u64::from(has_results));
+        }
+        let deadline = Instant::now() + LAST_TIMEOUT;
+        for is_in_transaction in [false, true] {
+            while !self.write_and_search(is_in_transaction).await {
+                if Instant::now() > deadline {
+                    return self.fail("progress: without faults, no search returns results".into());
+                }
+                // Its node may have left the cluster.
+                self.client.disconnect();
             }
         }
+    }
+
+    fn fail(&self, why: String) {
+        self.client.all.violation.borrow_mut().get_or_insert(why);
+    }
+
+    /// Returns whether the search had results.
+    async fn write_and_search(&mut self, is_in_transaction: bool) -> bool {
+        self.client.pause(PAUSE_MS).await;
+        self.has_index = self.has_index || self.create().await;
+        if !self.has_index {
+            return false;
+        }
+        self.write().await;
+        let searched = self.search(is_in_transaction).await;
+        searched.map_err(|why| self.fail(format!("searches: {why}"))) == Ok(true)
     }
 
     async fn create(&mut self) -> bool {
@@ -76,12 +112,11 @@ impl Searcher {
         }
     }
 
-    async fn search(&mut self) -> Result<(), String> {
+    async fn search(&mut self, is_in_transaction: bool) -> Result<bool, String> {
         let before = *self.acknowledged.borrow();
         // The index itself has to be current for this range, and not only the values that the reply shows.
         let least = before.into_iter().filter(|count| *count > 0).min().unwrap_or(1);
         let line = format!("FT.SEARCH {} @n:[{least}\t+inf] LIMIT 0 100", self.index);
-        let is_in_transaction = self.random.below(8) == 0;
         let lines =
             if is_in_transaction { vec!["MULTI".into(), line, "EXEC".into()] } else { vec![line] };
         let reply = match self.client.say(&lines).await {
@@ -91,7 +126,7 @@ impl Searcher {
         let items = match reply {
             Some(Reply::Array(items)) => items,
             Some(Reply::Error(text)) if text.contains("no such index") => return Err(text),
-            _ => return Ok(()),
+            _ => return Ok(false),
         };
         let found = counts(&items)
             .ok_or_else(|| format!("a key is doubled or the total is wrong: {items:?}"))?;
@@ -101,7 +136,7 @@ impl Searcher {
         let is_torn = |pair: &[u64]| pair[0] != pair[1];
         match is_in_transaction && found[..2 * PAIRS].chunks(2).any(is_torn) {
             true => Err(format!("a transaction sees a part of another: {found:?}")),
-            false => Ok(()),
+            false => Ok(items.len() > 1),
         }
     }
 }

@@ -12,9 +12,9 @@ use test_transactions::Reply;
 use tokio::time::sleep;
 
 use super::clients::{ANSWER_TIMEOUT, Clients, Connection};
+use super::deployment::Deployment;
 use super::transactions::Client;
-use super::world::World;
-use super::{FINISH_NS, trace, wait_until};
+use super::{FINISH_NS, MS, trace};
 
 const PUBLISHERS: usize = 3;
 const SUBSCRIBERS: usize = 3;
@@ -50,27 +50,56 @@ struct Subscription {
 }
 
 /// Starts the clients.
-pub fn start(world: &mut World, random: &mut Random) -> Rc<Messages> {
+pub fn start(
+    cluster: &mut impl Deployment,
+    clients: &Rc<Clients>,
+    random: &mut Random,
+) -> Rc<Messages> {
     let messages = Rc::<Messages>::default();
     for name in 0..PUBLISHERS {
-        let client = Client::new(&world.clients, 100 + name, random.branch());
-        world.add_client(messages.clone().publish(name, client, random.branch()));
+        let client = Client::new(clients, 100 + name, random.branch());
+        cluster.spawn(messages.clone().publish(name, client, random.branch()));
     }
     for _ in 0..SUBSCRIBERS {
         messages.listening.update(|count| count + 1);
-        world.add_client(messages.clone().listen(world.clients.clone(), random.branch()));
+        cluster.spawn(messages.clone().listen(clients.clone(), random.branch()));
     }
     messages.listening.update(|count| count + 1);
-    world.add_client(messages.clone().greet(world.clients.clone(), random.branch()));
+    cluster.spawn(messages.clone().greet(clients.clone(), random.branch()));
     messages
 }
 
 impl Messages {
+    /// The number that a publisher sends next to the channel `news`.
+    pub fn begin(&self, publisher: usize) -> usize {
+        let mut sent = self.sent.borrow_mut();
+        sent.push((publisher, false));
+        sent.len() - 1
+    }
+
+    pub fn end(&self, number: usize, is_answered: bool) {
+        self.sent.borrow_mut()[number].1 = is_answered;
+    }
+
+    /// Subscribes once, and listens until the end. Fails with what has happened instead.
+    pub async fn stay(&self, host: usize, answer_timeout: Duration) -> Result<(), String> {
+        let connection = subscribe(host, answer_timeout).await?;
+        self.listening.update(|count| count + 1);
+        let subscription = self.receive(connection, host).await;
+        self.listening.update(|count| count - 1);
+        let (is_open, count) = (subscription.is_open, subscription.got.len());
+        self.subscriptions.borrow_mut().push(subscription);
+        match is_open {
+            true if count > 0 => Ok(()),
+            true => Err("has got no message".into()),
+            false => Err(format!("was disconnected after {count} messages")),
+        }
+    }
+
     async fn publish(self: Rc<Messages>, name: usize, mut client: Client, mut random: Random) {
         while !client.all.over.get() {
             client.pause(PAUSE_MS).await;
-            let (number, other) = (self.sent.borrow().len(), format!("news-{}", random.below(4)));
-            self.sent.borrow_mut().push((name, false));
+            let (number, other) = (self.begin(name), format!("news-{}", random.below(4)));
             let publish = format!("PUBLISH news {number}");
             let lines = match random.below(3) {
                 0 => vec![publish],
@@ -79,7 +108,7 @@ impl Messages {
             };
             let is_answered =
                 matches!(client.say(&lines).await, Some(Reply::Text(_) | Reply::Array(_)));
-            self.sent.borrow_mut()[number].1 = is_answered;
+            self.end(number, is_answered);
         }
     }
 
@@ -87,11 +116,7 @@ impl Messages {
         while !self.is_over.get() {
             sleep(Duration::from_millis(random.between(1, 200))).await;
             let host = random.below(clients.servers as u64) as usize;
-            let Ok(mut connection) = Connection::open(host).await else { continue };
-            let request = [vec!["SUBSCRIBE".into(), "news".into()]];
-            if let Ok([Value::Array(_)]) =
-                connection.exchange(&request, ANSWER_TIMEOUT).await.as_deref()
-            {
+            if let Ok(connection) = subscribe(host, ANSWER_TIMEOUT).await {
                 let subscription = self.receive(connection, host).await;
                 self.subscriptions.borrow_mut().push(subscription);
             }
@@ -168,14 +193,19 @@ impl Messages {
     }
 
     /// Call it when the faults have ceased, and the publishers have finished.
-    pub fn check(&self, world: &mut World) -> Result<(), String> {
-        world.run_for(CALM_MS)?;
+    pub fn check(&self, cluster: &mut impl Deployment) -> Result<(), String> {
+        cluster.advance(CALM_MS)?;
         // Those who were at a machine that has lost its power go to another one.
         self.is_calm.set(true);
-        world.run_for(CALM_MS)?;
+        cluster.advance(CALM_MS)?;
+        self.finish(cluster)
+    }
+
+    /// Call it when all messages have had time to arrive.
+    pub fn finish(&self, cluster: &mut impl Deployment) -> Result<(), String> {
         self.is_over.set(true);
         let error = "messages: subscribers do not finish";
-        wait_until(world, FINISH_NS, error, |_| (self.listening.get() == 0).then_some(()))?;
+        cluster.wait_for(FINISH_NS / MS, |_| (self.listening.get() > 0).then(|| error.into()))?;
         if let Some(channel) = self.missed.get() {
             return Err(format!(
                 "messages: that of channel {channel} is missing on an open connection"
@@ -190,6 +220,15 @@ impl Messages {
             .iter()
             .try_for_each(|it| it.check(&sent))
             .map_err(|why| format!("messages: {why}"))
+    }
+}
+
+async fn subscribe(host: usize, answer_timeout: Duration) -> Result<Connection, String> {
+    let mut connection = Connection::open(host).await.map_err(|_| "cannot connect")?;
+    let request = [vec!["SUBSCRIBE".into(), "news".into()]];
+    match connection.exchange(&request, answer_timeout).await.as_deref() {
+        Ok([Value::Array(_)]) => Ok(connection),
+        other => Err(format!("cannot subscribe within {answer_timeout:?}: {other:?}")),
     }
 }
 

@@ -53,7 +53,7 @@ pub fn fill_a_shard(world: &mut World) -> Result<(), String> {
         (format!("EVAL redis.call('incr',KEYS[1])redis.call('incr',ARGV[1]) 1 {a}n {b}n"), false),
         (format!("MULTI;DEL {a}stays;RENAME {b}source {full}new;EXEC"), true),
     ] {
-        let mut client = Client::new(&world.clients, NAME, Random::new(0)).at_first_node();
+        let mut client = Client::new(&world.clients, NAME, Random::new(0)).at(0);
         let lines: Vec<String> = commands.split(';').map(str::to_owned).collect();
         world.add_client(async move {
             for _ in 0..if is_refused { 1 } else { FULL_ROUNDS } {

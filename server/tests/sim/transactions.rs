@@ -1,6 +1,7 @@
 //! Clients that send transactions across shards to any node. `test_transactions` chooses their operations and checks
 //! their history.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use resp::Value;
 use test_transactions::{Operation, Outcome, Reply, Role, SendError};
 use tokio::time::{Instant, sleep};
 
-use super::clients::{ANSWER_TIMEOUT, Clients, Connection, PAUSE_MS};
+use super::clients::{Clients, Connection, PAUSE_MS};
 use super::net::Host;
 use super::world::World;
 use super::{FINISH_NS, MS, faults, pipelines, trace, transaction_limits, wait_until};
@@ -48,7 +49,7 @@ pub fn start(world: &mut World, random: &mut Random) -> Result<(), String> {
 }
 
 /// Once the faults have stopped, every command ends in bounded time: all clients work at once again, and each of their
-/// operations is executed within [`ANSWER_TIMEOUT`], unless its WATCH has not held.
+/// operations is executed within the clients' timeout, unless its WATCH has not held.
 pub fn expect_answers(world: &mut World, random: &mut Random) -> Result<(), String> {
     for (name, role) in Role::CLIENTS.into_iter().enumerate() {
         let mut client = Client::new(&world.clients, name, random.branch());
@@ -68,15 +69,15 @@ pub fn expect_answers(world: &mut World, random: &mut Random) -> Result<(), Stri
     check(&world.clients)
 }
 
-/// Adds a client that writes and reads every key. It stays busy while a key is locked.
-pub fn write_all(world: &mut World, random: Random) {
-    let mut client = Client::new(&world.clients, Role::CLIENTS.len(), random);
-    let operations = world.clients.transactions.borrow().closing();
-    world.add_client(async move {
+/// A client that writes and reads every key. It stays busy while a key is locked.
+pub fn write_all(all: &Rc<Clients>, random: Random) -> impl Future<Output = ()> + use<> {
+    let mut client = Client::new(all, Role::CLIENTS.len(), random);
+    let operations = all.transactions.borrow().closing();
+    async move {
         for operation in operations {
             while client.attempt(&operation).await != Outcome::Done {}
         }
-    });
+    }
 }
 
 /// Checks what the clients saw.
@@ -98,7 +99,7 @@ pub fn expect_enough(world: &World, seconds: u64) -> Result<(), String> {
 pub struct Client {
     pub all: Rc<Clients>,
     name: usize,
-    nodes: usize,
+    hosts: Range<Host>,
     random: Random,
     connection: Option<(Host, Connection)>,
     /// The last error of a node that it could connect to, or its silence.
@@ -111,7 +112,7 @@ impl Client {
         Client {
             all: all.clone(),
             name,
-            nodes: all.servers,
+            hosts: 0..all.servers,
             random,
             connection: None,
             trouble: None,
@@ -159,21 +160,26 @@ impl Client {
         replies.ok()
     }
 
-    /// Connects only to the first node, so that it shares batches with other such clients.
-    pub fn at_first_node(mut self) -> Client {
-        self.nodes = 1;
+    /// Connects only to one node, so that it shares batches with other such clients.
+    pub fn at(mut self, host: Host) -> Client {
+        self.hosts = host..host + 1;
         self
+    }
+
+    /// Chooses a node anew for the next command.
+    pub fn disconnect(&mut self) {
+        self.connection = None;
     }
 
     async fn send(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, SendError> {
         if self.connection.is_none() {
-            let host = self.random.below(self.nodes as u64) as usize;
+            let host = self.hosts.start + self.random.below(self.hosts.len() as u64) as usize;
             self.connection = Some((host, Connection::open(host).await?));
         }
         let (host, connection) = self.connection.as_mut().expect("it was opened above");
         let name = format!("transaction client {} at node {}", self.name, *host + 1);
         trace::note(&format!("{name}: {requests:?}"));
-        let values = connection.exchange(requests, ANSWER_TIMEOUT).await;
+        let values = connection.exchange(requests, self.all.answer_timeout.get()).await;
         let replies = values.map(|values| values.iter().map(reply).collect::<Vec<_>>());
         if !replies.as_ref().is_ok_and(|all| !all.iter().any(|it| matches!(it, Reply::Error(_)))) {
             self.trouble = Some(format!("{replies:?} from node {}", *host + 1));
@@ -183,7 +189,11 @@ impl Client {
     }
 
     pub async fn pause(&mut self, (from_ms, to_ms): (u64, u64)) {
-        sleep(Duration::from_millis(self.random.between(from_ms, to_ms))).await;
+        sleep(
+            Duration::from_millis(self.random.between(from_ms, to_ms))
+                * self.all.pause_factor.get(),
+        )
+        .await;
     }
 }
 

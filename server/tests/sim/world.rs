@@ -7,17 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::clients::Clients;
+use super::deployment::Deployment;
 use super::faults::Faults;
 use super::invariants::{self, Invariants};
 use super::machine::Machine;
 use super::net::Host;
 use super::node::{Death, Plan, SimNode};
 use super::{MS, os, stories, trace};
+use raft::SimDisk;
 use ringfort::node::Node;
 use test_support::Random;
 
 /// Time between two checks of all logs.
-const CHECK_INTERVAL_NS: u64 = 40 * MS;
+pub const CHECK_INTERVAL_NS: u64 = 40 * MS;
 /// Time after which a process that ended by itself is started again, as a supervisor would.
 const RESTART_NS: u64 = 300 * MS;
 /// Maximum number of iterations without time advancing. More are an endless loop.
@@ -256,5 +258,35 @@ impl World {
             serving.extend(node.server().filter(|server| server.shard.group().lease_valid()));
         }
         self.invariants.look_at_slots(&serving)
+    }
+}
+
+impl Deployment for World {
+    fn advance(&mut self, ms: u64) -> Result<(), String> {
+        self.run_for(ms)
+    }
+
+    fn spawn(&mut self, client: impl Future<Output = ()> + 'static) {
+        self.add_client(client);
+    }
+
+    fn replicas(&self) -> Vec<(Host, Arc<Node>)> {
+        self.nodes.iter().filter_map(|node| Some((node.machine.host, node.server()?))).collect()
+    }
+
+    fn machine(&mut self, host: Host) -> &mut Machine {
+        &mut self.nodes[host].machine
+    }
+
+    fn disk(&self, host: Host) -> SimDisk {
+        self.nodes[host].log.clone()
+    }
+
+    fn kill(&mut self, host: Host, death: Death) {
+        self.nodes[host].die(&self.plan, self.now_ns, death, u64::MAX - self.now_ns);
+    }
+
+    fn revive(&mut self, host: Host) {
+        self.nodes[host].starts_ns = Some(self.now_ns);
     }
 }

@@ -11,11 +11,12 @@ use test_transactions::Role;
 
 use super::{FIRST, Fleet};
 use crate::clients::Clients;
-use crate::history::Outcome;
+use crate::deployment::Deployment;
 use crate::net::{Host, address};
 use crate::node::Death;
+use crate::subscribers::{self, Messages};
 use crate::transactions::{self, Client};
-use crate::{CLIENT_PORT, MS, Report, RunOptions, invariants, os, pipelines, searches, trace};
+use crate::{CLIENT_PORT, Report, RunOptions, invariants, os, pipelines, searches, trace};
 
 /// Machines that may run. Clients try them all.
 const HOSTS: usize = 5;
@@ -26,8 +27,15 @@ const CLIENTS: usize = 3;
 const ROLES: [Role; 4] = [Role::Lists, Role::Lists, Role::Lists, Role::Reader];
 
 /// A seed makes as many changes as `--seconds` says. It begins at one of these, so a few seeds make them all.
-const CHANGES: [Change; 6] =
-    [Change::Join, Change::Scale, Change::Drain, Change::Replace, Change::Restart, Change::Recover];
+const CHANGES: [Change; 7] = [
+    Change::Join,
+    Change::Scale,
+    Change::Drain,
+    Change::Replace,
+    Change::Restart,
+    Change::Recover,
+    Change::Blackout,
+];
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
@@ -43,6 +51,8 @@ enum Change {
     Restart,
     /// All machines but one are lost, and new ones join that.
     Recover,
+    /// All machines lose their power at once, so that only their journals have the last writes.
+    Blackout,
 }
 
 struct Run {
@@ -50,6 +60,8 @@ struct Run {
     clients: Rc<Clients>,
     random: Random,
     shards: u64,
+    has_subscribers: bool,
+    messages: Option<Rc<Messages>>,
     /// Changes and faults, by kind.
     counts: BTreeMap<String, u64>,
 }
@@ -58,27 +70,24 @@ struct Run {
 pub fn run(options: &RunOptions, dir: &Path) -> Report {
     let (fleet, mut random) = (Fleet::new(HOSTS, dir), Random::new(options.seed));
     let (clients, shards) = (Clients::of(HOSTS, true, 0, None), random.between(1, SHARDS_MAX));
-    let mut run = Run { fleet, clients, random, shards, counts: BTreeMap::new() };
+    let has_subscribers = crate::has_subscribers(options);
+    let mut run = Run {
+        fleet,
+        clients,
+        random,
+        shards,
+        has_subscribers,
+        messages: None,
+        counts: BTreeMap::new(),
+    };
     let violation = run.all(options).err();
-    let history = run.clients.history.borrow();
-    let outcomes = || history.operations.iter().filter_map(|operation| operation.outcome.as_ref());
-    Report {
-        violation,
-        simulated_ms: run.fleet.now_ns / MS,
-        done: outcomes().filter(|it| matches!(it, Outcome::Done(_))).count() as u64,
-        refused: outcomes().filter(|it| **it == Outcome::NotExecuted).count() as u64,
-        unknown: outcomes().filter(|it| **it == Outcome::Unknown).count() as u64,
-        across: run.clients.transactions.borrow().counts().done_across,
-        faults: run.counts,
-        checksum: trace::checksum(),
-        ..Report::default()
-    }
+    Report { faults: run.counts, ..Report::of(&run.clients, violation) }
 }
 
 impl Run {
     fn all(&mut self, options: &RunOptions) -> Result<(), String> {
         let mode = self.random.pick(&["--single-redis", "--set redirect=forward"]);
-        self.clients.pops.set(*mode != "--single-redis");
+        self.clients.set_single_redis(*mode == "--single-redis");
         let settings =
             "--set checkpoint-entries=100 --set forward-timeout-ms=1500 --set shutdown-timeout=2";
         self.fleet.found(&FIRST, &format!("--shards {} {mode} {settings}", self.shards))?;
@@ -97,7 +106,8 @@ impl Run {
         let reading = self.clients.clone().read_all(self.random.branch());
         self.fleet.complete("the last reads", reading)?;
         transactions::check(&self.clients)?;
-        invariants::judge(&self.clients.history.borrow())
+        invariants::judge(&self.clients.history.borrow())?;
+        searches::expect_enough(&self.clients, options.seconds)
     }
 
     fn note(&mut self, what: String) {
@@ -119,12 +129,17 @@ impl Run {
         }
         outside.spawn(now_ns, pipelines::run(&self.clients, now_ns, &mut self.random));
         outside.spawn(now_ns, searches::run(&self.clients, now_ns, &mut self.random));
+        if self.has_subscribers {
+            self.messages =
+                Some(subscribers::start(&mut self.fleet, &self.clients, &mut self.random));
+        }
     }
 
     /// Returns when all replicas have all writes.
     fn stop_clients(&mut self) -> Result<(), String> {
         self.clients.over.set(true);
         self.fleet.wait_until("the clients' last replies", |_| Ok(self.clients.busy.get() == 0))?;
+        self.messages.take().map_or(Ok(()), |messages| messages.check(&mut self.fleet))?;
         let mut different = None;
         let waited = self.fleet.wait_until("convergence", |fleet| {
             let replicas: Vec<_> =
@@ -176,6 +191,15 @@ impl Run {
                 }
             }
             Change::Recover => self.recover()?,
+            Change::Blackout => {
+                let (hosts, torn) =
+                    (self.fleet.running(), Survival::Torn { seed: self.random.bits() });
+                let death = Death::Power(*self.random.pick(&[Survival::Lost, torn]));
+                hosts.iter().for_each(|host| self.fleet.kill(*host, death));
+                hosts
+                    .iter()
+                    .for_each(|host| self.fleet.members[*host].start(&hosts, self.fleet.now_ns));
+            }
         }
         Ok(())
     }

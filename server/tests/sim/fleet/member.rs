@@ -1,4 +1,4 @@
-//! A simulated machine on which `ringfort start` runs, with the disks of its replicas.
+//! A simulated machine on which `ringfort start` runs, with the disks of its replicas and of their journal.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use clap::Parser;
 use parking_lot::Mutex;
-use raft::{SimDisk, SkippedSyncs, Storage, StorageOptions, StorageResult};
+use raft::{LogThreads, SimDisk, SkippedSyncs, Storage, StorageOptions, StorageResult};
 use ringfort::machine::{self, StartArgs};
 use ringfort::node::{Node, Simulation};
 use tokio::sync::Notify;
@@ -31,12 +31,17 @@ pub struct Member {
     /// How its process has ended by itself.
     ended: Rc<RefCell<Option<Result<(), String>>>>,
     pub is_running: bool,
+    /// How often it was started.
+    pub lives: u64,
 }
 
 /// A replica's folder has the number of its disk in a file, so the disk follows when the folder is renamed.
 #[derive(Default)]
 struct Devices {
     disks: Mutex<Vec<SimDisk>>,
+    journal: Mutex<SimDisk>,
+    /// Of the running process.
+    log_threads: Mutex<Option<LogThreads>>,
     nodes: Mutex<Vec<Weak<Node>>>,
 }
 
@@ -58,7 +63,11 @@ impl Devices {
 
 impl Simulation for Devices {
     fn open_storage(&self, options: &StorageOptions) -> StorageResult<Storage> {
-        Storage::simulated(&self.disk_of(&options.dir).expect("a temporary folder"), options)
+        let disk = self.disk_of(&options.dir).expect("a temporary folder");
+        // As in the server, a gateway does without the journal.
+        let threads =
+            self.log_threads.lock().clone().filter(|_| !options.dir.ends_with("no-shard"));
+        Storage::simulated(&disk, options, threads.as_ref())
     }
 
     fn started(&self, node: &Arc<Node>) {
@@ -78,7 +87,7 @@ impl Member {
     pub fn new(host: Host, root: &Path) -> Member {
         let (devices, stop_request, ended) = Default::default();
         let (machine, dir) = (Machine::new(host), root.join(host.to_string()));
-        Member { machine, dir, devices, stop_request, ended, is_running: false }
+        Member { machine, dir, devices, stop_request, ended, is_running: false, lives: 0 }
     }
 
     /// Runs `ringfort start`.
@@ -97,7 +106,12 @@ impl Member {
         (self.stop_request, self.ended, self.is_running) = (Rc::default(), Rc::default(), true);
         let (devices, stop_request, ended) =
             (self.devices.clone(), self.stop_request.clone(), self.ended.clone());
+        self.lives += 1;
+        let journal = self.journal_disk();
+        journal.restart_process();
+        journal.behave(now_ns + host as u64, SYNC_TIME_MAX, SkippedSyncs::None);
         self.machine.start(now_ns, async move {
+            *devices.log_threads.lock() = Some(LogThreads::simulated(&journal));
             let asked = async || {
                 stop_request.notified().await;
                 "the simulation"
@@ -105,6 +119,10 @@ impl Member {
             let result = machine::simulate(&args, devices, asked).await;
             *ended.borrow_mut() = Some(result.map_err(|error| error.to_string()));
         });
+    }
+
+    pub fn journal_disk(&self) -> SimDisk {
+        self.devices.journal.lock().clone()
     }
 
     /// As SIGTERM does.
@@ -121,6 +139,8 @@ impl Member {
         let (host, devices) = (self.machine.host, &self.devices);
         trace::note(&format!("machine {} dies: {death:?}", host + 1));
         devices.disks.lock().iter().for_each(SimDisk::stop);
+        let journal = self.journal_disk();
+        journal.stop();
         if let Death::Power(_) = death {
             os::net(|net| net.power_off(host));
         }
@@ -129,6 +149,7 @@ impl Member {
         devices.nodes.lock().clear();
         if let Death::Power(survival) = death {
             devices.disks.lock().iter_mut().for_each(|disk| *disk = disk.after_crash(survival));
+            *devices.journal.lock() = journal.after_crash(survival);
         }
         self.is_running = false;
     }

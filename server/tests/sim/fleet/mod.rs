@@ -8,17 +8,24 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin::{AdminArgs, Location};
 use clap::Parser;
 use cluster::HTTP_PORT_OFFSET;
+use raft::SimDisk;
+use ringfort::node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use self::member::Member;
+use crate::deployment::Deployment;
+use crate::invariants::Invariants;
 use crate::machine::Machine;
 use crate::net::{Host, address};
+use crate::node::Death;
+use crate::world::CHECK_INTERVAL_NS;
 use crate::{CLIENT_PORT, MS, os, trace};
 
 /// The machines of `--join`.
@@ -31,7 +38,7 @@ const CHANGE_MS_MAX: u64 = 90_000;
 type Event = Box<dyn FnOnce(&mut Fleet)>;
 
 /// The event loop, as `world` is for single nodes.
-struct Fleet {
+pub struct Fleet {
     now_ns: u64,
     members: Vec<Member>,
     /// Clients and `ringfort admin` run here.
@@ -39,6 +46,9 @@ struct Fleet {
     /// By time, and by the order in which they were planned.
     events: BTreeMap<(u64, usize), Event>,
     planned: usize,
+    /// The checks of logs and leaders. They do not apply where groups are formed anew.
+    pub invariants: Option<Invariants>,
+    next_check_ns: u64,
 }
 
 #[derive(Parser)]
@@ -49,11 +59,19 @@ struct Admin {
 
 impl Fleet {
     /// Machines that are not started.
-    fn new(machines: usize, root: &Path) -> Fleet {
+    pub fn new(machines: usize, root: &Path) -> Fleet {
         let mut outside = Machine::new(machines);
         outside.start(0, std::future::pending());
         let members = (0..machines).map(|host| Member::new(host, root)).collect();
-        Fleet { now_ns: 0, members, outside, events: BTreeMap::new(), planned: 0 }
+        Fleet {
+            now_ns: 0,
+            members,
+            outside,
+            events: BTreeMap::new(),
+            planned: 0,
+            invariants: None,
+            next_check_ns: 0,
+        }
     }
 
     fn running(&self) -> Vec<Host> {
@@ -74,7 +92,7 @@ impl Fleet {
             for member in &mut self.members {
                 member.machine.turn_if_due(now_ns);
                 match member.take_end() {
-                    Some(Ok(())) => member.die(now_ns, crate::node::Death::Process),
+                    Some(Ok(())) => member.die(now_ns, Death::Process),
                     Some(Err(why)) => {
                         return Err(format!("machine {} ended: {why}", member.machine.host + 1));
                     }
@@ -85,9 +103,27 @@ impl Fleet {
             if let Some(first) = self.events.first_entry().filter(|first| first.key().0 <= now_ns) {
                 first.remove()(self);
             }
+            if self.next_check_ns <= now_ns {
+                self.next_check_ns = now_ns + CHECK_INTERVAL_NS;
+                self.check_logs()?;
+            }
         }
         self.set_now(until_ns);
         Ok(())
+    }
+
+    fn check_logs(&mut self) -> Result<(), String> {
+        let Some(invariants) = &mut self.invariants else { return Ok(()) };
+        let mut serving = Vec::new();
+        for (host, member) in self.members.iter().enumerate() {
+            member.machine.enter(self.now_ns);
+            for node in member.replicas() {
+                invariants.look_at_leader(host, &node)?;
+                invariants.look(host, member.lives, &node, node.shard.group().storage())?;
+                serving.extend(node.shard.group().lease_valid().then_some(node));
+            }
+        }
+        invariants.look_at_slots(&serving)
     }
 
     fn set_now(&mut self, now_ns: u64) {
@@ -139,7 +175,7 @@ impl Fleet {
     }
 
     /// Runs `ringfort admin WORDS` with the folder of a machine. The inner result is the command's.
-    fn admin(&mut self, host: Host, words: &str) -> Result<Result<(), String>, String> {
+    pub fn admin(&mut self, host: Host, words: &str) -> Result<Result<(), String>, String> {
         let Admin { args } = Admin::parse_from(["admin"].into_iter().chain(words.split(' ')));
         let contacts =
             ringfort::machine::contacts(&self.members[host].dir).map_err(|why| why.to_string())?;
@@ -151,7 +187,7 @@ impl Fleet {
     }
 
     /// Starts these machines, which join the first ones, and makes a cluster of them.
-    fn found(&mut self, hosts: &[Host], flags: &str) -> Result<(), String> {
+    pub fn found(&mut self, hosts: &[Host], flags: &str) -> Result<(), String> {
         for host in hosts {
             self.members[*host].start(if *host == 0 { hosts } else { &FIRST }, self.now_ns);
         }
@@ -160,7 +196,7 @@ impl Fleet {
     }
 
     /// Waits until the `/readyz` of a machine says so.
-    fn wait_until_ready(&mut self, host: Host) -> Result<(), String> {
+    pub fn wait_until_ready(&mut self, host: Host) -> Result<(), String> {
         let ask = move || async move {
             let mut stream =
                 TcpStream::connect(address(host, CLIENT_PORT + HTTP_PORT_OFFSET - 1)).await?;
@@ -175,5 +211,38 @@ impl Fleet {
             Ok(last.contains(" 200 "))
         });
         waited.map_err(|why| format!("{why} of machine {}: {last}", host + 1))
+    }
+}
+
+impl Deployment for Fleet {
+    fn advance(&mut self, ms: u64) -> Result<(), String> {
+        self.run_for(ms)
+    }
+
+    fn spawn(&mut self, client: impl Future<Output = ()> + 'static) {
+        self.outside.spawn(self.now_ns, client);
+    }
+
+    fn replicas(&self) -> Vec<(Host, Arc<Node>)> {
+        let hosts = self.members.iter().enumerate();
+        hosts
+            .flat_map(|(host, it)| it.replicas().into_iter().map(move |node| (host, node)))
+            .collect()
+    }
+
+    fn machine(&mut self, host: Host) -> &mut Machine {
+        &mut self.members[host].machine
+    }
+
+    fn disk(&self, host: Host) -> SimDisk {
+        self.members[host].journal_disk()
+    }
+
+    fn kill(&mut self, host: Host, death: Death) {
+        self.members[host].die(self.now_ns, death);
+    }
+
+    fn revive(&mut self, host: Host) {
+        self.members[host].start(&FIRST, self.now_ns);
     }
 }
