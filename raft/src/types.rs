@@ -25,7 +25,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         Vote = openraft::impls::Vote<Self::LeaderId>,
-        Payload = openraft::EntryPayload<Self::D, Self::NodeId, Self::Node>,
+        Payload = openraft::EntryPayload<Self::D, Self::Membership>,
         Entry = openraft::Entry<
             <Self::LeaderId as openraft::vote::RaftLeaderId>::Committed,
             Self::Payload,

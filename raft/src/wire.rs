@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::entry::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, ConflictHint};
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::vote::RaftLeaderId;
 use openraft::vote::RaftVote;
@@ -238,24 +238,33 @@ pub(crate) fn read_append_request(
     Ok(request)
 }
 
-pub(crate) fn append_reply(result: StreamAppendResult<TypeConfig>) -> pb::AppendReply {
+pub(crate) fn append_reply(result: AppendResult<TypeConfig>) -> pb::AppendReply {
     use pb::append_reply::Outcome;
+    let mut conflict_hint = Vec::new();
     let outcome = match result {
         Ok(upto) => Outcome::Matched(pb::Matched { upto: upto.as_ref().map(log_id) }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id(&id)),
-        Err(StreamAppendError::HigherVote(higher)) => Outcome::HigherVote(vote(&higher)),
+        Err(AppendError::Conflict { log_id: id, hint }) => {
+            conflict_hint.extend(hint.iter().flat_map(|hint| &hint.log_ids).map(log_id));
+            Outcome::Conflict(log_id(&id))
+        }
+        Err(AppendError::HigherVote(higher)) => Outcome::HigherVote(vote(&higher)),
     };
-    pb::AppendReply { outcome: Some(outcome), ..pb::AppendReply::default() }
+    pb::AppendReply { outcome: Some(outcome), conflict_hint, ..pb::AppendReply::default() }
 }
 
 pub(crate) fn read_append_reply(
     reply: pb::AppendReply,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_reply::Outcome;
     Ok(match reply.outcome.ok_or(Malformed("an append's reply without outcome"))? {
         Outcome::Matched(matched) => Ok(matched.upto.map(read_log_id)),
-        Outcome::Conflict(id) => Err(StreamAppendError::Conflict(read_log_id(id))),
-        Outcome::HigherVote(vote) => Err(StreamAppendError::HigherVote(read_vote(Some(vote))?)),
+        Outcome::Conflict(id) => {
+            let ids: Vec<LogId> = reply.conflict_hint.into_iter().map(read_log_id).collect();
+            let is_usable = !ids.is_empty() && ids.is_sorted_by(|a, b| a < b && a.index < b.index);
+            let hint = is_usable.then(|| ConflictHint::new(ids));
+            Err(AppendError::Conflict { log_id: read_log_id(id), hint })
+        }
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(read_vote(Some(vote))?)),
     })
 }
 
@@ -263,15 +272,20 @@ pub(crate) fn vote_request(request: &VoteRequest<TypeConfig>) -> pb::VoteRequest
     pb::VoteRequest {
         vote: Some(vote(&request.vote)),
         last: request.last_log_id.as_ref().map(log_id),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// `own` is the receiver's vote. A candidate need not name the leader that hands over to it: it stands for the
+/// term after that leader's, and a term has only one leader.
 pub(crate) fn read_vote_request(
     request: pb::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<TypeConfig>, Malformed> {
-    let mut read = VoteRequest::new(read_vote(request.vote)?, request.last.map(read_log_id));
-    read.leadership_transfer = request.transfer;
+    let mut read =
+        VoteRequest::<TypeConfig>::new(read_vote(request.vote)?, request.last.map(read_log_id));
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(read.vote.leader_id.term);
+    read.leadership_transfer_from = (request.transfer && is_next_term).then_some(own);
     Ok(read)
 }
 

@@ -19,7 +19,10 @@ pub(crate) fn run(input: &[u8]) {
             assert_round_trip(bytes, wire::read_append_reply, wire::append_reply);
         }
         Some((160..=191, bytes)) => {
-            assert_round_trip(bytes, wire::read_vote_request, |read| wire::vote_request(&read));
+            let read = |request| {
+                wire::read_vote_request(request, openraft::impls::Vote::new_committed(1, 1))
+            };
+            assert_round_trip(bytes, read, |read| wire::vote_request(&read));
         }
         Some((192..=223, bytes)) => {
             assert_round_trip(bytes, wire::read_vote_reply, |read| wire::vote_reply(&read));

@@ -641,7 +641,7 @@ impl Group {
         self.condition().may_vote(Ballot {
             disk_hangs: self.disk_hangs(),
             may_owe_lease: Instant::now() < self.inner.no_vote_until,
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         })
     }
 

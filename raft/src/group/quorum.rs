@@ -12,7 +12,7 @@ use crate::{NodeId, Peers};
 impl Group {
     /// How long ago this node sent, as the leader, the last message that a quorum has answered. `None`:
     /// there is none, or this node does not lead. Followers answer heartbeats while their disk is busy with
-    /// entries (`network::heartbeat`), but not while openraft itself waits for the disk, as for a vote or a
+    /// entries, but not while openraft itself waits for the disk, as for a vote or a
     /// truncation: then a slow disk looks like a lost quorum here.
     pub fn quorum_answered_ago(&self) -> Option<Duration> {
         if self.is_alone() {

@@ -6,14 +6,18 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::Either;
+use openraft::async_runtime::WatchReceiver;
+use openraft::async_runtime::watch::WatchSender;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
+use openraft::metrics::RaftServerMetrics;
+use openraft::type_config::TypeConfigExt;
 
 use super::standalone::Standalone;
 use super::start::GroupRaft;
 use super::{Metrics, ServerMetrics};
 use crate::ProposeError;
-use crate::types::Payload;
+use crate::types::{Payload, TypeConfig};
 
 /// Orders and commits entries; cheap to clone.
 #[derive(Clone)]
@@ -22,7 +26,7 @@ pub(crate) struct Sequencer(Arc<Stages>);
 /// At least one of them is there. Raft counts if it is.
 struct Stages {
     standalone: Option<(Standalone, Metrics)>,
-    raft: OnceLock<(GroupRaft, Metrics)>,
+    raft: OnceLock<(GroupRaft, Metrics, ServerMetrics)>,
 }
 
 /// The stage in force.
@@ -52,13 +56,13 @@ impl Sequencer {
 
     /// Raft takes over, after [`Standalone::hand_over`].
     pub(super) fn continue_with(&self, raft: GroupRaft) {
-        let metrics = raft.metrics();
-        assert!(self.0.raft.set((raft, metrics)).is_ok(), "a node hands over once");
+        let (metrics, server) = (raft.metrics(), without_contacts(raft.server_metrics()));
+        assert!(self.0.raft.set((raft, metrics, server)).is_ok(), "a node hands over once");
     }
 
     /// `None` on a standalone node.
     pub(crate) fn raft(&self) -> Option<&GroupRaft> {
-        self.0.raft.get().map(|(raft, _)| raft)
+        self.0.raft.get().map(|(raft, ..)| raft)
     }
 
     /// `None` once Raft has taken over.
@@ -68,7 +72,7 @@ impl Sequencer {
 
     fn stage(&self) -> Stage<'_> {
         match (self.0.raft.get(), &self.0.standalone) {
-            (Some((raft, _)), _) => Stage::Raft(raft),
+            (Some((raft, ..)), _) => Stage::Raft(raft),
             (None, Some((standalone, _))) => Stage::Standalone(standalone),
             (None, None) => unreachable!("it begins with one of them"),
         }
@@ -110,17 +114,17 @@ impl Sequencer {
 
     /// Changes with every entry. A clone does not follow the change to Raft.
     pub(super) fn metrics(&self) -> &Metrics {
-        let of_raft = self.0.raft.get().map(|(_, metrics)| metrics);
+        let of_raft = self.0.raft.get().map(|(_, metrics, _)| metrics);
         let metrics = of_raft.or(self.0.standalone.as_ref().map(|(_, metrics)| metrics));
         metrics.expect("it begins with one of them")
     }
 
     /// Changes with leader and members, and ends when the group has stopped.
     pub(super) fn server_metrics(&self) -> ServerMetrics {
-        match self.stage() {
-            Stage::Raft(raft) => raft.server_metrics(),
-            Stage::Standalone(standalone) => standalone.server_metrics(),
-        }
+        let of_raft = self.0.raft.get().map(|(.., server)| server.clone());
+        let server =
+            of_raft.or_else(|| self.0.standalone.as_ref().map(|(it, _)| it.server_metrics()));
+        server.expect("it begins with one of them")
     }
 
     /// Begins a checkpoint of what is applied, unless one is being made.
@@ -147,4 +151,20 @@ impl Sequencer {
             Stage::Standalone(standalone) => standalone.shutdown().await,
         }
     }
+}
+
+/// The same metrics without the time of the leader's last message, which would wake all their readers for each entry.
+fn without_contacts(mut all: ServerMetrics) -> ServerMetrics {
+    let read = |all: &ServerMetrics| RaftServerMetrics {
+        last_leader_contact: None,
+        ..all.borrow_watched().clone()
+    };
+    let (sender, receiver) = TypeConfig::watch_channel(read(&all));
+    // It ends with openraft, and not with the node's tasks: readers take its end for the group's.
+    tokio::spawn(async move {
+        while all.changed().await.is_ok() {
+            sender.send_if_modified(|known| std::mem::replace(known, read(&all)) != *known);
+        }
+    });
+    receiver
 }

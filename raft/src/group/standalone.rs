@@ -361,6 +361,7 @@ fn server_metrics(vote: Vote, machine: &StateMachine) -> RaftServerMetrics<TypeC
         vote,
         state: ServerState::Leader,
         current_leader: Some(node),
+        last_leader_contact: None,
         membership_config: Arc::clone(&membership),
         committed_membership_config: membership,
     }

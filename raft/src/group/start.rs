@@ -87,7 +87,7 @@ fn config(options: &GroupOptions) -> StorageResult<Config> {
         // was lost, or lied about a sync, which must not stop the leader either. `marks` decides whether
         // such a follower votes, before it can do harm.
         allow_log_reversion: Some(true),
-        backoff: BACKOFF.to_string(),
+        backoff: Some(BACKOFF.to_string()),
         ..Config::default()
     };
     config.validate().map_err(|error| StorageError::Refused(error.to_string()))
@@ -135,7 +135,6 @@ pub(super) async fn start(
         clocks: Arc::new(Clocks::new(options.node)),
         distances: Arc::default(),
         piggybacks: Arc::default(),
-        reversions: Arc::default(),
         condition: Arc::new(Mutex::new(Condition::at_start(lost_state.is_some()))),
     };
     let stopped = |fatal| StorageError::Stopped(stop_reason(&failure, &fatal));

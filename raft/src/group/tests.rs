@@ -196,7 +196,9 @@ async fn a_leader_without_a_successor_has_a_lease_in_its_next_term() {
     // The successor stands for election, and disappears.
     let vote = Vote::from_leader_id(LeaderId::new(term + 1, 2), false);
     let last = LogId { leader_id: CommittedLeaderId::new(term), index: u64::MAX };
-    let request = VoteRequest { vote, last_log_id: Some(last), leadership_transfer: true };
+    let leadership_transfer_from =
+        Some(openraft::async_runtime::WatchReceiver::borrow_watched(group.metrics()).vote);
+    let request = VoteRequest { vote, last_log_id: Some(last), leadership_transfer_from };
     assert!(group.raft().unwrap().vote(request).await.unwrap().vote_granted);
     let mut leadership = group.watch_leader();
     leadership.wait_for(|now| now.term > term + 1 && now.leader == Some(1)).await.unwrap();

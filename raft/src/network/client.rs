@@ -1,13 +1,15 @@
 //! The sending side: openraft's requests to a peer.
 //!
-//! openraft itself gives up heartbeats and votes that are not answered in time.
+//! openraft never gives up a request, and counts a late answer from the time of the request. So every call has its own
+//! timeout here, which only ends calls that will not be answered.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
-use futures::{FutureExt, future, pin_mut};
+use futures::{FutureExt, pin_mut};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::ErrorSource;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -17,8 +19,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use parking_lot::Mutex;
@@ -32,9 +34,8 @@ use super::append_body::{AppendBody, WithBody};
 use super::channel::{Channel, Class};
 use super::commit_piggyback::{CommitPiggyback, Piggybacks};
 use super::follower_backlog::FollowerBacklog;
-use super::in_flight::InFlight;
 use super::outgoing::Outgoing;
-use super::{Distances, Peers, Reversions, SnapshotTransfers};
+use super::{Distances, Peers, SnapshotTransfers};
 use super::{heartbeat_stream, limits};
 use crate::checkpoint::Checkpoint;
 use crate::clocks::Clocks;
@@ -69,7 +70,6 @@ pub(crate) struct Network {
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) distances: Arc<Distances>,
     pub(crate) piggybacks: Arc<Piggybacks>,
-    pub(crate) reversions: Arc<Reversions>,
     /// Nothing is sent while the replica is withdrawn; see `group::withdrawal`.
     pub(crate) condition: Arc<Mutex<Condition>>,
 }
@@ -131,11 +131,10 @@ impl Link {
         wire::read_vote_reply(reply).map_err(malformed_reply)
     }
 
-    /// Returns a check whether the peer may lack entries that it acknowledges in a call that begins now.
-    fn reverted_since_now(&self) -> impl Fn() -> bool + Send + use<> {
-        let has_reverted = self.network.reversions.since_now(self.target);
-        let is_replaced = self.network.peers.identity().presence(self.target).replaced_since_now();
-        move || has_reverted() || is_replaced()
+    /// Returns a check whether another process has taken the peer's place since now. It may lack entries that the
+    /// earlier one acknowledges.
+    fn replaced_since_now(&self) -> impl Fn() -> bool + Send + use<> {
+        self.network.peers.identity().presence(self.target).replaced_since_now()
     }
 
     fn no_address(&self) -> RPCError<TypeConfig> {
@@ -152,7 +151,7 @@ impl Link {
     async fn heartbeat<S>(
         &mut self,
         mut input: S,
-    ) -> RpcResult<BoxStream<'static, RpcResult<StreamAppendResult<TypeConfig>>>>
+    ) -> RpcResult<BoxStream<'static, RpcResult<AppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     {
@@ -181,10 +180,6 @@ impl Link {
         self.network.disks.note(self.target, reply.is_disk_full);
         self.network.distances.record(self.target, asked_at, uptime());
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
-        // A heartbeat names the last entry that the follower has acknowledged.
-        if matches!(result, Ok(Err(StreamAppendError::Conflict(_)))) {
-            self.network.reversions.count(self.target);
-        }
         Ok(stream::once(async { result }).boxed())
     }
 
@@ -211,7 +206,7 @@ impl Link {
                 tokio::time::sleep(REFUSAL_PAUSE).await;
                 Err(failed(&status))
             }
-            Err(_) => Err(unreachable("the peer does not answer")),
+            Err(_) => Err(no_answer()),
         }
     }
 
@@ -219,24 +214,19 @@ impl Link {
         &mut self,
         mut input: S,
         option: RPCOption,
-    ) -> RpcResult<BoxStream<'static, RpcResult<StreamAppendResult<TypeConfig>>>>
+    ) -> RpcResult<BoxStream<'static, RpcResult<AppendResult<TypeConfig>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let (group, to) = (self.network.group, self.target);
-        let answers = Arc::new(Mutex::new(InFlight::default()));
-        let in_flight = Arc::clone(&answers);
+        let unanswered = Arc::new(AtomicU64::new(0));
+        let in_flight = Arc::clone(&unanswered);
         let mut piggyback =
             CommitPiggyback::new(self.network.log.clone(), &self.network.piggybacks);
         let condition = Arc::clone(&self.network.condition);
-        let has_reverted = self.reverted_since_now();
+        let is_replaced = self.replaced_since_now();
         let requests = stream::poll_fn(move |context| {
             if condition.lock().is_withdrawn() {
-                return Poll::Ready(None);
-            }
-            // Locked while openraft makes the request, since openraft counts it as in flight from then on.
-            let mut in_flight = in_flight.lock();
-            if !ready!(in_flight.poll_send(context)) {
                 return Poll::Ready(None);
             }
             let Some(request) = ready!(piggyback.poll_next(context, &mut input)) else {
@@ -244,7 +234,7 @@ impl Link {
             };
             let last = request.entries.last().map(|entry| entry.log_id);
             let last = last.or(request.prev_log_id);
-            in_flight.sent(last, Instant::now());
+            in_flight.fetch_add(1, Ordering::Relaxed);
             let bytes = wire::payload_bytes(&request.entries);
             piggyback.sent(last, bytes);
             Poll::Ready(Some((request, bytes)))
@@ -257,44 +247,37 @@ impl Link {
             })
         });
         let body = Body::new(AppendBody::new(appends.boxed()));
-        // Before the call, whose failure abandons the requests too.
-        let consumer = AnswerConsumer(Arc::clone(&answers));
         let replies = self.open_append(body, option.soft_ttl()).await?;
         let (target, vote_leases) = (self.target, Arc::clone(&self.network.vote_leases));
         let mut last_reported_ms = None;
         // Ends when the service ends it, which it does cleanly after the input's end.
-        let results = replies.filter_map(move |reply| {
-            let result = match reply {
-                Ok(_) if has_reverted() => Err(failed(&reverted())),
-                Ok(reply) => {
-                    if last_reported_ms.replace(reply.patience_ms) != Some(reply.patience_ms) {
-                        vote_leases.replace(target, Duration::from_millis(reply.patience_ms));
-                    }
-                    wire::read_append_reply(reply).map_err(malformed_reply)
+        let results = replies.map(move |reply| match reply {
+            Ok(_) if is_replaced() => Err(failed(&replaced())),
+            Ok(reply) => {
+                if last_reported_ms.replace(reply.patience_ms) != Some(reply.patience_ms) {
+                    vote_leases.replace(target, Duration::from_millis(reply.patience_ms));
                 }
-                Err(status) => Err(failed(&status)),
-            };
-            let counts = match &result {
-                Ok(Ok(matched)) => answers.lock().answered(*matched),
-                Ok(Err(_)) | Err(_) => true,
-            };
-            future::ready(counts.then_some(result))
+                wire::read_append_reply(reply).map_err(malformed_reply)
+            }
+            Err(status) => Err(failed(&status)),
         });
-        Ok(supervised(results, consumer, FollowerBacklog::new(Arc::clone(&self.network.growth))))
+        Ok(supervised(results, unanswered, FollowerBacklog::new(Arc::clone(&self.network.growth))))
     }
 }
 
 /// Ends a stream of answers with an error when its peer acknowledges nothing, or falls too far behind.
 fn supervised(
-    mut results: impl Stream<Item = RpcResult<StreamAppendResult<TypeConfig>>> + Send + Unpin + 'static,
-    consumer: AnswerConsumer,
+    mut results: impl Stream<Item = RpcResult<AppendResult<TypeConfig>>> + Send + Unpin + 'static,
+    unanswered: Arc<AtomicU64>,
     mut backlog: FollowerBacklog,
-) -> BoxStream<'static, RpcResult<StreamAppendResult<TypeConfig>>> {
+) -> BoxStream<'static, RpcResult<AppendResult<TypeConfig>>> {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
-    let asking = stream::poll_fn(move |context| {
-        consumer.0.lock().answer_processed();
+    let mut progressed_at = Instant::now();
+    let results = stream::poll_fn(move |context| {
         while checks.poll_tick(context).is_ready() {
-            if consumer.0.lock().is_overdue(Instant::now()) {
+            if unanswered.load(Ordering::Relaxed) == 0 {
+                progressed_at = Instant::now();
+            } else if progressed_at.elapsed() > limits::APPEND_SILENCE_MAX {
                 return Poll::Ready(Some(Err(unreachable("the peer acknowledges no entries"))));
             }
             if backlog.is_too_much() {
@@ -302,25 +285,38 @@ fn supervised(
             }
         }
         let result = ready!(results.poll_next_unpin(context));
+        unanswered.fetch_sub(1, Ordering::Relaxed);
+        progressed_at = Instant::now();
         if let Some(Ok(Ok(Some(matched)))) = &result {
             backlog.matched(matched.index());
         }
         Poll::Ready(result)
     });
-    asking.boxed()
+    // openraft drains the stream of an earlier term, also after an error.
+    let until_error = stream::unfold(Some(results), |results| async {
+        let mut results = results?;
+        let result = results.next().await?;
+        let rest = result.is_ok().then_some(results);
+        Some((result, rest))
+    });
+    until_error.boxed()
 }
 
-/// openraft's side of the answers. When openraft drops it, the stream of requests ends.
-struct AnswerConsumer(Arc<Mutex<InFlight>>);
-
-impl Drop for AnswerConsumer {
-    fn drop(&mut self) {
-        self.0.lock().abandon();
-    }
+/// The answer to a call, unless it takes longer than `wait_max`.
+async fn within<T>(
+    wait_max: Duration,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> RpcResult<T> {
+    let answer = tokio::time::timeout(wait_max, call).await.map_err(|_| no_answer())?;
+    answer.map(tonic::Response::into_inner).map_err(|status| failed(&status))
 }
 
-fn reverted() -> Status {
-    Status::aborted("the peer has lost entries since the call began")
+fn no_answer() -> RPCError<TypeConfig> {
+    unreachable("the peer does not answer")
+}
+
+fn replaced() -> Status {
+    Status::aborted("the peer has restarted since the call began")
 }
 
 fn unreachable(what: &str) -> RPCError<TypeConfig> {
@@ -346,13 +342,14 @@ impl NetStreamAppend<TypeConfig> for Link {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, RpcResult<BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         async move {
             if self.heartbeat {
-                self.heartbeat(input).await
+                let answer = tokio::time::timeout(limits::HEARTBEAT_TIMEOUT, self.heartbeat(input));
+                answer.await.map_err(|_| no_answer())?
             } else {
                 self.append(input, option).await
             }
@@ -369,19 +366,21 @@ impl NetVote<TypeConfig> for Link {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = self.request(wire::vote_request(&request));
         let (mut client, asked_at) = (self.urgent_client()?, uptime());
-        let reply = client.vote(request).await.map_err(|status| failed(&status))?;
-        self.read_vote_reply(reply.into_inner(), asked_at)
+        let reply = within(limits::VOTE_TIMEOUT, client.vote(request)).await?;
+        self.read_vote_reply(reply, asked_at)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let request = self.request(wire::vote_request(&request));
         let (mut client, asked_at) = (self.urgent_client()?, uptime());
-        let reply = client.pre_vote(request).await.map_err(|status| failed(&status))?;
-        self.read_vote_reply(reply.into_inner(), asked_at)
+        // A late grant would start an election although the peer may hear a leader again.
+        let wait_max = option.hard_ttl() * 2;
+        let reply = within(wait_max, client.pre_vote(request)).await?;
+        self.read_vote_reply(reply, asked_at)
     }
 }
 
@@ -397,8 +396,8 @@ impl NetTransferLeader<TypeConfig> for Link {
             last: request.last_log_id().map(wire::log_id),
         };
         let mut client = self.urgent_client()?;
-        let reply = client.transfer_leader(self.request(message)).await;
-        let reply = reply.map_err(|status| failed(&status))?.into_inner();
+        let reply =
+            within(limits::VOTE_TIMEOUT, client.transfer_leader(self.request(message))).await?;
         if reply.refusal.is_empty() {
             return Ok(Ok(()));
         }
@@ -454,7 +453,7 @@ impl NetSnapshot<TypeConfig> for Link {
                 transfer.took_one();
             }
         });
-        let has_reverted = self.reverted_since_now();
+        let is_replaced = self.replaced_since_now();
         let call = client.snapshot(self.request(received));
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -468,7 +467,7 @@ impl NetSnapshot<TypeConfig> for Link {
         self.network
             .snapshot_transfers
             .end(self.target, reply.is_err() && transfer.left() + 1 < left);
-        let reply = if has_reverted() { Err(reverted()) } else { reply };
+        let reply = if is_replaced() { Err(replaced()) } else { reply };
         let reply = reply.map_err(|status| failed(&status))?.into_inner();
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         let vote = wire::read_vote(reply.vote).map_err(malformed_reply)?;

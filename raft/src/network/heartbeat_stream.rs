@@ -58,6 +58,7 @@ async fn run(link: Weak<MachineLink>, mut queued: mpsc::Receiver<(pb::GroupHeart
             // The other groups are about to send theirs.
             tokio::task::yield_now().await;
             taken.extend(std::iter::from_fn(|| queued.try_recv().ok()).take(HEARTBEATS_MAX));
+            let Ok(room) = batches.reserve().await else { return };
             let mut awaited = awaited.lock();
             awaited.retain(|_, answer| !answer.is_closed());
             let heartbeats = taken.drain(..).map(|(heartbeat, answer)| {
@@ -65,8 +66,7 @@ async fn run(link: Weak<MachineLink>, mut queued: mpsc::Receiver<(pb::GroupHeart
                 awaited.insert(last_id, answer);
                 pb::GroupHeartbeat { id: last_id, ..heartbeat }
             });
-            // Without room the machine is not reading, and these would be too late.
-            let _ = batches.try_send(pb::HeartbeatBatch { heartbeats: heartbeats.collect() });
+            room.send(pb::HeartbeatBatch { heartbeats: heartbeats.collect() });
         }
     };
     let receiving = async {
@@ -75,7 +75,7 @@ async fn run(link: Weak<MachineLink>, mut queued: mpsc::Receiver<(pb::GroupHeart
             let mut awaited = awaited.lock();
             for answer in answers {
                 // Its sender may have given up.
-                awaited.remove(&answer.id).map(|sender| sender.send(answer));
+                awaited.remove(&answer.id).and_then(|sender| sender.send(answer).ok());
             }
         }
         Ok::<(), Status>(())

@@ -35,7 +35,13 @@ pub(super) const STREAMS_MAX: u32 = 256 * 256 * 4;
 pub(super) const HEARTBEATS_MAX: usize = 8_192;
 /// Their messages that wait for the connection.
 pub(super) const HEARTBEAT_BATCHES_MAX: usize = 16;
-/// A heartbeat's sender has long given up by then.
+/// A group has one heartbeat in flight to each follower, and sends the next one after this time at the latest.
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+/// A vote or a transfer of leadership waits for up to two syncs, each behind another one.
+pub(super) const VOTE_TIMEOUT: Duration = Duration::from_secs(12);
+/// A follower that has acknowledged no entries for this long will not, although it may answer heartbeats.
+pub(super) const APPEND_SILENCE_MAX: Duration = Duration::from_secs(300);
+/// A group that takes longer to answer a heartbeat waits for its disk.
 pub(super) const HEARTBEAT_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Calls that were cancelled before the receiver accepted them. Each late heartbeat is one, so a replica
 /// that got no processor time finds many. hyper's default of 20 would end the connection, and with it the

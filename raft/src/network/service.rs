@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use futures::stream::{self, Stream, StreamExt};
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
 };
 use parking_lot::RwLock;
 use prost::Message;
@@ -17,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::folders::FoldersService;
 use super::identity::{Caller, Identity, of_another_founding};
-use super::{heartbeat, limits};
+use super::limits;
 use crate::checkpoint::Manifest;
 use crate::large::off_thread;
 use crate::pb::folders_server::FoldersServer;
@@ -131,11 +132,9 @@ impl Receiver {
                 "node {node} has not shown that its data folder is the latest"
             )));
         }
-        let mut request = wire::read_vote_request(request.into_inner()).map_err(malformed)?;
+        let own = group.metrics().borrow_watched().vote;
+        let request = wire::read_vote_request(request.into_inner(), own).map_err(malformed)?;
         check_sender(&request.vote, node).map_err(malformed)?;
-        // Only the leader that this replica follows can release it from its lease, and its successor stands for the
-        // next term. openraft 0.10.0-alpha.37 trusts the flag from any candidate.
-        request.leadership_transfer &= request.vote.leader_id.term == group.term() + 1;
         group.may_vote(&request)?;
         Ok((request, group))
     }
@@ -153,7 +152,7 @@ pub(super) async fn heartbeat(
     check_sender(&request.vote, caller.node).map_err(malformed)?;
     group.check_not_withdrawn(&request.vote)?;
     check_history(&group, &request.vote, ids(&request)).await?;
-    let result = heartbeat::append(&group, request).await?;
+    let result = group.raft()?.append_entries(request).await.map_err(stopped)?;
     note_leader(&group, &result);
     group.clocks().passed_on(&clocks);
     let (unix_ms, is_disk_full) = (Some(base::unix_ms()), group.disk_room().is_full);
@@ -164,7 +163,7 @@ fn malformed(malformed: Malformed) -> Status {
     Status::invalid_argument(malformed.to_string())
 }
 
-pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
+fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }
 
@@ -192,13 +191,13 @@ fn ids(request: &AppendEntriesRequest<TypeConfig>) -> impl Iterator<Item = LogId
 }
 
 /// A sender leads unless its appends are refused because of a higher vote.
-fn note_leader(group: &Group, result: &StreamAppendResult<TypeConfig>) {
-    if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+fn note_leader(group: &Group, result: &AppendResult<TypeConfig>) {
+    if !matches!(result, Err(AppendError::HigherVote(_))) {
         group.heard_leader();
     }
 }
 
-fn append_reply(group: &Group, result: StreamAppendResult<TypeConfig>) -> pb::AppendReply {
+fn append_reply(group: &Group, result: AppendResult<TypeConfig>) -> pb::AppendReply {
     pb::AppendReply { patience_ms: group.vote_lease_ms(), ..wire::append_reply(result) }
 }
 
@@ -404,26 +403,10 @@ async fn receive_snapshot(
     if !group.has_founding(founding) {
         return Err(of_another_founding());
     }
-    let last = meta.last_log_id;
     let snapshot = Snapshot { meta, snapshot: checkpoint };
     let reply = group.raft()?.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-    if reply.vote == vote {
-        await_durable(group, last).await?;
-    }
     Ok(pb::SnapshotReply {
         vote: Some(wire::vote(&reply.vote)),
         patience_ms: group.vote_lease_ms(),
     })
-}
-
-/// Waits until everything up to this entry is on disk. openraft 0.10.0-alpha.37 acknowledges a snapshot at once if
-/// it knows its entries to be committed, also while they are still being written to the log.
-async fn await_durable(group: &Group, last: Option<LogId>) -> Result<(), Status> {
-    let is_in_checkpoint =
-        || group.checkpoints().current().is_some_and(|now| now.manifest().last >= last);
-    let mut progress = group.raft()?.watch_log_progress();
-    while !is_in_checkpoint() && progress.get().is_none_or(|flushed| flushed.last_log_id < last) {
-        progress.changed().await.map_err(stopped)?;
-    }
-    Ok(())
 }

@@ -32,7 +32,7 @@ pub struct HeartbeatAnswers {
     #[prost(message, repeated, tag = "1")]
     pub answers: ::prost::alloc::vec::Vec<HeartbeatAnswer>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HeartbeatAnswer {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -227,7 +227,7 @@ pub struct WallClock {
     #[prost(uint64, tag = "2")]
     pub unix_ms: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendReply {
     /// The replica's vote lease: for this long after the request it votes for no other node.
     #[prost(uint64, tag = "4")]
@@ -238,6 +238,10 @@ pub struct AppendReply {
     /// For a heartbeat: the replica's disk has hardly room for its next checkpoint. Not before 0.4.0.
     #[prost(bool, tag = "6")]
     pub is_disk_full: bool,
+    /// With a conflict: some entries of the replica's log, ascending and ending with its last one. They save the leader
+    /// a binary search, which takes a round trip for each step. Not before 0.5.0.
+    #[prost(message, repeated, tag = "7")]
+    pub conflict_hint: ::prost::alloc::vec::Vec<LogId>,
     #[prost(oneof = "append_reply::Outcome", tags = "1, 2, 3")]
     pub outcome: ::core::option::Option<append_reply::Outcome>,
 }
