@@ -20,7 +20,7 @@ pub use ::proto::admin as proto;
 /// A status comes from memory; the rest is a margin for busy machines.
 pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for two elections.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A change of the topology, including an election in the meta group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A joining replica receives every key.
@@ -151,7 +151,15 @@ impl Admin {
         shard: u32,
         to: Option<u64>,
     ) -> Result<u64, AdminError> {
-        let request = proto::TransferLeaderRequest { shard, to };
+        self.transfer(proto::TransferLeaderRequest { shard, to, pins: false }).await
+    }
+
+    /// The same as an operator's choice, which the cluster does not undo for a while.
+    pub async fn pin_leader(&mut self, shard: u32, to: Option<u64>) -> Result<u64, AdminError> {
+        self.transfer(proto::TransferLeaderRequest { shard, to, pins: true }).await
+    }
+
+    async fn transfer(&mut self, request: proto::TransferLeaderRequest) -> Result<u64, AdminError> {
         let asked = self.client.transfer_leader(with_timeout(request, TRANSFER_TIMEOUT)).await;
         self.answer(asked).map(|answer| answer.leader)
     }

@@ -16,7 +16,7 @@ pub struct ShardLeadership {
     pub shard: u32,
     /// The leader's node id.
     pub leader: u64,
-    /// The voters that have caught up, the leader included, with their hosts.
+    /// The voters that have caught up and are not degraded, the leader included, with their hosts.
     pub voters: Vec<(u64, String)>,
 }
 
@@ -42,7 +42,11 @@ pub fn leaderships(
         let group = leader.group()?;
         let can = |node: &Surveyed| {
             let lag = group.committed.saturating_sub(node.group().map_or(0, |group| group.applied));
-            node.is_ready() && group.voters.contains(&node.node_id) && lag <= LAG_MAX
+            let is_degraded = node.answer.as_ref().is_ok_and(|answer| answer.is_degraded);
+            node.is_ready()
+                && !is_degraded
+                && group.voters.contains(&node.node_id)
+                && lag <= LAG_MAX
         };
         let replicas = shard.replicas.iter().enumerate();
         let voters = replicas
@@ -51,6 +55,18 @@ pub fn leaderships(
         Some(ShardLeadership { shard: shard.id, leader: leader.node_id, voters: voters.collect() })
     });
     shards.collect()
+}
+
+impl ShardLeadership {
+    /// Leaves only the transfers that the cluster may make unasked, by the status of the shard's leader.
+    pub fn restrict(&mut self, leader: &proto::StatusResponse) {
+        self.voters.retain(|(node, _)| !leader.held_voters.contains(node));
+        if let Some(from) = leader.pinned_from {
+            // It still counts for the host that the operator has relieved, or that would get another shard.
+            self.leader = from;
+            self.voters.retain(|(node, _)| *node == from);
+        }
+    }
 }
 
 /// The transfers, in order, after which no further transfer would balance the hosts better.
@@ -120,6 +136,27 @@ mod tests {
         );
         assert_eq!(plan(&all([1, 12, 23])), []);
         assert_eq!(plan(&all([2, 11, 23])), []);
+    }
+
+    #[test]
+    fn neither_an_operators_transfer_nor_a_hold_is_undone() {
+        let plan_with = |statuses: [proto::StatusResponse; 2]| {
+            let mut shards = [led(0, 1, &[1, 2]), led(1, 11, &[11, 12])];
+            shards.iter_mut().zip(&statuses).for_each(|(shard, status)| shard.restrict(status));
+            plan(&shards).len()
+        };
+        let usual = proto::StatusResponse::default;
+        assert_eq!(plan_with([usual(), usual()]), 1);
+        assert_eq!(
+            plan_with([usual(), proto::StatusResponse { pinned_from: Some(12), ..usual() }]),
+            0
+        );
+        assert_eq!(
+            plan_with(
+                [2, 12].map(|node| proto::StatusResponse { held_voters: vec![node], ..usual() })
+            ),
+            0
+        );
     }
 
     #[test]

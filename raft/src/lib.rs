@@ -21,6 +21,7 @@
 //! | growth; a lost majority | `group::growth` hands Raft a log, `group::takeover` one member (decision 0042) |
 //! | a disk that fills | `disk::volume` measures it, and `group::disk_watch` acts (decision 0048) |
 //! | a disk that hangs | `log::disk_wait` notices it, and `group::withdrawal` gives up the lead |
+//! | sick peers, broken links | `network::monitor` runs the failure detector; `group::placement` moves the lead (decision 0050) |
 
 mod archive;
 mod checkpoint;
@@ -28,6 +29,7 @@ mod checksum;
 mod clocks;
 mod disk;
 mod error;
+mod flaw;
 mod founding;
 #[cfg(test)]
 mod fuzzed;
@@ -57,6 +59,7 @@ pub use checksum::crc32c;
 pub use clocks::CLOCK_TOLERANCE_MS;
 pub use disk::volume::DiskRoom;
 pub use error::{StorageError, StorageResult};
+pub use flaw::Flaw;
 pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,
     ProposeError, ReadError, Timing, TransferError, uptime,
@@ -65,8 +68,8 @@ pub use level::{LEVEL_MAX, Level};
 pub use log::{Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{
-    Caller, Channel, Groups, Hub, Identity, MachineChannel, MachineEntry, MachineName, MachinePort,
-    Peers, Port, PortService, peer_server, service,
+    Caller, Channel, Groups, Health, Hub, Identity, MachineChannel, MachineEntry, MachineName,
+    MachinePort, Peers, Port, PortService, peer_server, service,
 };
 pub use record::{Encoded, Life, NodeRecord, NodeState};
 pub use recovery::refill::starts_over;

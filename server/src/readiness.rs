@@ -146,12 +146,12 @@ async fn of_hosted(hosted: &Hosted) -> Option<String> {
     }
 }
 
-/// Whether the group has a working leader: this node with a valid lease, or another node whose
+/// Whether the group has a working leader: this node with a quorum, or another node whose
 /// heartbeats arrive. A leader's id alone proves nothing: it stays known after the quorum or the
 /// leader is lost.
 pub(crate) fn has_working_leader(group: &Group) -> bool {
     match group.leads() {
-        true => group.lease_valid(),
+        true => group.has_quorum(),
         false => group.leader().is_some() && group.hears_leader(),
     }
 }

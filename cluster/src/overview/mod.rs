@@ -1,5 +1,6 @@
 //! The cluster as people look at it: what all nodes say about themselves. For the dashboard and `ringfort admin top`.
 
+pub mod health;
 pub mod in_doubt;
 pub mod keys;
 pub mod progress;

@@ -21,6 +21,7 @@ mod digest;
 mod discovery;
 mod error;
 mod evictions;
+mod health;
 mod import;
 mod large_key;
 mod machines;
@@ -231,7 +232,7 @@ async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Resul
         .leader(shard)
         .ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader to ask")))?;
     let mut admin = survey.connect(leader).await?;
-    let new = admin.transfer_leader(shard, to).await?;
+    let new = admin.pin_leader(shard, to).await?;
     if args.json {
         print_json(&serde_json::json!({ "shard": shard, "before": leader.node_id, "leader": new }));
     } else if new == leader.node_id {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use base::unix_ms;
 use cluster::STANDALONE_CLUSTER_ID;
 use cluster::admin::{AdminError, proto};
+use cluster::overview::health::ClusterHealth;
 use cluster::overview::in_doubt::{InDoubt, LockedKeys, locked_keys};
 use cluster::overview::progress::Progress;
 use cluster::survey::{Survey, Surveyed};
@@ -33,6 +34,8 @@ pub(super) struct Report {
     /// The keys that transactions across shards keep locked while they wait for another shard.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) in_doubt: Vec<LockedKeys>,
+    /// What the failure detectors say of processes and links.
+    pub(super) health: ClusterHealth,
     /// What clients and peers need to connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) protection: Option<ProtectionReport>,
@@ -132,6 +135,7 @@ pub(super) fn report(survey: &Survey) -> Report {
         shards: shards.collect(),
         differing_settings: differing_settings(survey),
         in_doubt: locked_keys(answers(survey)),
+        health: ClusterHealth::of(answers(survey)),
         protection: ProtectionReport::of(survey),
         fleet: None,
     }
@@ -324,7 +328,8 @@ pub(super) fn render(report: &Report) -> String {
     let moving = report.migration.as_ref().map_or_else(String::new, |moving| format!("{moving}\n"));
     let differences = differences(&report.differing_settings);
     let protection = report.protection.as_ref().map(ProtectionReport::render).unwrap_or_default();
-    let warnings = quorum_warnings(report) + &locks(report);
+    let warnings =
+        quorum_warnings(report) + &locks(report) + &super::health::render(&report.health);
     format!(
         "cluster {}, epoch {}, {led} of {shards} shards have a leader\n\
          Ringfort {}, feature level {}\n{warnings}{moving}{differences}{protection}\n{}{}",

@@ -16,4 +16,4 @@ pub use burst::wake_after_burst;
 pub use clock::unix_ms;
 pub use memory::{release_memory, release_memory_by, resident_bytes};
 pub use supervisor::{Supervisor, spawn};
-pub use tick::tick;
+pub use tick::{tick, timed_tick};

@@ -7,8 +7,15 @@ use std::time::{Duration, SystemTime};
 
 /// Sleeps until the next multiple of `period`.
 pub async fn tick(period: Duration) {
+    timed_tick(period).await;
+}
+
+/// The same, and returns how late the task has woken.
+pub async fn timed_tick(period: Duration) -> Duration {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    tokio::time::sleep(until_next(now, period)).await;
+    let due = tokio::time::Instant::now() + until_next(now, period);
+    tokio::time::sleep_until(due).await;
+    due.elapsed()
 }
 
 fn until_next(now: Duration, period: Duration) -> Duration {

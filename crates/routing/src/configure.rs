@@ -51,5 +51,12 @@ pub async fn configure_others(
 async fn ask(router: &Router, node: NodeId, request: ConfigureRequest) -> Option<String> {
     let mut client = ForwardClient::new(router.peers.channel(node)?);
     let asked = client.configure(router.identity().request(node, request));
-    Some(tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?.into_inner().error)
+    Some(
+        tokio::time::timeout(router.peers.timeout(node, ANSWER_TIMEOUT), asked)
+            .await
+            .ok()?
+            .ok()?
+            .into_inner()
+            .error,
+    )
 }

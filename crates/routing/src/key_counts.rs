@@ -67,17 +67,18 @@ impl Router {
 
     async fn count_shard(self: Arc<Router>, shard: u32) {
         let asked_at = Some(Instant::now());
+        let wait_max = ANSWER_TIMEOUT + self.shard.group().quorum_delay() * 2;
         let of_leader = async { self.ask_for_counts(shard, self.leader_of(shard)?).await };
-        let mut counts = timeout(ANSWER_TIMEOUT, of_leader).await.ok().flatten();
+        let mut counts = timeout(wait_max, of_leader).await.ok().flatten();
         match (&counts, shard == self.shard.id()) {
             // This replica is counted itself, also if it stays behind.
             (Some(of_leader), true) => {
                 let applied = self.shard.group().wait_applied(of_leader.index);
-                let has_caught_up = matches!(timeout(ANSWER_TIMEOUT, applied).await, Ok(Ok(_)));
+                let has_caught_up = matches!(timeout(wait_max, applied).await, Ok(Ok(_)));
                 counts = counts.filter(|_| has_caught_up);
             }
             (None, false) => {
-                counts = timeout(ANSWER_TIMEOUT, self.ask_any_replica(shard)).await.ok().flatten();
+                counts = timeout(wait_max, self.ask_any_replica(shard)).await.ok().flatten();
             }
             _ => {}
         }

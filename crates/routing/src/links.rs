@@ -41,9 +41,9 @@ pub(crate) const REQUESTS_MAX: usize = 4096;
 /// Interval of the check for requests past their deadline: fine enough for timeouts of seconds.
 const SWEEP: Duration = Duration::from_millis(100);
 
-/// A node that owes an answer and sends nothing for this many checks is unresponsive. It would have
-/// sent two keepalives in that time.
-const UNRESPONSIVE_SWEEPS: u32 = 6;
+/// A node on a local network that owes an answer and sends nothing for this long is unresponsive. It would have sent
+/// two keepalives in that time.
+const SILENCE_MAX: Duration = Duration::from_millis(600);
 
 /// The leader of this node's own shard is not unresponsive if its last heartbeat is more recent
 /// than this. A long command can delay its answers and keepalives, but not its heartbeats.
@@ -394,6 +394,8 @@ struct InFlight {
     was_heard: bool,
     /// Checks since then.
     unresponsive_sweeps: u32,
+    /// They are more than the failure detector allows that node.
+    is_overdue: bool,
 }
 
 async fn run_stream(
@@ -411,7 +413,8 @@ async fn run_stream(
     let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
     let opened =
         client.execute(context.identity.request(context.to, ReceiverStream::new(outgoing)));
-    let opened = tokio::time::timeout(CONNECT_TIMEOUT, opened).await;
+    let opened =
+        tokio::time::timeout(context.peers.timeout(context.to, CONNECT_TIMEOUT), opened).await;
     let opened = opened.map_err(|_| PeerError::NoConnection)?;
     let mut responses = opened?.into_inner();
     let mut sweep = tokio::time::interval(SWEEP);
@@ -549,7 +552,7 @@ impl InFlight {
 
     /// Passes a response to the receiver. Drops it if it comes too late.
     fn answered(&mut self, response: ExecuteResponse) {
-        (self.was_heard, self.unresponsive_sweeps) = (true, 0);
+        (self.was_heard, self.unresponsive_sweeps, self.is_overdue) = (true, 0, false);
         if response.id == 0 {
             self.sends_keepalives = true;
             return;
@@ -583,7 +586,7 @@ impl InFlight {
     /// Whether the other node owed answers, but sent neither an answer nor a keepalive, and still
     /// has not.
     fn is_unresponsive(&self) -> bool {
-        self.sends_keepalives && self.unresponsive_sweeps >= UNRESPONSIVE_SWEEPS
+        self.sends_keepalives && self.is_overdue
     }
 
     fn needs_sweep(&self) -> bool {
@@ -603,6 +606,9 @@ impl InFlight {
             || context.has_heartbeats();
         self.unresponsive_sweeps =
             if was_heard { 0 } else { self.unresponsive_sweeps.saturating_add(1) };
+        // Rounded, or the round trip of a local network would add a whole sweep.
+        let silence = SWEEP * self.unresponsive_sweeps + SWEEP / 2;
+        self.is_overdue = !was_heard && silence >= context.peers.timeout(context.to, SILENCE_MAX);
         self.led_elsewhere.retain(|shard, _| context.is_led_elsewhere(*shard));
         for (id, cause) in self.expired(context, Instant::now()) {
             let Some(link_request) = self.remove(id) else { continue };
@@ -630,7 +636,8 @@ impl InFlight {
         let mut is_at_former_leader = |shard: u32, segment: &Segment| {
             context.is_led_elsewhere(shard) && {
                 let since = *led_elsewhere.entry(shard).or_insert(now);
-                !needs_answer(segment) || now - since >= FORMER_LEADER_TIMEOUT
+                !needs_answer(segment)
+                    || now - since >= context.peers.timeout(context.to, FORMER_LEADER_TIMEOUT)
             }
         };
         let expired = link_requests.iter().filter_map(|(id, link_request)| {

@@ -213,8 +213,13 @@ impl Router {
     }
 
     /// How long a command may wait for a leader with a quorum before it is refused.
-    pub(crate) fn forward_timeout(&self) -> Duration {
-        Duration::from_millis(self.settings.forward_timeout_ms())
+    pub fn forward_timeout(&self) -> Duration {
+        self.settings.forward_timeout(self.peers.health().slack())
+    }
+
+    /// [`Group::timeout`].
+    pub fn timeout(&self, local: Duration) -> Duration {
+        self.shard.group().timeout(local)
     }
 
     /// Waits until this shard's leader changes, at most for `wait_max`.

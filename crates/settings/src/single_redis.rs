@@ -90,6 +90,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_forward_timeout_that_nobody_has_set_grows() {
+        let timeout_ms =
+            |it: &Settings| it.forward_timeout(std::time::Duration::from_secs(2)).as_millis();
+        let settings = completed(&[]).unwrap();
+        assert_eq!(timeout_ms(&settings), 3500);
+        settings.set("forward-timeout-ms", "700").unwrap();
+        assert_eq!(timeout_ms(&settings), 700);
+        assert_eq!(timeout_ms(&completed(&[("forward-timeout-ms", "1500")]).unwrap()), 1500);
+    }
+
+    #[test]
     fn a_single_redis_never_redirects() {
         let refused =
             completed(&[("single-redis", "yes"), ("redirect", "moved")]).unwrap_err().to_string();

@@ -349,7 +349,7 @@ pub const ROWS: &[Row] = &[
         change: Change::Live,
         scope: Scope::Replicas,
         about: "Milliseconds that a command waits while its shard has no leader, or the leader no \
-                quorum.",
+                quorum. Unless it is set, it grows with long distances and slow disks.",
     },
     Row {
         id: Id::SentinelMasterNames,

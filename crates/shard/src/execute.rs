@@ -102,7 +102,10 @@ impl Shard {
         let mut claim = None;
         let may_read = if segment.request.is_survey() {
             Flaw::SearchPastPrepared.is_planted()
-                || matches!(timeout(IN_DOUBT_AFTER, self.until_prepared_finish()).await, Ok(Ok(())))
+                || matches!(
+                    timeout(self.group.timeout(IN_DOUBT_AFTER), self.until_prepared_finish()).await,
+                    Ok(Ok(()))
+                )
         } else {
             claim = self
                 .wait_for_keys(&segment.request, Mode::Read, segment.request.reach().into())
@@ -182,7 +185,11 @@ impl Shard {
 
     /// Waits until reads of the keyspace are linearizable. Fails if no quorum answers.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
-        if self.has_read_lease() { Ok(()) } else { self.confirm_leadership().await }
+        if self.has_read_lease() {
+            Ok(())
+        } else {
+            self.batcher.quorum().allow_reads(&self.group).await
+        }
     }
 
     /// Whether reads of the keyspace are linearizable without asking a quorum.

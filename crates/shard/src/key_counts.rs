@@ -35,7 +35,10 @@ impl Shard {
         };
         let used = (0..keyspace.databases()).filter(|db| keyspace.len(*db) > 0);
         let has_quorum = self.group.leads()
-            && self.group.quorum_answered_ago().is_some_and(|ago| ago < QUORUM_SILENCE_MAX);
+            && self
+                .group
+                .quorum_answered_ago()
+                .is_some_and(|ago| ago < self.group.timeout(QUORUM_SILENCE_MAX));
         KeyCounts {
             databases: used.map(count).collect(),
             index: self.reached_index(),

@@ -31,7 +31,7 @@ pub use outside::OutsideTrust;
 pub use resolver::{Resolved, Resolver};
 pub use socket::Socket;
 pub use stream::{Hangup, PeerStream};
-pub use wire::{ExpectedPeer, Peer, Wire};
+pub use wire::{ExpectedPeer, Path, Peer, Wire};
 
 /// A problem with certificates or keys. The message names the file, never its content.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
@@ -44,6 +44,31 @@ enum Inner {
     Plain(TcpStream),
     // Boxed since it is large; the indirection is cheap compared with encryption.
     Tls(Box<TlsStream<TcpStream>>),
+    /// Through another process, with the certificate of the far end.
+    Tunnel(Box<dyn Io>, Option<Certificate>),
+}
+
+trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Io for T {}
+
+impl From<DuplexStream> for PeerStream {
+    fn from(stream: DuplexStream) -> PeerStream {
+        let inner = Inner::Tunnel(Box::new(stream), None);
+        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
+    }
+}
+
+impl From<TlsStream<DuplexStream>> for PeerStream {
+    fn from(stream: TlsStream<DuplexStream>) -> PeerStream {
+        let certificate = certificate_of(&stream);
+        let inner = Inner::Tunnel(Box::new(stream), certificate);
+        PeerStream { inner, hangup: Hangup::default(), coalescer: None }
+    }
+}
+
+fn certificate_of<T>(stream: &TlsStream<T>) -> Option<Certificate> {
+    stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(Certificate::new)
 }
 
 impl From<TcpStream> for PeerStream {
@@ -70,10 +95,8 @@ impl PeerStream {
     pub fn certificate(&self) -> Option<Certificate> {
         match &self.inner {
             Inner::Plain(_) => None,
-            Inner::Tls(stream) => {
-                let shown = stream.get_ref().1.peer_certificates();
-                shown.and_then(<[_]>::first).map(Certificate::new)
-            }
+            Inner::Tls(stream) => certificate_of(stream),
+            Inner::Tunnel(_, certificate) => certificate.clone(),
         }
     }
 }
@@ -103,6 +126,7 @@ impl AsyncRead for PeerStream {
         match inner {
             Inner::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
             Inner::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Inner::Tunnel(stream, _) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }
@@ -155,6 +179,10 @@ macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match $self.get_mut() {
             Inner::Plain($stream) => {
+                let $stream = Pin::new($stream);
+                $call
+            }
+            Inner::Tunnel($stream, _) => {
                 let $stream = Pin::new($stream);
                 $call
             }

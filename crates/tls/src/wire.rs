@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tonic::codegen::http::Uri;
@@ -60,6 +62,15 @@ pub enum ExpectedPeer {
     Machine(String),
 }
 
+/// How a channel gets to its endpoint.
+#[derive(Clone)]
+pub enum Path {
+    /// By TCP, with this timeout for connecting.
+    Direct(Duration),
+    /// Through another process: this opens the tunnel. TLS ends at the endpoint, so that process reads nothing.
+    Tunnel(Arc<dyn Fn() -> BoxFuture<'static, io::Result<DuplexStream>> + Send + Sync>),
+}
+
 /// The sender of a request, among the request's extensions.
 #[derive(Clone, Debug)]
 pub struct Peer {
@@ -71,26 +82,21 @@ pub struct Peer {
 
 impl Wire {
     /// A channel to `endpoint` that connects when it is first used, and reconnects when it breaks.
-    /// `tcp_timeout` limits the TCP connect. The endpoint must not have a `connect_timeout`: that
+    /// The endpoint must not have a `connect_timeout`: that
     /// would include the TLS handshake, which takes longer on a busy machine and would then be
     /// restarted for ever.
-    pub fn channel(
-        &self,
-        endpoint: &Endpoint,
-        whom: ExpectedPeer,
-        tcp_timeout: Duration,
-    ) -> Channel {
-        endpoint.connect_with_connector_lazy(Connector { wire: self.clone(), whom, tcp_timeout })
+    pub fn channel(&self, endpoint: &Endpoint, whom: ExpectedPeer, path: Path) -> Channel {
+        endpoint.connect_with_connector_lazy(Connector { wire: self.clone(), whom, path })
     }
 
-    /// The same, but connects before it returns.
+    /// The same, but connects by TCP before it returns.
     pub async fn connect(
         &self,
         endpoint: &Endpoint,
         whom: ExpectedPeer,
         tcp_timeout: Duration,
     ) -> Result<Channel, tonic::transport::Error> {
-        let connector = Connector { wire: self.clone(), whom, tcp_timeout };
+        let connector = Connector { wire: self.clone(), whom, path: Path::Direct(tcp_timeout) };
         endpoint.connect_with_connector(connector).await
     }
 
@@ -168,7 +174,8 @@ impl Wire {
         let resolver = Resolver::current();
         let connect = async |ip| {
             let connected = tokio::time::timeout(tcp_timeout, TcpStream::connect((ip, port))).await;
-            (ip, connected)
+            let without_delay = |stream: TcpStream| stream.set_nodelay(true).map(|()| stream);
+            (ip, connected.map(|stream| stream.and_then(without_delay)))
         };
         let (mut left, mut attempts) =
             (resolver.resolve(host).await?.into_iter(), FuturesUnordered::new());
@@ -191,8 +198,11 @@ impl Wire {
         }
     }
 
-    async fn secure(&self, stream: TcpStream, whom: &ExpectedPeer) -> io::Result<PeerStream> {
-        stream.set_nodelay(true)?;
+    async fn secure<T>(&self, stream: T, whom: &ExpectedPeer) -> io::Result<PeerStream>
+    where
+        T: AsyncRead + AsyncWrite + Unpin,
+        PeerStream: From<T> + From<TlsStream<T>>,
+    {
         let Wire::Tls(credentials) = self else { return Ok(stream.into()) };
         let connector = TlsConnector::from(credentials.client());
         let name = ServerName::try_from(SERVER_NAME).expect("is a name");
@@ -234,7 +244,7 @@ pub(crate) async fn with_handshake_timeout<T>(
 struct Connector {
     wire: Wire,
     whom: ExpectedPeer,
-    tcp_timeout: Duration,
+    path: Path,
 }
 
 impl Service<Uri> for Connector {
@@ -247,10 +257,13 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let connecting = self.wire.clone().connect_stream(uri, self.whom.clone(), self.tcp_timeout);
+        let (wire, whom, path) = (self.wire.clone(), self.whom.clone(), self.path.clone());
         let is_shared = matches!(self.whom, ExpectedPeer::Machine(_));
         Box::pin(async move {
-            let stream = connecting.await?;
+            let stream = match path {
+                Path::Direct(tcp_timeout) => wire.connect_stream(uri, whom, tcp_timeout).await?,
+                Path::Tunnel(open) => wire.secure(open().await?, &whom).await?,
+            };
             Ok(TokioIo::new(if is_shared { stream.coalescing() } else { stream }))
         })
     }

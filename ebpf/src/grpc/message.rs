@@ -76,7 +76,9 @@ impl PeerMessage {
             (Method::Watch, false) => PeerMessage::Topology(decode(message)?),
             (Method::FollowLeader | Method::Watch, true)
             | (Method::Publish, false)
-            | (Method::Heartbeats | Method::Other(_), _) => PeerMessage::Opaque,
+            | (Method::Heartbeats | Method::Probe | Method::Tunnel | Method::Other(_), _) => {
+                PeerMessage::Opaque
+            }
         })
     }
 }

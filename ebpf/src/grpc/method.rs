@@ -15,6 +15,10 @@ pub enum Method {
     Heartbeat,
     /// Hub/Heartbeats, whose messages are reported as those of Raft/Heartbeat that they hold.
     Heartbeats,
+    /// Links/Probe, whose messages are not decoded.
+    Probe,
+    /// Links/Tunnel, likewise.
+    Tunnel,
     /// Raft/Vote
     Vote,
     /// Raft/PreVote
@@ -40,7 +44,9 @@ pub enum Method {
 }
 
 /// The methods that are decoded, with their paths.
-const PATHS: [(&str, Method); 13] = [
+const PATHS: [(&str, Method); 15] = [
+    ("/ringfort.raft.v1.Links/Probe", Method::Probe),
+    ("/ringfort.raft.v1.Links/Tunnel", Method::Tunnel),
     ("/ringfort.raft.v1.Hub/Heartbeats", Method::Heartbeats),
     ("/ringfort.raft.v1.Raft/Append", Method::Append),
     ("/ringfort.raft.v1.Raft/Heartbeat", Method::Heartbeat),
@@ -79,6 +85,8 @@ impl Method {
         sole_match([
             (is_append(&shape, message), Method::Append),
             (is_snapshot(&shape, message), Method::Snapshot),
+            (shape.fits("60v 61s", "60v"), Method::Probe),
+            (shape.fits("81s", "81s"), Method::Tunnel),
             (is_heartbeats(message), Method::Heartbeats),
             (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),
             (shape.fits("1s 2s 3v", "1s") && !is_heartbeats(message), Method::Publish),
@@ -93,6 +101,8 @@ impl Method {
         sole_match([
             (is_append_reply(&shape, message), Method::Append),
             (is_executed(&shape, message), Method::Execute),
+            (shape.has("70v") && is_exactly::<raft::ProbeReply>(message), Method::Probe),
+            (shape.fits("81s", "81s"), Method::Tunnel),
             (is_heartbeat_answers(message), Method::Heartbeats),
             (shape.fits("1v 2v 9s 31v", "1v"), Method::FollowLeader),
             (shape.fits("50v 51v 52s 53v 54v 55s", "51v"), Method::Deliver),
@@ -155,7 +165,7 @@ fn is_snapshot(shape: &Shape, message: &Bytes) -> bool {
 
 fn is_append_reply(shape: &Shape, message: &Bytes) -> bool {
     use raft::append_reply::Outcome;
-    ["1s", "2s", "3s"].iter().any(|one| shape.fits(&format!("{one} 4v"), one))
+    ["1s", "2s", "3s"].iter().any(|one| shape.fits(&format!("{one} 4v 7s"), one))
         && raft::AppendReply::decode(message.clone()).is_ok_and(|reply| match reply.outcome {
             Some(Outcome::Matched(matched)) => matched.upto.is_some_and(|id| id.index > 0),
             Some(Outcome::Conflict(id)) => id.term > 0 && id.index > 0,

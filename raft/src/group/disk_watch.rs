@@ -3,10 +3,11 @@
 //! While room is short, the log is kept short by early checkpoints. When it is used up at so many replicas that the
 //! others are no quorum, the leader's machine refuses to grow.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -31,9 +32,26 @@ pub(crate) struct DiskStates {
     /// The others that are full, by their last answers to heartbeats.
     full: Mutex<BTreeSet<NodeId>>,
     changed: Notify,
+    /// Ends what is being sent to a follower.
+    give_up: Mutex<BTreeMap<NodeId, Arc<Notify>>>,
 }
 
 impl DiskStates {
+    /// Whether this replica's disk is short of room.
+    pub(crate) fn is_short(&self) -> bool {
+        self.own.lock().is_short
+    }
+
+    /// Resolves when the entries or the snapshot that are being sent to a follower must no longer be kept for it.
+    pub(crate) fn given_up(&self, node: NodeId) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(self.give_up.lock().entry(node).or_default()).notified_owned())
+    }
+
+    /// Causes that. openraft purges nothing that it is still sending, however long that takes.
+    pub(super) fn give_up(&self, node: NodeId) {
+        self.give_up.lock().remove(&node).inspect(|it| it.notify_waiters());
+    }
+
     /// Notes what another replica says of its disk.
     pub(crate) fn note(&self, node: NodeId, is_full: bool) {
         let mut full = self.full.lock();
@@ -47,6 +65,14 @@ impl Group {
     /// The room on this replica's disk, as of a second ago at most.
     pub fn disk_room(&self) -> DiskRoom {
         *self.inner.disks.own.lock()
+    }
+
+    fn give_up_stuck_followers(&self) {
+        for (node, _) in self.status().matched {
+            if self.inner.snapshot_transfers.to(node).is_some() && self.peers().is_stuck(node) {
+                self.inner.disks.give_up(node);
+            }
+        }
     }
 
     fn must_not_grow(&self) -> bool {
@@ -160,6 +186,7 @@ impl EarlyCheckpoints {
             let storage = inner.storage.clone();
             inner.storage.log().check(move || storage.log().shrink()).await;
         }
+        group.give_up_stuck_followers();
         // A snapshot keeps its checkpoint, so another one would free nothing.
         if growth.is_building() || inner.snapshot_transfers.is_any_running() {
             return;

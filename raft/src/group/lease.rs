@@ -125,21 +125,21 @@ impl Lease {
             return None;
         }
         let sent_boot_ns = sent_ns.checked_add_signed(self.offset_ns)?;
-        let until = sent_boot_ns + length_ns(vote_lease);
+        let until = sent_boot_ns + nanoseconds(length(vote_lease));
         (now.boot_ns < until).then_some(until)
     }
 
     /// When the lease of a leader that is the only voter expires. Soon, since members may join.
     pub(crate) fn sole_voter_until(now: Moment, vote_lease: Duration) -> u64 {
-        now.boot_ns + length_ns(vote_lease.min(SOLE_VOTER_LEASE_MAX))
+        now.boot_ns + nanoseconds(length(vote_lease.min(SOLE_VOTER_LEASE_MAX)))
     }
 }
 
 /// The length of a lease if the followers have this vote lease.
-fn length_ns(vote_lease: Duration) -> u64 {
+pub(super) fn length(vote_lease: Duration) -> Duration {
     let drift = vote_lease.as_nanos() * u128::from(CLOCK_DRIFT_PPM_MAX) / 1_000_000;
     let drift = Duration::from_nanos(u64::try_from(drift).unwrap_or(u64::MAX));
-    nanoseconds(vote_lease.saturating_sub(drift).saturating_sub(LEASE_MARGIN))
+    vote_lease.saturating_sub(drift).saturating_sub(LEASE_MARGIN)
 }
 
 fn offset(now: Moment) -> i64 {

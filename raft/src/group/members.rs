@@ -298,7 +298,12 @@ async fn commit(
 ) -> Result<(), MemberError> {
     let described = format!("{change:?}");
     let raft = inner.sequencer.raft().ok_or(MemberError::Standalone)?;
-    let changed = timeout(CHANGE_TIMEOUT, raft.change_membership(change, true)).await;
+    inner.bridge_lease_gap().await;
+    let changed = timeout(
+        CHANGE_TIMEOUT + inner.peers.health().slack(),
+        raft.change_membership(change, true),
+    )
+    .await;
     match changed.map_err(|_| MemberError::Late)? {
         Ok(_) => {
             tracing::info!(group = inner.options.group, "members changed: {described}");

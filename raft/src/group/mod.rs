@@ -10,10 +10,10 @@ mod disk_watch;
 mod election_timer;
 mod forming;
 mod growth;
-mod leader_silence;
 mod learner_progress;
 mod lease;
 mod members;
+mod placement;
 mod purging;
 mod quorum;
 mod sequencer;
@@ -33,7 +33,8 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
-use openraft::raft::{ReadPolicy, VoteRequest};
+use openraft::raft::VoteRequest;
+use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::type_config::alias;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::{Mutex, MutexGuard};
@@ -48,6 +49,7 @@ pub(crate) use self::disk_watch::DiskStates;
 use self::election_timer::ElectionTimer;
 use self::lease::{Clock, Lease};
 pub use self::members::{Member, MemberError};
+pub(crate) use self::placement::Placement;
 pub use self::quorum::uptime;
 use self::sequencer::Sequencer;
 pub(crate) use self::start::GroupRaft;
@@ -55,7 +57,7 @@ pub(crate) use self::vote_lease::VoteLeases;
 use crate::checkpoint::{Checkpoints, Stores};
 use crate::clocks::Clocks;
 use crate::level::{self, GroupLevel};
-use crate::network::{Distances, Piggybacks, SnapshotTransfers};
+use crate::network::{Piggybacks, SnapshotTransfers};
 use crate::times::{Recorder, Times};
 use crate::types::{LogId, Payload, TypeConfig};
 use crate::{GroupId, Level, Machine, NodeId, Peers, Storage, StorageError, StorageResult};
@@ -247,7 +249,7 @@ struct Inner {
     failed: watch::Sender<Option<String>>,
     /// The wall clocks of the other replicas.
     clocks: Arc<Clocks>,
-    distances: Arc<Distances>,
+    placement: Arc<Placement>,
     piggybacks: Arc<Piggybacks>,
     commits: Arc<Recorder>,
     /// Shared with the network. Read through [`Inner::condition`], which takes the data folder into account.
@@ -313,6 +315,7 @@ impl Group {
             return Err(ProposeError::TooLarge);
         }
         self.wait_for_room_unless_withdrawn().await?;
+        self.inner.bridge_lease_gap().await;
         let begun = Instant::now();
         let outcome = self.inner.sequencer.submit(Payload(payload)).await?;
         let commits = Arc::clone(&self.inner.commits);
@@ -404,8 +407,8 @@ impl Group {
 
     /// The network's share of the time that a leader needs for a commit.
     pub fn quorum_round_trip(&self) -> Duration {
-        let metrics = self.inner.metrics().borrow_watched();
-        self.inner.distances.of_quorum(metrics.membership_config.voter_ids())
+        let others = self.other_processes();
+        self.peers().health().detector().quorum_distance(&others)
     }
 
     pub(crate) fn clocks(&self) -> &Clocks {
@@ -489,7 +492,7 @@ impl Group {
                 }
                 _ => Vec::new(),
             },
-            learners: metrics.membership_config.membership().learner_ids().collect(),
+            learners: metrics.membership_config.membership().non_write_voter_ids().collect(),
             answering: answering.collect(),
         }
     }
@@ -736,7 +739,10 @@ impl Inner {
 
     /// One round of a read barrier.
     async fn confirm_leadership(&self, raft: &GroupRaft) -> Result<(), ReadError> {
-        let asked = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+        let (vote_lease, slack) = (self.options.timing.vote_lease(), self.peers.health().slack());
+        let read_index = LinearizerOption::new(Some(Duration::ZERO), true);
+        let asked =
+            raft.get_read_linearizer(read_index.with_wait_timeout(vote_lease + slack)).await;
         let confirmed = asked.map_err(|error| match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(to)) => {
                 ReadError::NotLeader { leader: to.leader_id }
@@ -747,7 +753,7 @@ impl Inner {
         // Entries that were committed by then must be applied here first. Limited, since a leader may be
         // deposed before its first entry commits; but generous, since a busy machine may be slow to apply
         // entries.
-        let wait_max = self.options.timing.vote_lease() * 4;
+        let wait_max = vote_lease * 4 + slack;
         match confirmed.try_await_ready(raft, Some(wait_max)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ReadError::NoQuorum),

@@ -60,7 +60,7 @@ pub(super) async fn purge_after_checkpoints(
 
 /// Purges what no follower needs. Returns whether everything was purged that should be.
 async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<bool, ()> {
-    let status = group.status();
+    let mut status = group.status();
     let GroupOptions { checkpoint_entries, checkpoint_log_bytes, .. } = group.inner.options;
     let entries_max = ENTRIES_KEPT_MAX.min(checkpoint_entries / 2);
     let room = group.disk_room();
@@ -70,7 +70,12 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
         u64::MAX
     });
     let wanted = log.kept_from(status.checkpoint, entries_max, bytes_max);
-    let needed = needed_from(&status, group.inner.snapshot_transfers.is_any())
+    // Clients would be refused for the sake of a follower that does not catch up.
+    status.answering.retain(|node| !(room.is_short && group.peers().is_stuck(*node)));
+    let transfers = &group.inner.snapshot_transfers;
+    let sends_snapshot =
+        if room.is_short { transfers.is_any_running() } else { transfers.is_any() };
+    let needed = needed_from(&status, sends_snapshot)
         .min(group.needed_by_archive().await.unwrap_or(u64::MAX));
     let mut kept = wanted.min(needed.max(status.purged + 1));
     if kept < wanted {
@@ -86,6 +91,13 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
     assert!(kept <= status.checkpoint + 1, "only entries in a checkpoint are purged");
     if kept > status.purged + 1 {
         group.inner.sequencer.purge(kept - 1).await.map_err(drop)?;
+        let is_behind = |matched: &Option<u64>| matched.is_none_or(|index| index + 1 < kept);
+        for (node, _) in status.matched.iter().filter(|(_, matched)| is_behind(matched)) {
+            let may_catch_up = !room.is_short && !group.peers().is_stuck(*node);
+            if !may_catch_up && transfers.to(*node).is_none() {
+                group.inner.disks.give_up(*node);
+            }
+        }
     }
     Ok(kept == wanted)
 }

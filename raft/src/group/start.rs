@@ -19,6 +19,7 @@ use super::forming::{form, form_unless_formed, keep_founding};
 use super::growth::RaftParts;
 use super::lease::{Clock, Lease};
 use super::members::complete_abandoned_changes;
+use super::placement::hand_over_while_degraded;
 use super::purging::purge_after_checkpoints;
 use super::sequencer::Sequencer;
 use super::standalone::Standalone;
@@ -133,7 +134,7 @@ pub(super) async fn start(
         growth: Arc::clone(&growth),
         log: log.reader(),
         clocks: Arc::new(Clocks::new(options.node)),
-        distances: Arc::default(),
+        placement: Arc::default(),
         piggybacks: Arc::default(),
         condition: Arc::new(Mutex::new(Condition::at_start(lost_state.is_some()))),
     };
@@ -214,7 +215,7 @@ fn assemble(
         kept_for_archive: Mutex::new(kept_at_start(storage.stores(), options.group)),
         runtime: tokio::runtime::Handle::current(),
         clocks: Arc::clone(&network.clocks),
-        distances: Arc::clone(&network.distances),
+        placement: Arc::clone(&network.placement),
         piggybacks: Arc::clone(&network.piggybacks),
         commits: Arc::new(crate::times::Recorder::new()),
         level: Arc::clone(checkpoints.level()),
@@ -268,6 +269,7 @@ pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<Once
     base::spawn(publish_leadership(group.clone(), failure));
     base::spawn(send_heartbeats(group.clone(), raft.clone()));
     base::spawn(run_election_timer(group.clone(), raft));
+    base::spawn(hand_over_while_degraded(Arc::downgrade(&group.inner)));
     base::spawn(keep_founding(group.clone()));
     base::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
     // Begins the recovery of a folder that is known to need one.
@@ -380,7 +382,7 @@ async fn publish_leadership(group: Group, failure: Arc<OnceLock<String>>) {
 /// them. Ends with the group.
 async fn send_heartbeats(group: Group, raft: GroupRaft) {
     let interval = Duration::from_millis(group.inner.options.timing.heartbeat_ms);
-    let mut server = raft.server_metrics();
+    let mut server = group.inner.sequencer.server_metrics();
     loop {
         // Not `Group::leads`: a withdrawn leader has to go on when its disk answers.
         if !server.borrow_watched().state.is_leader() {

@@ -34,7 +34,7 @@ pub(super) async fn hand_over(inner: &Inner, to: NodeId) -> Result<(), TransferE
     let taken = leadership.wait_for(|now| {
         now.term > term && now.leader.is_some_and(|leader| leader != inner.options.node)
     });
-    match timeout(TAKE_OVER_TIMEOUT, taken).await {
+    match timeout(TAKE_OVER_TIMEOUT + inner.peers.health().slack(), taken).await {
         Ok(Ok(now)) if now.leader == Some(to) => Ok(()),
         Ok(Ok(_)) | Err(_) => Err(TransferError::Late(to)),
         Ok(Err(_)) => Err(TransferError::Stopped),
@@ -68,7 +68,7 @@ impl Inner {
 
 /// Waits until the successor's log is nearly as long as ours.
 async fn await_caught_up(inner: &Inner, to: NodeId) -> Result<(), TransferError> {
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT + inner.peers.health().slack();
     let mut metrics = inner.metrics().clone();
     loop {
         {

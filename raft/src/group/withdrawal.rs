@@ -48,10 +48,14 @@ impl Group {
 
     /// Refuses a leader's message while this replica is withdrawn, and notes who leads.
     pub(crate) fn check_not_withdrawn(&self, leader: &Vote) -> Result<(), Refusal> {
+        let (term, node) = (leader.leader_id.term, leader.leader_id.voted_for);
+        // openraft cannot store the new term, so this node's clients would never learn of its leader.
+        if (term > self.term() || self.leader().is_none()) && self.disk_hangs() {
+            self.transition(Event::Withdrew);
+        }
         if !self.condition().is_withdrawn() {
             return Ok(());
         }
-        let (term, node) = (leader.leader_id.term, leader.leader_id.voted_for);
         if term >= self.term() {
             self.inner.publish(Leadership { term, leader: Some(node) });
             self.inner.heard_leader();

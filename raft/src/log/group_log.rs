@@ -125,6 +125,12 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        // The promise is on disk already, and a restart needs not know that the candidate has won. Waiting would hold
+        // up the new leader's first heartbeats, and their answers.
+        let stored = self.reader.state.inner.lock().written.vote;
+        if vote.committed && stored.is_some_and(|it| it.leader_id == vote.leader_id) {
+            return self.submit(Op::Vote(*vote), None);
+        }
         self.submit_and_wait(Op::Vote(*vote)).await
     }
 

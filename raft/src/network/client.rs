@@ -35,11 +35,11 @@ use super::channel::{Channel, Class};
 use super::commit_piggyback::{CommitPiggyback, Piggybacks};
 use super::follower_backlog::FollowerBacklog;
 use super::outgoing::Outgoing;
-use super::{Distances, Peers, SnapshotTransfers};
+use super::{Peers, SnapshotTransfers};
 use super::{heartbeat_stream, limits};
 use crate::checkpoint::Checkpoint;
 use crate::clocks::Clocks;
-use crate::group::{Condition, DiskStates, VoteLeases};
+use crate::group::{Condition, DiskStates, Placement, VoteLeases};
 use crate::large::off_thread;
 use crate::log::GroupReader;
 use crate::pb::raft_client::RaftClient;
@@ -68,7 +68,7 @@ pub(crate) struct Network {
     pub(crate) growth: Arc<LogGrowth>,
     pub(crate) log: GroupReader,
     pub(crate) clocks: Arc<Clocks>,
-    pub(crate) distances: Arc<Distances>,
+    pub(crate) placement: Arc<Placement>,
     pub(crate) piggybacks: Arc<Piggybacks>,
     /// Nothing is sent while the replica is withdrawn; see `group::withdrawal`.
     pub(crate) condition: Arc<Mutex<Condition>>,
@@ -178,7 +178,6 @@ impl Link {
         self.network.vote_leases.shorten(self.target, Duration::from_millis(reply.patience_ms));
         self.network.clocks.answered(self.target, reply.unix_ms, asked_at);
         self.network.disks.note(self.target, reply.is_disk_full);
-        self.network.distances.record(self.target, asked_at, uptime());
         let result = wire::read_append_reply(reply).map_err(malformed_reply);
         Ok(stream::once(async { result }).boxed())
     }
@@ -199,7 +198,8 @@ impl Link {
         let request = self.request(stream::empty());
         // Only the opening is timed: the service answers before the first append, and after that
         // the connection's keepalive notices a dead peer.
-        let opening = limits::CONNECT_TIMEOUT.max(soft_ttl);
+        let opening =
+            self.network.peers.timeout(self.target, limits::CONNECT_TIMEOUT.max(soft_ttl));
         match tokio::time::timeout(opening, client.append(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => {
@@ -261,7 +261,8 @@ impl Link {
             }
             Err(status) => Err(failed(&status)),
         });
-        Ok(supervised(results, unanswered, FollowerBacklog::new(Arc::clone(&self.network.growth))))
+        let backlog = FollowerBacklog::new(Arc::clone(&self.network.growth));
+        Ok(supervised(results, unanswered, backlog, self.network.disks.given_up(target)))
     }
 }
 
@@ -270,10 +271,14 @@ fn supervised(
     mut results: impl Stream<Item = RpcResult<AppendResult<TypeConfig>>> + Send + Unpin + 'static,
     unanswered: Arc<AtomicU64>,
     mut backlog: FollowerBacklog,
+    mut given_up: BoxFuture<'static, ()>,
 ) -> BoxStream<'static, RpcResult<AppendResult<TypeConfig>>> {
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let mut progressed_at = Instant::now();
     let results = stream::poll_fn(move |context| {
+        if given_up.poll_unpin(context).is_ready() {
+            return Poll::Ready(Some(Err(no_room())));
+        }
         while checks.poll_tick(context).is_ready() {
             if unanswered.load(Ordering::Relaxed) == 0 {
                 progressed_at = Instant::now();
@@ -309,6 +314,10 @@ async fn within<T>(
 ) -> RpcResult<T> {
     let answer = tokio::time::timeout(wait_max, call).await.map_err(|_| no_answer())?;
     answer.map(tonic::Response::into_inner).map_err(|status| failed(&status))
+}
+
+fn no_room() -> RPCError<TypeConfig> {
+    unreachable("this node's disk has no room for what the peer lacks")
 }
 
 fn no_answer() -> RPCError<TypeConfig> {
@@ -378,7 +387,7 @@ impl NetVote<TypeConfig> for Link {
         let request = self.request(wire::vote_request(&request));
         let (mut client, asked_at) = (self.urgent_client()?, uptime());
         // A late grant would start an election although the peer may hear a leader again.
-        let wait_max = option.hard_ttl() * 2;
+        let wait_max = self.network.peers.timeout(self.target, option.hard_ttl() * 2);
         let reply = within(wait_max, client.pre_vote(request)).await?;
         self.read_vote_reply(reply, asked_at)
     }
@@ -394,6 +403,7 @@ impl NetTransferLeader<TypeConfig> for Link {
             from: Some(wire::vote(request.from_leader())),
             to: *request.to_node_id(),
             last: request.last_log_id().map(wire::log_id),
+            pins: self.network.placement.pins_transfer_of(request.from_leader()),
         };
         let mut client = self.urgent_client()?;
         let reply =
@@ -426,12 +436,17 @@ impl NetSnapshot<TypeConfig> for Link {
         let mut client = RaftClient::new(self.channel(Class::Snapshots)?)
             .max_encoding_message_size(limits::SNAPSHOT_PART_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX);
-        let checkpoint = snapshot.snapshot;
+        if self.network.disks.is_short() && self.network.peers.is_stuck(self.target) {
+            return Err(no_room().into());
+        }
+        let (checkpoint, mut given_up) =
+            (snapshot.snapshot, self.network.disks.given_up(self.target));
         let offer =
             self.request(pb::SnapshotOffer { fingerprint: checkpoint.manifest().fingerprint() });
         pin_mut!(cancel);
         let offered = tokio::select! {
             closed = &mut cancel => return Err(closed.into()),
+            () = &mut given_up => return Err(no_room().into()),
             offered = client.offer_snapshot(offer) => offered,
         };
         let resumed = match offered {
@@ -457,6 +472,7 @@ impl NetSnapshot<TypeConfig> for Link {
         let call = client.snapshot(self.request(received));
         let reply = tokio::select! {
             closed = cancel => return Err(closed.into()),
+            () = given_up => return Err(no_room().into()),
             reply = call => reply,
         };
         // A checkpoint that cannot be read ends the stream early; the reader knows why.

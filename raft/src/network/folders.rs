@@ -37,7 +37,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 const OLD_VERSION_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The least time between two calls to a node, however often an unknown process calls under its id.
 const CALL_DISTANCE_MIN: Duration = Duration::from_millis(20);
-/// An answer takes the sync of a small file at most.
+/// On a local network with fast disks. An answer takes the sync of a small file at most.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service that answers for this node.
@@ -227,6 +227,10 @@ async fn introduce_to(node: NodeId, folder: Weak<Folder>, peers: Peers) {
     }
 }
 
+fn answer_timeout(peers: &Peers, node: NodeId) -> Duration {
+    peers.timeout(node, ANSWER_TIMEOUT) + peers.health().slack()
+}
+
 /// Exchanges marks with a node, and returns its answer.
 async fn introduce_once(
     node: NodeId,
@@ -240,8 +244,11 @@ async fn introduce_once(
     let mut client = FoldersClient::new(peers.urgent_channel(node).ok_or_else(gone)?);
     let (identity, presence) = (peers.identity(), peers.identity().presence(node));
     let callers = presence.begin_call();
-    let asked =
-        tokio::time::timeout(ANSWER_TIMEOUT, client.introduce(identity.request(node, own))).await;
+    let asked = tokio::time::timeout(
+        answer_timeout(peers, node),
+        client.introduce(identity.request(node, own)),
+    )
+    .await;
     let asked = asked.unwrap_or_else(|_| Err(Status::deadline_exceeded("it does not answer")));
     let answer = asked.inspect_err(|_| _ = presence.end_call(Vec::new(), None))?.into_inner();
     let folder = folder.upgrade().ok_or_else(gone)?;
@@ -310,7 +317,7 @@ async fn is_member(node: NodeId, group: GroupId, peers: &Peers) -> bool {
     let mut request = Request::new(pb::VoteRequest::default());
     peers.identity().stamp(request.metadata_mut(), node, Some(group));
     let mut client = RaftClient::new(channel);
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.pre_vote(request)).await;
+    let answer = tokio::time::timeout(answer_timeout(peers, node), client.pre_vote(request)).await;
     matches!(answer, Ok(Err(status)) if status.code() == Code::InvalidArgument)
 }
 
@@ -332,7 +339,8 @@ pub(crate) async fn last_entry(
     let mut request = Request::new(pb::LastEntryRequest {});
     peers.identity().stamp(request.metadata_mut(), leader, Some(group));
     let mut client = FoldersClient::new(channel);
-    let asked = tokio::time::timeout(ANSWER_TIMEOUT, client.last_entry(request)).await;
+    let asked =
+        tokio::time::timeout(answer_timeout(peers, leader), client.last_entry(request)).await;
     let answer = asked.map_err(|_| Status::deadline_exceeded("it does not answer"))??;
     let pb::LastEntryReply { last, membership, founding } = answer.into_inner();
     let members = wire::read_membership(membership).ok();

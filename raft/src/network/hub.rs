@@ -5,26 +5,30 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 
 use base::Supervisor;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use parking_lot::RwLock;
+use health::Process;
+use parking_lot::{Mutex, RwLock};
 use tls::Wire;
+use tokio::task::JoinHandle;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::links_service::LinksService;
 use super::machine_link::MachineLink;
+use super::neighbor::Neighbor;
 use super::outgoing::Pace;
 use super::port::{Port, PortService, mark_carried};
-use super::{Groups, heartbeat_stream, stamp};
-use crate::pb;
+use super::{Groups, Health, heartbeat_stream, monitor, stamp};
 use crate::pb::hub_server::HubServer;
+use crate::{Group, pb};
 
 pub(super) const MACHINE_KEY: &str = "ringfort-machine";
 pub(super) const PORT_KEY: &str = "ringfort-port";
@@ -42,6 +46,17 @@ struct Shared {
     foreign: RwLock<Option<u16>>,
     directory: RwLock<Directory>,
     snapshot_pace: Pace,
+    health: Health,
+    monitor: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// A reference that does not keep the hub alive.
+pub(super) struct WeakHub(Weak<Shared>);
+
+impl WeakHub {
+    pub(super) fn upgrade(&self) -> Option<Hub> {
+        self.0.upgrade().map(Hub)
+    }
 }
 
 struct OwnMachine {
@@ -119,6 +134,39 @@ impl Hub {
             directory.distant.extend((!is_close).then(|| Arc::clone(&link)));
             directory.links.insert(name, link);
         }
+        self.start_monitor();
+    }
+
+    /// The failure detector of the process.
+    pub fn health(&self) -> &Health {
+        &self.0.health
+    }
+
+    fn start_monitor(&self) {
+        let mut monitor = self.0.monitor.lock();
+        // A process that restarts its node may have a new runtime.
+        monitor.take_if(|task| task.is_finished());
+        // It goes on when a node stops, since the others of the process need it.
+        monitor.get_or_insert_with(|| {
+            tokio::spawn(monitor::run(WeakHub(Arc::downgrade(&self.0))).boxed())
+        });
+    }
+
+    /// The replicated groups that run in this process.
+    pub(super) fn groups(&self) -> Vec<Group> {
+        let ports: Vec<_> =
+            self.0.ports.read().values().filter_map(|port| port.0.upgrade()).collect();
+        ports.iter().flat_map(|port| port.groups.all()).filter(|it| it.raft().is_ok()).collect()
+    }
+
+    /// The other machines, each with whether it is close.
+    pub(super) fn neighbors(&self) -> Vec<(Process, Neighbor, bool)> {
+        let directory = self.0.directory.read();
+        let is_close = |link| !directory.distant.iter().any(|distant| Arc::ptr_eq(distant, link));
+        let links = directory.links.values();
+        links
+            .map(|it| (it.process.clone(), Neighbor::Machine(Arc::clone(it)), is_close(it)))
+            .collect()
     }
 
     /// The id of the machine that this process is.
@@ -179,8 +227,13 @@ impl Hub {
         owner: Supervisor,
     ) -> Arc<Port> {
         let is_carried = self.0.own.get().is_some();
+        let routes =
+            routes.add_service(LinksService::server(self.clone(), Some(groups.identity().clone())));
         let port = Arc::new(Port { routes: routes.prepare(), groups, owner, is_carried });
         self.0.ports.write().insert(number, port.service());
+        if !self.groups().is_empty() {
+            self.start_monitor();
+        }
         port
     }
 
@@ -190,6 +243,7 @@ impl Hub {
 
     /// The service of the machine's port: the calls for its nodes, and `routes` for itself.
     pub fn service(&self, routes: Routes) -> MachinePort {
+        let routes = routes.add_service(LinksService::server(self.clone(), None));
         let routes = routes.add_service(HubServer::new(self.clone())).prepare();
         MachinePort { hub: self.clone(), routes }
     }

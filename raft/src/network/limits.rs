@@ -13,8 +13,8 @@ pub(super) const SNAPSHOT_PART_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Chunks read ahead while the network is slower than the disk, or the other way round.
 pub(super) const SNAPSHOT_PARTS_IN_FLIGHT: usize = 8;
 
-/// A peer in the same datacenter answers a SYN within a millisecond; one that is gone never does.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A peer anywhere on Earth answers a SYN within this time; one that is gone never does.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
 /// Ping a silent connection this often...
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// ...and give it up when no answer came for this long. Generous, since a machine whose
@@ -43,7 +43,12 @@ pub(super) const VOTE_TIMEOUT: Duration = Duration::from_secs(12);
 pub(super) const APPEND_SILENCE_MAX: Duration = Duration::from_secs(300);
 /// A group that takes longer to answer a heartbeat waits for its disk.
 pub(super) const HEARTBEAT_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Calls that were cancelled before the receiver accepted them. Each late heartbeat is one, so a replica
-/// that got no processor time finds many. hyper's default of 20 would end the connection, and with it the
+/// Calls that were cancelled before the receiver accepted them. A replica that got no processor time
+/// finds many. hyper's default of 20 would end the connection, and with it the
 /// streams of entries, when it is needed most.
 pub(super) const PENDING_RESETS_MAX: usize = 16_384;
+/// The bytes in one message of a tunnel, and the messages that wait for the connection.
+pub(super) const TUNNEL_CHUNK_BYTES: usize = SMALL_BYTES_MAX / 2;
+pub(super) const TUNNEL_CHUNKS_IN_FLIGHT: usize = 4;
+/// The tunnels that a process relays. A broken link takes up to six, and each buffers at most a stream's window.
+pub(super) const TUNNELS_MAX: usize = 192;

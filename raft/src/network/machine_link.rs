@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
+use health::Process;
 use parking_lot::Mutex;
 use tls::{ExpectedPeer, Wire};
 use tokio::runtime::Handle;
@@ -15,18 +16,21 @@ use tonic::codegen::http::{self, HeaderValue};
 use tonic::codegen::{Service, StdError};
 use tonic::{Code, Request, Status};
 
-use super::channel::{Class, Connections, Sent};
+use super::channel::{Class, Sent};
+use super::connections::Connections;
 use super::heartbeat_stream::HeartbeatQueue;
 use super::hub::{MACHINE_KEY, MachineName, PORT_KEY};
-use super::limits;
 use super::port::CARRIED_KEY;
+use super::{limits, stamp};
 use crate::pb;
 use crate::pb::hub_client::HubClient;
 
 /// See the module's documentation.
 pub(super) struct MachineLink {
     id: HeaderValue,
-    connections: Connections,
+    pub(super) process: Process,
+    cluster: String,
+    pub(super) connections: Connections,
     knowledge: Mutex<Knowledge>,
     pub(super) heartbeats: HeartbeatQueue,
 }
@@ -54,6 +58,8 @@ impl MachineLink {
         let whom = ExpectedPeer::Machine(cluster.to_owned());
         Some(Arc::new(MachineLink {
             id: name.id.parse().ok()?,
+            process: Process::Machine(name.id.as_str().into()),
+            cluster: cluster.to_owned(),
             connections: Connections::new(&name.address, wire, whom).ok()?,
             knowledge: Mutex::default(),
             heartbeats: HeartbeatQueue::default(),
@@ -74,7 +80,11 @@ impl MachineLink {
             // It never changes, only closes.
             let _ = self.ask().changed().await;
         }
-        matches!(&self.knowledge.lock().way, Way::Carried(but) if !but.contains(&port.into()))
+        match &self.knowledge.lock().way {
+            Way::Carried(but) => !but.contains(&port.into()),
+            // The node's own port is behind the same broken link.
+            Way::Unknown | Way::OwnPorts => self.connections.is_relayed(),
+        }
     }
 
     fn ask(self: &Arc<MachineLink>) -> watch::Receiver<()> {
@@ -83,7 +93,7 @@ impl MachineLink {
             return open.clone();
         }
         let ((open, question), link) = (watch::channel(()), Arc::clone(self));
-        // In a task of its own, since a heartbeat gives up sooner than a distant machine answers.
+        // In a task of its own, since its caller may give up before a distant machine answers.
         self.runtime().spawn(async move {
             let (mut client, request) = link.call_hub(pb::PortsRequest {});
             match tokio::time::timeout(limits::KEEPALIVE_TIMEOUT, client.ports(request)).await {
@@ -103,9 +113,20 @@ impl MachineLink {
         &self,
         message: T,
     ) -> (HubClient<tonic::transport::Channel>, Request<T>) {
+        (HubClient::new(self.connections.of(Class::Urgent)), self.request(message))
+    }
+
+    /// A request from this machine itself. No node has the id 0, so only a certificate for all nodes may claim it.
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
+        let from = pb::Stamp {
+            cluster: Some(self.cluster.clone()),
+            from: Some(0),
+            ..pb::Stamp::default()
+        };
+        stamp::write(&from, request.metadata_mut());
         request.metadata_mut().as_mut().insert(MACHINE_KEY, self.id.clone());
-        (HubClient::new(self.connections.of(Class::Urgent)), request)
+        request
     }
 
     pub(super) fn hub_failed(&self, status: &Status) {

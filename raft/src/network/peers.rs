@@ -2,14 +2,19 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
+use health::{PeerStatus, Process};
 use parking_lot::RwLock;
 use tls::{ExpectedPeer, Wire};
 
-use super::channel::{Channel, Class, Connections, Route};
+use super::channel::{Channel, Class, Route};
+use super::connections::Connections;
+use super::hub::Seat;
 use super::identity::Identity;
 use super::machine_link::{MachineChannel, MachineLink};
-use super::{Hub, MachineName, limits};
+use super::neighbor::Neighbor;
+use super::{Health, Hub, MachineName, limits};
 use crate::{NodeId, StorageResult};
 
 /// The address book with its connections; cheap to clone, shared by all groups of a node.
@@ -45,6 +50,50 @@ impl Peers {
     /// What it shares with the other nodes of its process.
     pub fn hub(&self) -> &Hub {
         &self.hub
+    }
+
+    /// The failure detector of its process.
+    pub fn health(&self) -> &Health {
+        self.hub.health()
+    }
+
+    /// How long to wait for a node's answer that needs no disk, if `local` suffices on a local network.
+    pub fn timeout(&self, node: NodeId, local: Duration) -> Duration {
+        let process = self.process_of(node);
+        self.health().detector().timeout(&process, local)
+    }
+
+    /// What the failure detector says of a node's process. `None`: it is this one, or is not watched.
+    pub fn status(&self, node: NodeId) -> Option<PeerStatus> {
+        let process = self.process_of(node);
+        self.health().detector().status(&process)
+    }
+
+    /// Whether a node is unlikely to store soon what it is sent.
+    pub(crate) fn is_stuck(&self, node: NodeId) -> bool {
+        let process = self.process_of(node);
+        self.health().detector().is_stuck(&process)
+    }
+
+    /// The process that is probed for a node.
+    pub(crate) fn process_of(&self, node: NodeId) -> Process {
+        match self.book.read().get(&node).and_then(|peer| self.hub.seat(&peer.route.address)) {
+            Some(Seat::There(link, _)) => link.process.clone(),
+            Some(Seat::Here(_)) | None => Process::Node(node),
+        }
+    }
+
+    /// The other nodes as processes of their own, each with whether it is close.
+    pub(super) fn neighbors(&self) -> Vec<(Process, Neighbor, bool)> {
+        let neighbor = |to| {
+            let (from, route) = (self.identity.clone(), self.channel(to)?.route);
+            Some((Process::Node(to), Neighbor::Node { from, to, route }, !self.is_distant(to)))
+        };
+        self.nodes()
+            .into_iter()
+            .filter(|node| *node != self.identity.node())
+            .filter_map(neighbor)
+            .collect()
     }
 
     /// Names the nodes that need not remember this one's data folder. Marks are exchanged with them only when one

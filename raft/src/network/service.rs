@@ -1,6 +1,6 @@
 //! The receiving side: calls of peers, handed to openraft.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
@@ -33,7 +33,7 @@ use crate::{Group, GroupId, NodeId, StorageError, pb};
 #[derive(Clone)]
 pub struct Groups {
     identity: Identity,
-    groups: Arc<RwLock<HashMap<GroupId, Group>>>,
+    groups: Arc<RwLock<BTreeMap<GroupId, Group>>>,
 }
 
 impl Groups {
@@ -54,6 +54,10 @@ impl Groups {
 
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    pub(super) fn all(&self) -> Vec<Group> {
+        self.groups.read().values().cloned().collect()
     }
 
     /// A group.
@@ -267,6 +271,7 @@ impl Raft for Receiver {
             return Ok(Response::new(pb::TransferReply { refusal }));
         }
         let last = request.last.map(wire::read_log_id);
+        group.expect_transfer(&vote, (request.to, request.pins), last).await;
         let request = TransferLeaderRequest::new(vote, request.to, last);
         let reply = group.raft()?.handle_transfer_leader(request).await.map_err(stopped)?;
         let refusal = reply.err().map(|error| error.to_string()).unwrap_or_default();

@@ -75,7 +75,7 @@ impl Admin for AdminService {
         request: Request<proto::TransferLeaderRequest>,
     ) -> Result<Response<proto::TransferLeaderResponse>, Status> {
         let node = &self.node;
-        let proto::TransferLeaderRequest { shard, to } = request.into_inner();
+        let proto::TransferLeaderRequest { shard, to, pins } = request.into_inner();
         if shard != node.shard.id() || !node.shard.group().leads() {
             let (id, leads) = (node.router.node_id(), "does not lead shard");
             return Err(Status::failed_precondition(format!("node {id} {leads} {shard}")));
@@ -86,8 +86,10 @@ impl Admin for AdminService {
                 .ok_or_else(|| Status::failed_precondition("the shard has no other replica"))?,
         };
         if to != node.router.node_id() {
-            tracing::info!(shard, to, "transferring leadership, as requested by an operator");
-            let moved = node.shard.group().transfer_leader(to).await;
+            let why = if pins { "as requested by an operator" } else { "to balance the leaders" };
+            tracing::info!(shard, to, "transferring leadership, {why}");
+            let group = node.shard.group();
+            let moved = if pins { group.pin_leader(to) } else { group.transfer_leader(to) }.await;
             moved.map_err(|error| Status::failed_precondition(error.to_string()))?;
         }
         Ok(Response::new(proto::TransferLeaderResponse { leader: to }))
@@ -487,7 +489,7 @@ fn least_lagging(node: &Node) -> Option<u64> {
     matched
         .iter()
         .filter(|(id, _)| *id != node.router.node_id())
-        .max_by_key(|(_, index)| *index)
+        .max_by_key(|(id, index)| (node.shard.group().fitness(*id), *index))
         .map(|(id, _)| *id)
 }
 

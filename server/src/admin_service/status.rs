@@ -11,7 +11,7 @@ use routing::upgrade::UpgradeStatus;
 use shard::SlotState;
 
 use super::{SUPERVISOR, in_doubt};
-use crate::node::Node;
+use crate::node::{Node, health_status};
 use crate::{protection, readiness};
 
 /// The node's own answer to a request for its status, with the topology unless the caller knows it.
@@ -64,6 +64,10 @@ pub(crate) async fn status(node: &Node, known_epoch: u64) -> proto::StatusRespon
         certificate_warning: certificate_warning(node).unwrap_or_default(),
         disk_warning: disk.warning().unwrap_or_default(),
         is_disk_full: disk.is_full,
+        health: node.mode().is_clustered().then(|| health_status::of(&node.router)),
+        is_degraded: node.shard.group().is_degraded(),
+        held_voters: node.shard.group().held_voters(),
+        pinned_from: node.shard.group().pinned_from(),
         in_doubt: in_doubt::by_home(&node.shard.batches_in_doubt()),
     }
 }

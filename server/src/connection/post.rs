@@ -1,7 +1,5 @@
 //! Where a connection waits for the other processes: before it publishes or subscribes, and before it says that it has.
 
-use std::time::Duration;
-
 use resp::Reply;
 
 use super::Connection;
@@ -16,7 +14,7 @@ impl Connection {
     pub(super) async fn await_post(&mut self, need: Need) -> Result<bool, End> {
         self.dispatch.pause_meter();
         let node = self.dispatch.node.clone();
-        let wait_max = Duration::from_millis(node.config.settings.forward_timeout_ms());
+        let wait_max = node.router.forward_timeout();
         let is_ready = tokio::select! {
             ready = node.pubsub.post.ready(need, wait_max) => ready.is_ok(),
             // A client that has closed only its sending side still gets its reply, unless that takes long.

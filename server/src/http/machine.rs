@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::metrics;
+use super::{health_metrics, metrics};
 use crate::node::host::{Hosted, Phase};
 use crate::node::{Host, Node};
 use crate::readiness;
@@ -20,6 +20,7 @@ pub(super) async fn metrics(host: &Host, tables: fn(&Node) -> String) -> String 
     let stopped = nodes.values().filter(|hosted| matches!(hosted.phase, Phase::Stopped(_))).count();
     let own = metrics::sample_machine(is_ready, nodes.len(), stopped).with_process();
     let mut pages = vec![metrics::page(&own)];
+    pages.extend(host.running().first().map(|node| health_metrics::page(node)));
     for hosted in nodes.values() {
         match (&hosted.phase, hosted.node()) {
             (_, Some(node)) => pages.push(metrics::page(&metrics::sample(&node)) + &tables(&node)),

@@ -4,6 +4,7 @@
 //! connections, the size of a request's head, and the time for an exchange.
 
 mod dashboard;
+mod health_metrics;
 mod histograms;
 mod machine;
 mod metrics;
@@ -209,9 +210,11 @@ async fn probe(subject: &Subject, path: &str) -> Option<Answer> {
         ("/metrics", Subject::Starting(starting)) => Answer::metrics(metrics::page(
             &metrics::sample_starting(starting.assignment()).with_process(),
         )),
-        ("/metrics", Subject::Node(node)) => {
-            Answer::metrics(metrics::page(&metrics::sample(node).with_process()) + &tables(node))
-        }
+        ("/metrics", Subject::Node(node)) => Answer::metrics(
+            metrics::page(&metrics::sample(node).with_process())
+                + &health_metrics::page(node)
+                + &tables(node),
+        ),
         ("/metrics", Subject::Machine(host)) => {
             Answer::metrics(machine::metrics(host, tables).await)
         }

@@ -12,6 +12,7 @@ use cluster::plan::{self, Occupant, Step};
 use cluster::survey::Survey;
 use cluster::topology::Replica;
 use cluster::{Address, Connections, PEER_PORT_OFFSET, balance};
+use health::Process;
 use tls::Wire;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -37,7 +38,7 @@ pub(super) async fn run(machine: &super::Machine, mut leader: watch::Receiver<Op
         let mut planner = Planner::default();
         while let Some(node) = { leader.borrow_and_update().clone() } {
             let pause = match planner.survey(&node, wire).await {
-                Some(survey) => planner.round(Rc::new(survey)).await,
+                Some(survey) => planner.round(Rc::new(survey), machine.host.hub.health()).await,
                 None => WAITING_INTERVAL,
             };
             tokio::time::sleep(BUSY_INTERVAL).await;
@@ -108,8 +109,16 @@ impl Planner {
     }
 
     /// Returns the time until the next round.
-    async fn round(&mut self, survey: Rc<Survey>) -> Duration {
+    async fn round(&mut self, survey: Rc<Survey>, health: &raft::Health) -> Duration {
         let Some(mut seen) = Observation::of(&survey).await else { return WAITING_INTERVAL };
+        // A machine behind a broken link still serves, so its replicas are not rebuilt.
+        for (peer, status) in health.detector().statuses() {
+            if let (Process::Machine(id), true) =
+                (peer, status.relay.is_some() && status.is_reachable)
+            {
+                self.silent_since.remove(&**id);
+            }
+        }
         let placed = self.place(&mut seen);
         let Observation { fleet, situation, .. } = seen;
         let is_finished = placed == fleet && situation.unfinished().is_none();
@@ -145,12 +154,17 @@ impl Planner {
         let waits = !self.silent_since.is_empty() || !self.broken_since.is_empty();
         if has_transferred || (!is_finished && (!waits || !self.busy.is_empty())) {
             BUSY_INTERVAL
-        } else if is_calm && self.broken_since.is_empty() {
+        } else if is_calm && self.broken_since.is_empty() && !has_holds(&survey) {
             IDLE_INTERVAL.min(fleet.rebuild_after).max(WAITING_INTERVAL)
         } else {
             WAITING_INTERVAL
         }
     }
+}
+
+/// Whether a replica may soon lead again, which no event announces.
+fn has_holds(survey: &Survey) -> bool {
+    survey.nodes.iter().any(|node| node.answer.as_ref().is_ok_and(|it| !it.held_voters.is_empty()))
 }
 
 async fn take(survey: &Survey, step: Step<SeatId>) {
@@ -192,9 +206,12 @@ async fn transfer_a_leader(survey: &Survey, machines: &[Machine]) -> bool {
         };
         machines.iter().find(has_it).map(|machine| machine.id.clone()).unwrap_or_default()
     };
-    let Some(&balance::Transfer { shard, from, to }) =
-        balance::plan(&balance::leaderships(survey, machine_of)).first()
-    else {
+    let mut shards = balance::leaderships(survey, machine_of);
+    for shard in &mut shards {
+        let status = survey.node(shard.leader).and_then(|leader| leader.answer.as_ref().ok());
+        status.inspect(|status| shard.restrict(status));
+    }
+    let Some(&balance::Transfer { shard, from, to }) = balance::plan(&shards).first() else {
         return false;
     };
     let leader = survey.node(from).expect("the plan was made of these nodes");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 
 use cluster::Address;
 use cluster::fleet::GATEWAY_SHARD;
@@ -28,6 +28,8 @@ pub struct Host {
     pub(crate) post: Arc<Post>,
     /// What the other processes of a single Redis have last answered for INFO, and whether they are silent now.
     pub(crate) figures: Mutex<BTreeMap<Peer, (Vec<Figures>, bool)>>,
+    /// Starts [`crate::process::stalls`].
+    pub(crate) measures_stalls: Once,
     /// The last id of a client.
     pub(crate) client_ids: Arc<AtomicU64>,
     /// If there is one, the whole process runs on one thread.
@@ -104,6 +106,7 @@ impl Host {
             prospect: Mutex::new(Prospect::Stops),
             post: Arc::default(),
             figures: Mutex::default(),
+            measures_stalls: Once::new(),
             client_ids: Arc::default(),
             simulation: None,
             machine,

@@ -4,6 +4,7 @@
 
 mod archive_times;
 mod drain;
+pub(crate) mod health_status;
 pub(crate) mod history;
 pub(crate) mod host;
 pub(crate) mod shared_settings;

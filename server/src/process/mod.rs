@@ -10,6 +10,7 @@ pub mod log;
 pub mod private;
 pub mod resident;
 mod signals;
+pub mod stalls;
 pub mod systemd;
 mod tasks;
 pub mod threads;

@@ -127,7 +127,12 @@ async fn hand_over(node: &Node, group: &Group, deadline: Instant) {
         }
         let Some(successor) = successor(node, group).await else { return };
         let group_id = group.id();
-        match tokio::time::timeout(HANDOVER_TIMEOUT, group.transfer_leader(successor)).await {
+        match tokio::time::timeout(
+            group.timeout(HANDOVER_TIMEOUT),
+            group.transfer_leader(successor),
+        )
+        .await
+        {
             Ok(Ok(())) => {
                 tracing::info!(group_id, to = successor, "leadership was handed over");
                 return;
@@ -140,7 +145,7 @@ async fn hand_over(node: &Node, group: &Group, deadline: Instant) {
     }
 }
 
-/// The replica to hand over to: among those that report to be ready, the one with the longest log.
+/// The replica to hand over to: among those that report to be ready, the healthiest with the longest log.
 async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
     let status = group.status();
     let voters = status.matched.into_iter().filter(|(id, _)| status.voters.contains(id));
@@ -148,7 +153,7 @@ async fn successor(node: &Node, group: &Group) -> Option<NodeId> {
     let asked = others.map(|(id, matched)| async move { (is_ready(node, id).await, matched, id) });
     let answers = futures::future::join_all(asked).await;
     let ready = answers.into_iter().filter(|(ready, ..)| *ready);
-    ready.max_by_key(|(_, matched, _)| *matched).map(|(_, _, id)| id)
+    ready.max_by_key(|(_, matched, id)| (group.fitness(*id), *matched)).map(|(_, _, id)| id)
 }
 
 async fn is_ready(node: &Node, other: NodeId) -> bool {

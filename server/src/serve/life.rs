@@ -123,6 +123,7 @@ impl Life {
             }
             None => {
                 upkeep::start_for_dashboard(&node);
+                node.tasks.spawn(upkeep::measure_stalls(node.clone()));
                 Entrance::start(&node, self.entrances.clone())?
             }
         };

@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 
 use crate::node::history::{self, PendingWrite, Record};
 use crate::node::{Node, Throughput};
+use crate::process::stalls;
 use crate::{sentinel, shared_config, tracking};
 
 /// Starts the tasks that every node needs.
@@ -49,6 +50,17 @@ pub(super) fn start_for_dashboard(node: &Arc<Node>) {
     if !node.router.is_gateway() {
         node.tasks.spawn(count_small_store(node.clone()));
         node.tasks.spawn(record_history(node.clone()));
+    }
+}
+
+/// Lets the process measure its stalls, once it has peers to be compared with. The simulation has no thread for that.
+pub(super) async fn measure_stalls(node: Arc<Node>) {
+    let (mut topologies, host) = (node.router.meta().topology.changes(), &node.host);
+    if topologies.wait_for(|it| it.replicas().count() > 1).await.is_ok() {
+        host.measures_stalls.call_once(|| match host.threads.probes() {
+            Ok(thread) => drop(thread.spawn(stalls::measure(host.hub.health().clone()))),
+            Err(error) => tracing::warn!("pauses of this process are not measured: {error}"),
+        });
     }
 }
 

@@ -680,6 +680,55 @@ pub struct StatusResponse {
     /// It has no room for more data.
     #[prost(bool, tag = "44")]
     pub is_disk_full: bool,
+    /// What the failure detector of its process says. Not before 0.5.0, like the rest.
+    #[prost(message, optional, tag = "45")]
+    pub health: ::core::option::Option<ProcessHealth>,
+    /// Its process is degraded.
+    #[prost(bool, tag = "46")]
+    pub is_degraded: bool,
+    /// The other voters of its shard that are healthy, but have failed too recently to be given the lead.
+    #[prost(uint64, repeated, tag = "47")]
+    pub held_voters: ::prost::alloc::vec::Vec<u64>,
+    /// It leads since an operator has recently moved the lead here from this node.
+    #[prost(uint64, optional, tag = "48")]
+    pub pinned_from: ::core::option::Option<u64>,
+}
+/// Processes are named for people: a machine by its first address for clients, and a single node as "node ID".
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProcessHealth {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Why it is degraded, with the measurement; empty: it is not.
+    #[prost(string, tag = "2")]
+    pub finding: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub links: ::prost::alloc::vec::Vec<LinkHealth>,
+}
+/// The direct link to another process.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkHealth {
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    /// "healthy", "degraded" or "unreachable".
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    /// Why it is not healthy, with the measurement.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub round_trip_us: u32,
+    /// The process that carries its connections instead; empty: none.
+    #[prost(string, tag = "5")]
+    pub relay: ::prost::alloc::string::String,
+    /// The other process answers, directly or at the relay.
+    #[prost(bool, tag = "6")]
+    pub is_reachable: bool,
+    /// Why the other process is degraded, by its own report.
+    #[prost(string, tag = "7")]
+    pub peer_finding: ::prost::alloc::string::String,
+    /// For how long the other process has to be healthy before it is given leaders again.
+    #[prost(uint32, tag = "8")]
+    pub hold_s: u32,
 }
 /// Batches of transactions that are prepared on this replica, and have waited for their outcome for more than half a
 /// second.
@@ -863,6 +912,9 @@ pub struct TransferLeaderRequest {
     /// Unset: the voter with the smallest lag.
     #[prost(uint64, optional, tag = "2")]
     pub to: ::core::option::Option<u64>,
+    /// An operator has asked for it, so it is not to be undone soon. Not before 0.5.0.
+    #[prost(bool, tag = "3")]
+    pub pins: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderResponse {

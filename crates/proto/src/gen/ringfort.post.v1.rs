@@ -146,6 +146,9 @@ pub struct Report {
     /// The shards that it leads.
     #[prost(message, repeated, tag = "3")]
     pub sources: ::prost::alloc::vec::Vec<Source>,
+    /// Even without a stream, it queues its messages for the one that asks, or reports them as a gap. Not before 0.5.0.
+    #[prost(bool, tag = "4")]
+    pub reports_gaps: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Question {

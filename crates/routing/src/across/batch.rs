@@ -52,7 +52,8 @@ pub(super) async fn run(router: &Router, home: u32, seats: Vec<Seat>, running: R
                 places[0].seat.member.reach.is_all || router.shard.has_event_subscribers();
             let mut finish = Box::pin(ending.finish());
             let is_finished = futures::poll!(&mut finish).is_ready()
-                || (awaits_finish && timeout(FINISH_WAIT_MAX, &mut finish).await.is_ok());
+                || (awaits_finish
+                    && timeout(router.timeout(FINISH_WAIT_MAX), &mut finish).await.is_ok());
             places.into_iter().for_each(|place| answer(router, place));
             drop(running);
             if !is_finished {

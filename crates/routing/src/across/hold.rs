@@ -24,7 +24,7 @@ pub enum HoldError {
     #[error("shard {0} has no steady leader, moves slots, or has locked keys")]
     Shard(u32),
     /// The caller's work took too long, or failed.
-    #[error("the copies did not begin within {HOLD_MAX:?}")]
+    #[error("the copies did not begin in time")]
     Unfinished,
 }
 
@@ -42,7 +42,7 @@ impl Router {
     ) -> Result<(), HoldError> {
         let (attempt, indexes) = self.lock_all_shards().await?;
         let (pulse, batch, home) = (attempt.pulse.clone(), (self, attempt.id), attempt.home);
-        if pulse.during(batch, timeout(HOLD_MAX, work(indexes))).await != Ok(true) {
+        if pulse.during(batch, timeout(self.timeout(HOLD_MAX), work(indexes))).await != Ok(true) {
             Ending::abort(attempt).finish().await;
             return Err(HoldError::Unfinished);
         }

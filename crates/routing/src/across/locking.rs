@@ -65,7 +65,9 @@ impl Attempt<'_> {
             self.send(orders, std::mem::take(&mut waits)).await?;
             let count = |it: &Session| it.keys.len() + it.slots.unwrap_or(0) as usize;
             let before = std::mem::replace(&mut locked, self.sessions.values().map(count).sum());
-            deadline = deadline.filter(|_| locked == before).or(Some(Instant::now() + WAIT_MAX));
+            deadline = deadline
+                .filter(|_| locked == before)
+                .or(Some(Instant::now() + self.router.timeout(WAIT_MAX)));
         }
     }
 }

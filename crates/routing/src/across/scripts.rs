@@ -229,5 +229,5 @@ async fn find_script(router: &Router, sha: &[u8]) -> Reply<'static> {
         }
         Reply::Null
     };
-    timeout(FIND_SCRIPT_MAX, found).await.unwrap_or(Reply::Null)
+    timeout(router.timeout(FIND_SCRIPT_MAX), found).await.unwrap_or(Reply::Null)
 }

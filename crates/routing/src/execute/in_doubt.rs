@@ -125,8 +125,10 @@ impl<'a> Trace<'a> {
         let (receipt, group) = (self.receipt(), router.shard.group());
         let (shard, (term, leader)) = match self {
             Trace::Own(_) => {
-                let is_heard = group.leader_heard_ago().is_some_and(|ago| ago < HEARTBEAT_AGE_MAX);
-                (group.id(), (group.term(), group.leader().filter(|_| is_heard)?))
+                let leader = group.leader()?;
+                let age_max = router.peers.timeout(leader, HEARTBEAT_AGE_MAX);
+                (group.leader_heard_ago()? < age_max)
+                    .then_some((group.id(), (group.term(), leader)))?
             }
             Trace::Witnessed(_, lane) => {
                 (lane.reign.shard, router.leaders.with_term(lane.reign.shard)?)

@@ -128,7 +128,7 @@ impl Router {
         deadline: &mut Instant,
     ) -> Box<Segment> {
         let mut begun = Instant::now();
-        let moving_until = begun + MOVING_MAX;
+        let moving_until = begun + self.timeout(MOVING_MAX);
         loop {
             match self.ending(&segment) {
                 Some(ending) => segment.end_wait(ending, &self.metrics.errors),

@@ -13,7 +13,8 @@ use crate::router::Router;
 /// Interval between checks, while the node has blocked clients.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A follower that has answered no heartbeat for longer is silent. A leader is replaced after about as long.
+/// A follower that has answered no heartbeat for longer is silent, on a local network. A leader is replaced after
+/// about as long.
 const ANSWER_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// Watches the node at the other end of one stream.
@@ -35,7 +36,8 @@ impl Silence {
         loop {
             self.checks.tick().await;
             let ago = router.shard.group().member_answered_ago(self.node);
-            let is_silent = ago.is_some_and(|ago| ago > ANSWER_AGE_MAX);
+            let is_silent =
+                ago.is_some_and(|ago| ago > router.peers.timeout(self.node, ANSWER_AGE_MAX));
             if !std::mem::replace(&mut self.was_silent, is_silent) && is_silent {
                 return;
             }

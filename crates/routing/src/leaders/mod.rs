@@ -290,8 +290,9 @@ impl ReplicaFollower {
         let mut client = ForwardClient::new(channel);
         let asked =
             client.follow_leader(self.identity.request(node, FollowLeaderRequest { shard }));
-        let asked =
-            tokio::time::timeout(ASK_TIMEOUT, asked).await.map_err(|_| PeerError::NoAnswer)?;
+        let asked = tokio::time::timeout(self.peers.timeout(node, ASK_TIMEOUT), asked)
+            .await
+            .map_err(|_| PeerError::NoAnswer)?;
         let mut updates = asked?.into_inner();
         while let Some(leader) = updates.message().await? {
             self.leaders.record(self.replica, leader);

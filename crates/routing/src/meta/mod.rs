@@ -138,7 +138,7 @@ impl Meta {
     /// A change whose answer was lost is requested again. That is safe, since a change that was already made
     /// has no effect.
     pub async fn change(&self, change: &Change) -> Result<u64, ChangeError> {
-        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        let deadline = Instant::now() + CHANGE_TIMEOUT + self.peers.health().slack();
         let mut may_be_made = false;
         for attempt in 0.. {
             // A leader without a quorum would never answer.
@@ -189,7 +189,10 @@ impl Meta {
     async fn ask_node(&self, node: NodeId, change: &Change) -> Option<ChangeAnswer> {
         let mut client = MetaClient::new(self.peers.channel(node)?);
         let request = self.peers.identity().request(node, change.to_message());
-        let answer = tokio::time::timeout(ASK_TIMEOUT, client.change(request)).await.ok()?;
+        let answer =
+            tokio::time::timeout(ASK_TIMEOUT + self.peers.health().slack(), client.change(request))
+                .await
+                .ok()?;
         match answer {
             Ok(answer) => Some(match answer.into_inner().outcome? {
                 Outcome::Epoch(epoch) => ChangeAnswer::Made(epoch),

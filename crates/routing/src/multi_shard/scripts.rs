@@ -30,7 +30,7 @@ pub(super) async fn run(client: &ShardClient, args: &[Vec<u8>]) -> Reply<'static
         let Some(answer) = answer else { continue };
         // Every shard says the same of a script that does not compile.
         if !matches!(&answer, Value::Error(text) if !text.starts_with("ERR")) {
-            deadline.get_or_insert(Instant::now() + OTHERS_MAX);
+            deadline.get_or_insert(Instant::now() + client.router.timeout(OTHERS_MAX));
         }
         if matches!(answer, Value::Error(_)) { &mut errors } else { &mut answers }.push(answer);
     }

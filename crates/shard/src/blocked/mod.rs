@@ -452,10 +452,11 @@ impl Blocked {
         let mut term = 0;
         loop {
             let known = *leaders.borrow_and_update();
-            if known.term != term || group.lease_valid() {
+            if known.term != term || group.has_quorum() {
                 (term, had_quorum_at) = (known.term, Instant::now());
             }
-            let leads = known.leader == Some(node) && had_quorum_at.elapsed() < QUORUM_LOST;
+            let leads =
+                known.leader == Some(node) && had_quorum_at.elapsed() < group.timeout(QUORUM_LOST);
             self.set_leading_term(leads.then_some(known.term));
             tokio::select! {
                 changed = leaders.changed() => if changed.is_err() { return },

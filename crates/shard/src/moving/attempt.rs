@@ -83,7 +83,7 @@ pub(super) async fn commit(
     step: &Step,
 ) -> Result<(), MoveError> {
     let payload = local.payload(step.encode().into());
-    let proposed = timeout(COMMIT_TIMEOUT, local.group.propose(payload)).await;
+    let proposed = timeout(local.group.timeout(COMMIT_TIMEOUT), local.group.propose(payload)).await;
     let error = |why: &dyn std::fmt::Display| MoveError::Own(name, why.to_string());
     proposed.map_err(|_| error(&"no quorum in time"))?.map_err(|why| error(&why))
 }

@@ -55,7 +55,7 @@ pub(crate) async fn run(
 async fn lead(local: &MigrationShard, host: &dyn MigrationHost, moving: &MoveTracker) {
     let term = local.group.term();
     // After this barrier, everything that earlier leaders committed is applied.
-    match timeout(COMMIT_TIMEOUT, local.group.read_barrier()).await {
+    match timeout(local.group.timeout(COMMIT_TIMEOUT), local.group.read_barrier()).await {
         Ok(Ok(())) => {}
         Ok(Err(_)) | Err(_) => return,
     }

@@ -129,6 +129,8 @@ impl Shard {
     /// Returns what this node has to ask other shards, if it leads.
     pub fn sweep_transactions(&self) -> Vec<Query> {
         let (across, term, now) = (&self.across, self.group.term(), self.across.now());
+        // Every wait counts as shorter by what distances and slow disks add to a transaction.
+        let now = now.saturating_sub(self.group.peers().health().slack());
         across.change(|state| state.participant.tick((term, self.group.applied_term()), now));
         if !self.group.leads() {
             across.records.clear().into_iter().for_each(|queued| across.drop_record(queued));
@@ -184,6 +186,9 @@ impl Shard {
             let (home, age) = (batch.step.home, age(batch));
             BatchInDoubt { home, age, keys, key_count: reach.keys.len(), locks_all: reach.is_all }
         };
-        all.iter().filter(|batch| age(batch) >= IN_DOUBT_AFTER).map(describe).collect()
+        all.iter()
+            .filter(|batch| age(batch) >= self.group.timeout(IN_DOUBT_AFTER))
+            .map(describe)
+            .collect()
     }
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use keyspace::Clock;
 use keyspace::entry::EntriesInFlight;
 use raft::{Group, PAYLOAD_BYTES_MAX};
-use settings::ReadConsistency;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -90,11 +89,10 @@ pub(super) async fn run(
     batcher: &Batcher,
     group: &Group,
 ) -> Box<Draft> {
-    let Parts { boot, keyspace, settings, quorum, scripts, .. } = &*batcher.parts;
+    let Parts { boot, keyspace, quorum, scripts, .. } = &*batcher.parts;
     draft.segments = segments.len();
     // Scripts need the same guarantee as reads: this node led when they were sent, or later.
-    let by_lease = settings.read_consistency() == ReadConsistency::Lease;
-    let leads = (by_lease && group.lease_valid()) || quorum.confirm(group).await.is_ok();
+    let leads = quorum.allow_reads(group).await.is_ok();
     let Some(scripts) = scripts.get().filter(|_| leads) else {
         deliver(segments, Outcome::NotLeader);
         return draft;

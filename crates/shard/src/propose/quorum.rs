@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use proto::forward::FollowLeaderRequest;
 use proto::forward::forward_client::ForwardClient;
-use settings::Settings;
+use settings::{ReadConsistency, Settings};
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The same for a group's only replica. Others may join.
 const CHECK_INTERVAL_ALONE: Duration = Duration::from_secs(1);
 
-/// Four heartbeats. If the quorum's last answer is older, the followers are asked.
+/// Four heartbeats, on a local network. If the quorum's last answer is older, the followers are asked.
 const ANSWER_AGE_MAX: Duration = Duration::from_millis(300);
 
 /// Timeout of that question. With the interval between checks it is shorter than a stall, so asking is not
@@ -52,6 +52,8 @@ pub(crate) struct Quorum {
     checked_ms: AtomicU64,
     /// Since when no quorum answers; 0: one does, or this node does not lead.
     silent_since_ms: AtomicU64,
+    /// What the failure detector added to timeouts at the last check.
+    slack_ms: AtomicU64,
     /// Number of stalls so far.
     stalls: AtomicU64,
     /// Notified when a quorum stops or resumes answering.
@@ -65,6 +67,7 @@ impl Quorum {
             settings,
             checked_ms: AtomicU64::new(0),
             silent_since_ms: AtomicU64::new(0),
+            slack_ms: AtomicU64::new(0),
             stalls: AtomicU64::new(0),
             changed: Notify::new(),
         }
@@ -83,7 +86,8 @@ impl Quorum {
 
     /// Milliseconds that a command may wait for a leader with a quorum.
     pub(crate) fn limit(&self) -> u64 {
-        self.settings.forward_timeout_ms()
+        let slack = Duration::from_millis(self.slack_ms.load(Ordering::Relaxed));
+        millis(self.settings.forward_timeout(slack))
     }
 
     /// A number that changes with each stall. `None`: a stall may just have ended and is not counted yet.
@@ -99,6 +103,12 @@ impl Quorum {
     /// Waits until a quorum stops or resumes answering.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
+    }
+
+    /// Waits until reads are linearizable: by the lease if the settings allow that, or else by [`Quorum::confirm`].
+    pub(crate) async fn allow_reads(&self, group: &Group) -> Result<(), ReadError> {
+        let by_lease = self.settings.read_consistency() == ReadConsistency::Lease;
+        if by_lease && group.await_lease().await { Ok(()) } else { self.confirm(group).await }
     }
 
     /// Waits until a quorum has confirmed that this node leads, and everything committed by then is applied
@@ -127,6 +137,7 @@ impl Quorum {
                 (checked, silent_since) = (uptime(), None);
                 continue;
             }
+            self.slack_ms.store(millis(group.peers().health().slack()), Ordering::Relaxed);
             let answers = !group.leads() || answered_recently(&group) || is_followed(&group).await;
             let now = uptime();
             let passed = now.saturating_sub(checked);
@@ -161,7 +172,9 @@ fn since(before: Option<Duration>, passed: Duration, now: Duration) -> Duration 
 }
 
 fn answered_recently(group: &Group) -> bool {
-    group.quorum_answered_ago().is_some_and(|ago| ago < ANSWER_AGE_MAX)
+    // A heartbeat is sent when the last one is answered, so an answer is up to two round trips old.
+    let is_recent = |ago| ago < ANSWER_AGE_MAX || ago < ANSWER_AGE_MAX + group.quorum_delay() * 3;
+    group.quorum_answered_ago().is_some_and(is_recent)
 }
 
 /// Whether a majority of the voters, when asked, follows this node. The count is inexact during a

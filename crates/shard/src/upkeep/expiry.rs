@@ -38,7 +38,7 @@ pub(crate) async fn run(shard: Arc<Shard>) {
         let mut count_max = COUNT_PER_COMMAND;
         for _ in 0..ENTRIES_PER_CYCLE {
             if !shard.deletes_expired()
-                || !shard.group.lease_valid()
+                || !shard.group.has_quorum()
                 || !delete_some(&shard, count_max).await
             {
                 break;

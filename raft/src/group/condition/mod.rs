@@ -56,7 +56,7 @@ pub(crate) enum Role {
     Full,
     /// It is about to stop or to be removed, and must not become the leader.
     Abstaining,
-    /// It led when its disk began to hang, and sends nothing (`withdrawal`).
+    /// It led when its disk began to hang, or the leader has changed since. It sends nothing (`withdrawal`).
     Withdrawn { abstains: bool },
 }
 
@@ -79,7 +79,7 @@ pub(crate) enum Event {
     Contradicted,
     /// The node must not become the leader any more.
     Abstained,
-    /// The leader's disk hangs, and a quorum can continue without it.
+    /// The disk hangs, and a quorum can continue without this replica.
     Withdrew,
     /// The disk does not hang.
     DiskAnswered,

@@ -46,7 +46,7 @@ impl Connection {
         let Dispatch { node, shard, .. } = &self.dispatch;
         // The router resets the ticket's flag when it looks for a new leader. A command that was never blocked ends
         // within the timeout.
-        let timeout = Duration::from_millis(node.config.settings.forward_timeout_ms());
+        let timeout = node.router.forward_timeout();
         if ticket.take_was_blocked() || sent_at.elapsed() > timeout {
             self.latency.exclude(sent_at.elapsed());
         }

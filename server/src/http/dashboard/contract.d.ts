@@ -14,6 +14,7 @@ export interface Status {
   };
   shards: Shard[];
   machines: Machine[];
+  health: { processes: ProcessHealth[]; links: LinkHealth[] };
   slots: { per_cell: number; commands_per_second: number[] };
   types: { type: string; keys: number; bytes: number }[];
   hot_keys: { shares: number[] };
@@ -49,6 +50,22 @@ export interface Migration {
   slots_done: number;
   slots_per_second: number;
   seconds_left: number | null;
+}
+
+export interface ProcessHealth {
+  name: string;
+  state: "healthy" | "degraded" | "unreachable";
+  reason: string | null;
+  hold_s: number;
+}
+
+export interface LinkHealth {
+  from: string;
+  to: string;
+  state: "healthy" | "degraded" | "unreachable";
+  reason: string | null;
+  round_trip_us: number;
+  relay: string | null;
 }
 
 export interface Machine {

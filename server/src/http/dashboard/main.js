@@ -5,6 +5,7 @@
 import { showBars } from "./bars.js";
 import { byId, setText } from "./elements.js";
 import { bytes, count, latency, percent, plural } from "./format.js";
+import { showHealth } from "./health.js";
 import { KeyLists } from "./keys.js";
 import { showMachines } from "./machines.js";
 import { Overview } from "./overview.js";
@@ -48,6 +49,7 @@ function show(status) {
   ring.show(status);
   table.show(status.shards);
   showMachines(status.machines);
+  showHealth(status);
   traffic.add(status);
   showTransactions(status);
   showTypes(status);

@@ -27,13 +27,14 @@ const VIEW_AGE_MAX: Duration = Duration::from_secs(1);
 const HISTORY_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The files of the page: path, type and content.
-const FILES: [(&str, &str, &str); 16] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/dashboard.css", "text/css; charset=utf-8", include_str!("dashboard.css")),
     ("/dashboard/bars.js", JAVASCRIPT, include_str!("bars.js")),
     ("/dashboard/chart.js", JAVASCRIPT, include_str!("chart.js")),
     ("/dashboard/elements.js", JAVASCRIPT, include_str!("elements.js")),
     ("/dashboard/format.js", JAVASCRIPT, include_str!("format.js")),
+    ("/dashboard/health.js", JAVASCRIPT, include_str!("health.js")),
     ("/dashboard/keys.js", JAVASCRIPT, include_str!("keys.js")),
     ("/dashboard/machines.js", JAVASCRIPT, include_str!("machines.js")),
     ("/dashboard/main.js", JAVASCRIPT, include_str!("main.js")),

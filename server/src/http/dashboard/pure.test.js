@@ -21,7 +21,8 @@ function shard(id, replicas = [replica(id + 1, "leader"), replica(id + 4), repli
 
 function status(shards, more = {}) {
   const cluster = { id: "6f1c", is_standalone: false, epoch: 1, feature_level: 2, migration: null };
-  return { now_ms: 0, node: 1, cluster, shards, machines: [], backups: [], in_doubt: [], ...more };
+  const health = { processes: [], links: [] };
+  return { now_ms: 0, node: 1, cluster, shards, machines: [], health, backups: [], in_doubt: [], ...more };
 }
 
 test("values are short and have a unit", () => {
@@ -165,4 +166,14 @@ test("a certificate that expires is a warning", () => {
   const soon = { ...replica(1, "leader"), certificate_warning: "expires in 3 days: replace it" };
   const { level, headline } = assess(status([shard(0, [soon, replica(2)])]));
   assert.deepEqual([level, headline], ["warning", "The certificate of node 1 expires in 3 days: replace it."]);
+});
+
+test("a degraded machine and a bypassed link are warnings", () => {
+  const health = {
+    processes: [{ name: "kv-2:6379", state: "degraded", reason: "a slow disk" }],
+    links: [{ from: "a", to: "b", state: "unreachable", reason: "no answer", relay: "c" }],
+  };
+  const { level, headline, details } = assess(status([shard(0, [replica(1, "leader"), replica(2)])], { health }));
+  assert.deepEqual([level, headline], ["warning", "The process of kv-2:6379 is degraded by a slow disk."]);
+  assert.equal(details[0], "The link from a to b is unreachable: c relays it.");
 });

@@ -1,6 +1,7 @@
 //! `/status.json`: the state of the cluster in numbers, without names of keys.
 
 use cluster::admin::proto;
+use cluster::overview::health::ClusterHealth;
 use cluster::overview::in_doubt::{InDoubt, locked_keys};
 use cluster::overview::keys::{biggest, hottest};
 use cluster::overview::progress::Progress;
@@ -18,6 +19,7 @@ struct Status<'a> {
     cluster: Cluster<'a>,
     shards: Vec<Shard<'a>>,
     machines: Vec<Machine<'a>>,
+    health: ClusterHealth,
     slots: Slots,
     types: Vec<TypeSize<'a>>,
     hot_keys: HotKeys,
@@ -142,6 +144,7 @@ pub(super) fn json(node: &Node, view: &ClusterView) -> String {
         },
         machines: machines.iter().map(|seen| machine(seen, view)).collect(),
         shards: topology.shards.iter().map(|shard| of_shard(shard, view)).collect(),
+        health: ClusterHealth::of(view.answers()),
         slots: slots(nodes),
         types: types(nodes),
         hot_keys: HotKeys { shares: hottest(view).iter().map(|hot| hot.share).collect() },

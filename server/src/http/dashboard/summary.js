@@ -23,7 +23,7 @@ export function assess(status) {
   const leaderless = `${some("Shard", down, "has", "have")} no leader: ${its} keys are unavailable.`;
   const warnings = [
     ...locks(status, down), ...deadMachines(status), ...unreachable(status.shards), ...missing(status),
-    ...complaints(status.shards), ...certificates(status.shards),
+    ...complaints(status.shards), ...degraded(status), ...certificates(status.shards),
   ];
   const notes = [...lastStart(status.shards), versions(status.shards)];
   const [headline, ...details] = [...(down.length ? [leaderless] : []), ...warnings];
@@ -87,6 +87,16 @@ function healthy({ cluster, shards, machines }) {
   const nodes = sum(shards, (shard) => shard.replicas.length);
   const hosts = machines.length ? plural(machines.length, "machine") : plural(nodes, "node");
   return `All is well: ${plural(shards.length, "shard")} on ${hosts}.`;
+}
+
+/** @param {Status} status */
+function degraded({ health: { processes, links } }) {
+  const sick = processes.filter(({ state }) => state === "degraded");
+  const bypassed = links.filter(({ reason, relay }) => reason && relay);
+  return [
+    ...sick.map(({ name, reason }) => `The process of ${name} is degraded by ${reason}.`),
+    ...bypassed.map(({ from, to, state, relay }) => `The link from ${from} to ${to} is ${state}: ${relay} relays it.`),
+  ];
 }
 
 /** @param {Status} status */

@@ -25,7 +25,7 @@ const UNAWAITED_BYTES_MAX: u64 = 64 << 20;
 /// The letters of one parcel. Its receipt shows that the other process is alive, also during a long message.
 const PARCEL_BYTES_MAX: usize = 128 << 10;
 
-/// A process that is silent for so many ticks is given up.
+/// A process on a local network that is silent for so many ticks is given up.
 pub(super) const SILENT_TICKS_MAX: u32 = 8;
 
 /// Whether letters reach the other process.
@@ -71,6 +71,8 @@ pub(super) struct State {
     /// The numbers of the first bytes of those two.
     acknowledged: u64,
     sent: u64,
+    /// The end of the last letter with a message. The others are about gaps.
+    messages_end: u64,
     wants_report: bool,
     silent_ticks: u32,
     /// Its subscribers: how many, as of which version, and until when that holds.
@@ -78,8 +80,10 @@ pub(super) struct State {
     version: u64,
     told_version: u64,
     lease_until: Duration,
-    /// Whether it sends to this process; for how many ticks it has not.
+    /// Whether it sends to this process.
     pub(super) is_linked: bool,
+    /// Whether it would report what it cannot send; for how many ticks it has done neither.
+    reports_gaps: bool,
     unlinked_ticks: u32,
     /// Letters that were dropped; how many of them it was told of, and the others.
     dropped: u64,
@@ -120,6 +124,7 @@ impl Link {
         self.tell_gap(state);
         state.wake_if_idle();
         publication.encode(&mut state.unsent);
+        state.messages_end = state.end();
         (receivers, Some(state.end()))
     }
 
@@ -164,7 +169,7 @@ impl Link {
             state.version = receipt.version;
         }
         if let Some(report) = &receipt.report {
-            state.is_linked = report.is_linked;
+            (state.is_linked, state.reports_gaps) = (report.is_linked, report.reports_gaps);
         }
         if state.version != state.told_version || receipt.boot != 0 {
             state.wake();
@@ -190,13 +195,14 @@ impl Link {
     }
 
     /// Counts time, which therefore passes only while this process runs.
-    pub(super) fn tick(&self, wants_report: bool, has_listeners: bool) {
+    pub(super) fn tick(&self, wants_report: bool, has_listeners: bool, silent_ticks_max: u32) {
         let state = &mut *self.state.lock();
         let is_idle = state.reach == Reach::Older && state.acknowledged == state.end();
         state.silent_ticks = if is_idle { 0 } else { state.silent_ticks + 1 };
-        let is_unlinked = has_listeners && state.reach == Reach::Up && !state.is_linked;
+        let is_unlinked =
+            has_listeners && state.reach == Reach::Up && !state.is_linked && !state.reports_gaps;
         state.unlinked_ticks = if is_unlinked { state.unlinked_ticks + 1 } else { 0 };
-        if state.silent_ticks >= SILENT_TICKS_MAX {
+        if state.silent_ticks >= silent_ticks_max {
             self.is_overdue.notify_waiters();
         } else if state.reach == Reach::Up && wants_report {
             self.tell_gap(state);
@@ -231,7 +237,17 @@ impl State {
         self.reach == Reach::Up && self.acknowledged >= self.gap_end
     }
 
-    /// Whether it answers, but has not sent to this process for long.
+    /// Whether each message for the process with this `boot` is sent, queued, or counted as dropped.
+    pub(super) fn accounts_for(&self, boot: u64) -> bool {
+        match self.reach {
+            // The lease of an earlier run would keep messages back.
+            Reach::Up => self.boot == boot,
+            Reach::Trying | Reach::Silent | Reach::Stopped => true,
+            Reach::Older | Reach::Needless => false,
+        }
+    }
+
+    /// Whether it answers, but may have published without regard to this process for long.
     pub(super) fn is_ignoring(&self) -> bool {
         self.unlinked_ticks > SILENT_TICKS_MAX
     }
@@ -323,7 +339,11 @@ impl State {
     }
 
     fn drop_letters(&mut self) {
-        self.dropped += u64::from(self.has_letters());
+        self.dropped += u64::from(self.acknowledged < self.messages_end);
+        if self.acknowledged < self.gap_end {
+            // It has to be told again, but has missed nothing more.
+            self.told_dropped = 0;
+        }
         (self.acknowledged, self.sent) = (self.end(), self.end());
         (self.unacknowledged, self.unsent) = Default::default();
     }
@@ -385,6 +405,31 @@ mod tests {
         send(&link, "news", "c", NOW);
         link.received(&greeting(ends[0]), NOW);
         assert_eq!((sent(&link), *link.done.borrow()), (vec!["b".into(), "c".into()], ends[0]));
+    }
+
+    #[test]
+    fn a_lost_letter_about_a_gap_is_no_new_gap() {
+        let link = Link::new(Peer::Node(2));
+        link.state.lock().send_gap(Gap { at: "node 3".into(), by: 9, dropped: 1 });
+        link.lost(Reach::Silent);
+        assert_eq!(link.gap(&link.state.lock()), None);
+        send(&link, "news", "a", NOW);
+        for _ in 0..3 {
+            link.received(&greeting(0), NOW);
+            assert_eq!(sent(&link), ["gap 1"]);
+            link.lost(Reach::Silent);
+        }
+    }
+
+    #[test]
+    fn a_process_without_a_stream_is_ignoring_only_if_it_would_report_no_gap() {
+        for reports_gaps in [false, true] {
+            let link = Link::new(Peer::Node(2));
+            let report = Some(proto::post::Report { reports_gaps, ..Default::default() });
+            link.received(&Receipt { report, ..greeting(0) }, NOW);
+            (0..=SILENT_TICKS_MAX).for_each(|_| link.tick(false, true, u32::MAX));
+            assert_eq!(link.state.lock().is_ignoring(), !reports_gaps);
+        }
     }
 
     #[test]

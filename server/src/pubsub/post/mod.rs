@@ -27,9 +27,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use base::random::random_u64;
+use health::Process;
 use parking_lot::{Mutex, RwLock};
 use proto::post::{Gap, Kind, Report, Sender, Source};
-use raft::{NodeId, uptime};
+use raft::{Health, NodeId, uptime};
 use routing::Router;
 use shard::Flaw;
 use tokio::runtime::Handle;
@@ -49,6 +50,9 @@ use super::outbox::Outbox;
 /// [`Post::silence_max`] until a node has started.
 const FIRST_SILENCE_MAX: Duration = Duration::from_secs(1);
 
+/// See [`Post::lease`].
+const DEGRADED_LEASE_FACTOR: u32 = 4;
+
 /// See the module's documentation.
 pub struct Post {
     boot: u64,
@@ -61,6 +65,7 @@ pub struct Post {
     nodes: Mutex<Vec<(Weak<Router>, Arc<Outbox>)>>,
     runtime: OnceLock<Handle>,
     silence_max: OnceLock<Duration>,
+    health: OnceLock<Health>,
     has_listeners: AtomicBool,
     /// A client is about to subscribe, as of this [`uptime`].
     subscribing_at: Mutex<Option<Duration>>,
@@ -158,6 +163,7 @@ impl Default for Post {
             nodes,
             runtime,
             silence_max,
+            health: OnceLock::new(),
             has_listeners,
             subscribing_at,
             has_monitors,
@@ -414,14 +420,19 @@ impl Post {
     }
 
     /// Whether messages go to a process, and what was dropped for it.
-    fn link_to(&self, sender: &Sender) -> (bool, Option<Gap>) {
+    fn link_to(&self, sender: &Sender) -> Report {
         let links = self.links.read();
         let Some(link) = links.all.iter().find(|link| link.peer.to_string() == sender.name) else {
             // Without a node, nothing is published here.
-            return (self.router().is_none(), None);
+            return Report { is_linked: self.router().is_none(), ..Report::default() };
         };
         let state = link.state.lock();
-        (state.is_serving() && state.boot == sender.boot, link.gap(&state))
+        Report {
+            is_linked: state.is_serving() && state.boot == sender.boot,
+            reports_gaps: state.accounts_for(sender.boot),
+            gaps: link.gap(&state).into_iter().collect(),
+            sources: Vec::new(),
+        }
     }
 }
 
@@ -440,6 +451,7 @@ impl Post {
             }
         }
         self.runtime.get_or_init(Handle::current);
+        self.health.get_or_init(|| router.peers().health().clone());
         let election_ms = router.shard().group().options().timing.election_ms;
         self.silence_max.get_or_init(|| Duration::from_millis(2 * election_ms));
         self.nodes.lock().push((Arc::downgrade(router), outbox.clone()));
@@ -450,9 +462,25 @@ impl Post {
         }
     }
 
-    /// How long another process may not answer before it is given up: two election timeouts.
+    /// How long a process on a local network may not answer before it is given up: two election timeouts.
     pub fn silence_max(&self) -> Duration {
         self.silence_max.get().copied().unwrap_or(FIRST_SILENCE_MAX)
+    }
+
+    /// How long to wait for a process, if `local` suffices on a local network.
+    fn timeout(&self, peer: &Peer, local: Duration) -> Duration {
+        let process = match peer {
+            Peer::Machine(id) => Process::Machine(id.as_str().into()),
+            Peer::Node(id) => Process::Node(*id),
+        };
+        self.health.get().map_or(local, |health| health.detector().timeout(&process, local))
+    }
+
+    /// For how long a sender may rely on the subscriptions that it was told. Without a lease, its publishers wait for
+    /// this process. So a degraded one, whose renewals come late, grants longer ones, and its own SUBSCRIBE waits.
+    fn lease(&self) -> Duration {
+        let is_degraded = self.health.get().is_some_and(|it| it.detector().finding().is_some());
+        self.silence_max() * if is_degraded { DEGRADED_LEASE_FACTOR } else { 1 }
     }
 
     pub(super) fn tick(&self) -> Duration {

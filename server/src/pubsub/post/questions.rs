@@ -44,9 +44,9 @@ impl Post {
         let Some(router) = self.router() else { return Vec::new() };
         let asked = self.present_links().into_iter().map(|link| {
             let wait_max = match patience {
-                Patience::Full => self.silence_max(),
+                Patience::Full => self.timeout(&link.peer, self.silence_max()),
                 Patience::UpTo(_) if link.is_slow.load(Ordering::Relaxed) => SLOW_WAIT,
-                Patience::UpTo(wait_max) => wait_max,
+                Patience::UpTo(wait_max) => wait_max + router.shard().group().quorum_delay() * 2,
             };
             let asking = link.peer.ask(&router, Question { about: Some(about.clone()) });
             let (asking, asked) = (timeout(self.silence_max().max(wait_max), asking), link.clone());

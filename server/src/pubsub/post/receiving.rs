@@ -261,8 +261,8 @@ impl Receiving {
             receipt.subscribed.push(Subscribed { kind: kind.into(), name: name.into(), clients });
         }
         if untold.is_empty() {
-            let lease = self.post.silence_max();
-            known.lease_until = uptime() + lease;
+            let lease = self.post.lease();
+            known.lease_until = known.lease_until.max(uptime() + lease);
             (receipt.version, receipt.lease_ms) =
                 (version, u32::try_from(lease.as_millis()).unwrap_or(0));
         } else {
@@ -275,9 +275,9 @@ impl Receiving {
         // The sources first: what they count as settled may be part of a gap.
         let sources = self.post.sources();
         let mut gaps = self.post.gaps.lock().relayed_to(&self.sender.name, &mut self.told_gaps);
-        let (is_linked, own_gap) = self.post.link_to(&self.sender);
-        gaps.extend(own_gap);
-        Report { is_linked, gaps, sources }
+        let own = self.post.link_to(&self.sender);
+        gaps.extend(own.gaps);
+        Report { gaps, sources, ..own }
     }
 }
 

@@ -121,7 +121,11 @@ impl Post {
     fn check(&self, wants_reports: bool) {
         self.take_own_sources();
         let links = self.links.read();
-        links.all.iter().for_each(|link| link.tick(wants_reports, self.has_listeners()));
+        for link in &links.all {
+            let ticks_max =
+                self.timeout(&link.peer, self.silence_max()).div_duration_f64(self.tick());
+            link.tick(wants_reports, self.has_listeners(), ticks_max as u32);
+        }
         let why = match links.all.iter().find(|link| link.state.lock().is_ignoring()) {
             Some(link) => Some(format!("{} sends nothing to this process", link.peer)),
             None => links.are_mostly_silent().then(|| "most of the cluster does not answer".into()),

@@ -1,0 +1,83 @@
+//! Judges a link, and chooses the process that carries its connections while it is broken or degraded.
+//!
+//! A change of route breaks the streams on the old one. So a link is bypassed only on evidence that the fault is in the
+//! link: another process has kept hearing the peer after it fell silent here. A peer that is dead or paused is not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::link::{Link, ROUND_TRIPS, Relay};
+use crate::{Finding, LinkState, Process, Symptom, TICK};
+
+/// A link that answers is bypassed only if that saves this much more than the usual margin...
+pub(crate) const SAVING_MIN: Duration = Duration::from_millis(20);
+/// ...for this long. A fault of the peer itself shows on its other links meanwhile.
+const SLOW_FOR_MIN: Duration = Duration::from_secs(3);
+
+/// A way to a peer that another process offers.
+pub(crate) struct Detour {
+    through: Process,
+    round_trip: Duration,
+}
+
+/// The detour that is in use if it still works, and otherwise the fastest one.
+pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Option<Detour> {
+    let link = &links[to];
+    let usable = links.iter().filter(|(_, first)| first.state == LinkState::Healthy);
+    let detours = usable.filter_map(|(through, first)| {
+        let second = first.report()?.sightings.iter().find(|sighting| sighting.of == *to)?;
+        let round_trip = first.round_trip + second.round_trip;
+        let age = first.heard_ago? + second.heard_ago + round_trip;
+        let is_news = age + TICK < link.silence();
+        let answers_here = link.silence() <= link.round_trip + TICK || link.relay.is_some();
+        (is_news || answers_here).then(|| Detour { through: through.clone(), round_trip })
+    });
+    let in_use = link.relay.as_ref().map(|relay| &relay.through);
+    detours.min_by_key(|detour| (Some(&detour.through) != in_use, detour.round_trip))
+}
+
+impl Link {
+    /// Updates the link's state and its relay. Called once in a tick.
+    pub(crate) fn judge(&mut self, detour: Option<Detour>, election_timeout: Duration) {
+        let is_silent = self.silence() >= election_timeout + self.round_trip * ROUND_TRIPS;
+        let is_overdue = self.silence() > self.round_trip + TICK;
+        let slowness = detour.as_ref().and_then(|it| self.slowness(it, election_timeout));
+        if detour.is_some() && (is_overdue || slowness.is_some()) {
+            self.detour_for += TICK;
+        } else if !is_overdue || is_silent {
+            self.detour_for = Duration::ZERO;
+        }
+        self.state = match slowness {
+            _ if is_silent => LinkState::Unreachable(self.silence()),
+            Some(finding) if self.detour_for >= SLOW_FOR_MIN => LinkState::Degraded(finding),
+            _ => LinkState::Healthy,
+        };
+        let is_healthy = self.state == LinkState::Healthy;
+        // A peer that has just started or resumed answers one process a moment before the other.
+        let is_proven =
+            |it: &Detour| self.detour_for >= election_timeout + it.round_trip * ROUND_TRIPS;
+        let needs_relay =
+            !is_healthy && (self.relay.is_some() || detour.as_ref().is_some_and(is_proven));
+        if needs_relay {
+            self.link_failures.degrade();
+        } else if is_healthy {
+            self.link_failures.work();
+        }
+        let stays = self.relay.is_some() && !self.link_failures.hold_left().is_zero();
+        self.relay = match detour {
+            _ if !needs_relay && !stays => None,
+            Some(it) => Some(Relay { through: it.through, round_trip: Some(it.round_trip) }),
+            None => {
+                self.relay.take().filter(|_| is_silent).map(|it| Relay { round_trip: None, ..it })
+            }
+        };
+    }
+
+    fn slowness(&self, detour: &Detour, election_timeout: Duration) -> Option<Finding> {
+        let measured = self.round_trips.recurring().filter(|_| self.finding().is_none())?;
+        let is_steady = self.round_trips.floor()? * 2 > measured;
+        let symptom = if is_steady { Symptom::Distance } else { Symptom::Jitter };
+        let finding = Finding { symptom, measured, usual: detour.round_trip };
+        finding.holds(SAVING_MIN, election_timeout).then_some(finding)
+    }
+}

@@ -1,0 +1,239 @@
+//! Three detectors that probe each other over a modelled network.
+
+use super::*;
+
+const ELECTION: Duration = Duration::from_millis(450);
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+fn node(index: usize) -> Process {
+    Process::Node(index as u64)
+}
+
+/// The round trip in milliseconds between two processes, the lower one first, at a tick. `None`: there is no answer.
+type Network = fn((usize, usize), u64) -> Option<u64>;
+
+const LOCAL: Network = |_, _| Some(1);
+const WITHOUT_2: Network = |(_, b), _| (b != 2).then_some(1);
+const CUT: Network = |link, _| (link != (0, 1)).then_some(1);
+
+struct Cluster {
+    all: [Detector; 3],
+    own: [OwnSample; 3],
+    /// How late an idle thread is, and the processor time in a tick.
+    scheduling: [(u64, u64); 3],
+    ticks: u64,
+    was_degraded: [bool; 3],
+    has_relayed: bool,
+    /// How often process 0 has come to trust process 2 with leaders again.
+    returns: u32,
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let all = [0, 1, 2].map(|own| {
+            let mut detector = Detector::new(own as u64);
+            detector.watch(&(0..3).filter(|it| *it != own).map(|it| (node(it), true)).collect());
+            // Their periods end at different ticks.
+            detector.tick(OwnSample::default());
+            (0..own).for_each(|_| drop(detector.tick(OwnSample::default())));
+            detector
+        });
+        let (own, scheduling, was_degraded) = Default::default();
+        let mut cluster = Cluster {
+            all,
+            own,
+            scheduling,
+            ticks: 0,
+            was_degraded,
+            has_relayed: false,
+            returns: 0,
+        };
+        cluster.run(20_000, LOCAL);
+        cluster.returns = 0;
+        cluster
+    }
+
+    fn run(&mut self, for_ms: u64, network: Network) -> &mut Cluster {
+        for _ in 0..for_ms / 150 {
+            self.ticks += 1;
+            let could_lead = self.view(0, 2).may_lead();
+            for from in 0..3 {
+                let (late, used) = self.scheduling[from];
+                self.all[from].scheduled(ms(late), ms(used), 1);
+                assert_eq!(self.all[from].tick(self.own[from]).len(), 2);
+                let doubted = self.all[from].doubted();
+                for to in (0..3).filter(|to| *to != from) {
+                    self.has_relayed |= self.view(from, to).relay.is_some();
+                    let Some(trip) = network((from.min(to), from.max(to)), self.ticks) else {
+                        continue;
+                    };
+                    let report = self.all[to].report(&doubted);
+                    self.all[from].answered(&node(to), ms(trip), Some(report));
+                }
+                self.was_degraded[from] |= self.all[from].finding().is_some();
+            }
+            self.returns += u32::from(!could_lead && self.view(0, 2).may_lead());
+        }
+        self
+    }
+
+    fn view(&self, from: usize, of: usize) -> PeerStatus {
+        self.all[from].status(&node(of)).unwrap()
+    }
+
+    #[track_caller]
+    fn expect_only_2(&self, symptom: Symptom) {
+        assert_eq!(self.view(0, 2).finding.map(|it| it.symptom), Some(symptom));
+        assert_eq!((self.was_degraded, self.has_relayed), ([false, false, true], false));
+    }
+
+    #[track_caller]
+    fn expect_no_alarm(&self) {
+        assert_eq!((self.was_degraded, self.has_relayed), ([false; 3], false));
+    }
+}
+
+#[test]
+fn one_distant_or_lossy_process_is_degraded_within_seven_seconds() {
+    let far: Network = |(_, b), _| Some(if b == 2 { 100 } else { 1 });
+    Cluster::new().run(7_000, far).expect_only_2(Symptom::Distance);
+    let lossy: Network = |(_, b), tick| Some(if b == 2 && tick % 4 == 0 { 200 } else { 1 });
+    Cluster::new().run(7_000, lossy).expect_only_2(Symptom::Jitter);
+}
+
+#[test]
+fn one_starved_process_or_slow_disk_is_degraded() {
+    let mut cluster = Cluster::new();
+    cluster.scheduling[2] = (50, 10);
+    cluster.run(7_000, LOCAL).expect_only_2(Symptom::Stall);
+    let mut cluster = Cluster::new();
+    cluster.own[2].sync = ms(500);
+    cluster.run(7_000, LOCAL).expect_only_2(Symptom::Sync);
+    assert!(cluster.all[0].slack() < ms(10), "the other two are a majority");
+    assert!(cluster.all[0].quorum_time(&[node(1), node(2)]) < ms(10));
+    cluster.run(1_000, |link, _| (link == (0, 2)).then_some(1));
+    assert!(cluster.all[0].quorum_time(&[node(1), node(2)]) > ms(500), "now they need it");
+}
+
+#[test]
+fn nobody_is_degraded_when_all_slow_down_or_recover_together() {
+    let mut cluster = Cluster::new();
+    (cluster.scheduling, cluster.own) =
+        ([(80, 10); 3], [OwnSample { sync: ms(2_000), ..OwnSample::default() }; 3]);
+    cluster.run(30_000, |(a, b), tick| Some(100 * (a + b) as u64 + tick % 3 * 20));
+    assert!(cluster.all[1].timeout(&node(2), ms(500)) >= ms(1_700));
+    assert!(cluster.all[0].slack() >= ms(12_000));
+    (cluster.scheduling, cluster.own) = Default::default();
+    cluster.run(30_000, LOCAL).expect_no_alarm();
+    assert_eq!(cluster.all[1].timeout(&node(2), ms(500)), ms(504));
+}
+
+#[test]
+fn a_process_that_is_late_because_of_its_own_work_is_not_degraded() {
+    let mut cluster = Cluster::new();
+    // It also exhausts a quota of half a core.
+    (cluster.scheduling[2], cluster.own[2].lag) = ((50, 100), ms(50));
+    cluster.run(30_000, |(_, b), tick| Some(if b == 2 { 30 + tick % 3 * 80 } else { 1 }));
+    cluster.expect_no_alarm();
+}
+
+#[test]
+fn one_pause_or_a_death_degrades_nobody_and_is_not_relayed() {
+    let mut cluster = Cluster::new();
+    cluster.run(900, WITHOUT_2);
+    assert!(!cluster.view(0, 2).is_reachable);
+    cluster.run(5_000, WITHOUT_2).run(300, |(_, b), _| Some(if b == 2 { 5_000 } else { 1 }));
+    cluster.run(3_000, LOCAL);
+    assert!(cluster.view(0, 2).may_lead());
+    cluster.run(20_000, LOCAL).expect_no_alarm();
+}
+
+#[test]
+fn a_cut_link_is_relayed_until_it_has_worked_for_a_while() {
+    let mut cluster = Cluster::new();
+    cluster.run(750, CUT);
+    assert!(cluster.all[0].timeout(&node(1), ms(900)) > ms(2_000), "nobody gives the peer up");
+    cluster.run(600, CUT);
+    assert_eq!(
+        [cluster.view(0, 1).relay, cluster.view(1, 0).relay],
+        [Some(node(2)), Some(node(2))]
+    );
+    assert!(cluster.run(60_000, CUT).view(0, 1).may_lead());
+    assert_eq!(cluster.run(10_000, LOCAL).view(0, 1).relay, Some(node(2)));
+    assert_eq!(cluster.run(11_000, LOCAL).view(0, 1).relay, None);
+    assert_eq!(cluster.was_degraded, [false; 3]);
+}
+
+#[test]
+fn a_link_that_works_again_is_used_at_once_when_its_relay_fails() {
+    let mut cluster = Cluster::new();
+    let view = cluster.run(5_000, CUT).run(1_050, WITHOUT_2).view(0, 1);
+    assert_eq!((view.relay, view.is_reachable), (None, true));
+}
+
+#[test]
+fn one_lossy_link_is_relayed_and_degrades_no_process() {
+    let mut cluster = Cluster::new();
+    cluster.run(8_000, |link, tick| Some(if link == (0, 1) && tick % 3 == 0 { 250 } else { 1 }));
+    assert!(matches!(cluster.view(0, 1).link, LinkState::Degraded(_)));
+    assert_eq!((cluster.view(0, 1).relay, cluster.was_degraded), (Some(node(2)), [false; 3]));
+}
+
+#[test]
+fn a_flapping_process_is_trusted_at_most_three_times_in_ten_minutes() {
+    for (period_ms, returns) in [(8_000, 1), (30_000, 2), (60_000, 3)] {
+        let mut cluster = Cluster::new();
+        for _ in 0..600_000 / period_ms {
+            cluster.run(1_500, WITHOUT_2).run(period_ms - 1_500, LOCAL);
+            assert!(cluster.view(2, 0).may_lead(), "it does not blame the others");
+        }
+        assert_eq!(cluster.returns, returns);
+        assert!(cluster.run(90_000, LOCAL).view(0, 2).may_lead());
+        cluster.run(3_000_000, LOCAL).run(1_500, WITHOUT_2);
+        assert!(cluster.run(3_000, LOCAL).view(0, 2).may_lead(), "old failures are forgotten");
+    }
+}
+
+#[test]
+fn planned_restarts_are_no_failures() {
+    let mut cluster = Cluster::new();
+    cluster.own[2].is_stopping = true;
+    for _ in 0..5 {
+        assert!(
+            cluster.run(3_000, LOCAL).run(3_000, WITHOUT_2).run(300, LOCAL).view(0, 2).may_lead()
+        );
+    }
+}
+
+#[test]
+fn late_heartbeats_make_a_follower_patient_unless_their_sender_is_degraded() {
+    let mut cluster = Cluster::new();
+    let wait = |cluster: &Cluster| cluster.all[0].leader_timeout(&node(2), ELECTION);
+    assert_eq!(wait(&cluster), ms(451));
+    cluster.all[0].heard_leader_after(&node(2), ms(400));
+    assert_eq!(wait(cluster.run(7_000, LOCAL)), ms(1_200));
+    assert_eq!(wait(cluster.run(10_000, LOCAL)), ms(451));
+    cluster.all[0].heard_leader_after(&node(2), ms(400));
+    cluster.scheduling[2] = (50, 10);
+    assert_eq!(wait(cluster.run(7_000, LOCAL)), ms(451));
+}
+
+#[test]
+fn a_long_election_timeout_makes_the_detector_tolerant_too() {
+    let mut cluster = Cluster::new();
+    cluster.all.iter_mut().for_each(|it| it.set_election_timeout(ms(9_000)));
+    assert!(cluster.run(8_000, WITHOUT_2).view(0, 2).may_lead());
+    cluster.run(30_000, |(_, b), _| Some(if b == 2 { 100 } else { 1 })).expect_no_alarm();
+}
+
+#[test]
+fn the_quorum_is_as_far_as_its_farthest_member_was_recently_at_best() {
+    let mut cluster = Cluster::new();
+    cluster.run(70_000, |(_, b), tick| Some(b as u64 * 4 + tick % 5));
+    let distance = |others: &[Process]| cluster.all[0].quorum_distance(others);
+    assert_eq!([distance(&[]), distance(&[node(1), node(2)])], [ms(0), ms(4)]);
+    assert_eq!(distance(&[1, 2, 3, 4].map(node)), ms(8));
+}

@@ -1,0 +1,105 @@
+//! Derives timeouts from the measurements. Each is a time that suffices on a local network with fast disks, plus a
+//! multiple of what was measured. So it is never shorter than what the user has set.
+
+use std::time::Duration;
+
+use crate::link::{Link, ROUND_TRIP_MAX, ROUND_TRIPS};
+use crate::vitals::{sorted, upper_median};
+use crate::{Detector, Finding, Process, Symptom};
+
+/// No timeout grows with a sync beyond this: such a disk hangs.
+const SYNC_MAX: Duration = Duration::from_secs(3);
+
+/// A follower expects this many times the longest recent gap between its leader's messages...
+const GAP_RESERVE: u32 = 3;
+/// ...but waits for at most this many election timeouts.
+const LEADER_WAIT_MAX: u32 = 4;
+
+/// An election, or a transaction across shards, takes about this many round trips and syncs in a row.
+const STEPS: u32 = 6;
+
+/// From the first evidence that only the link is broken, a detour is in use within this many election timeouts.
+const BYPASS_TIMEOUTS: u32 = 4;
+
+impl Detector {
+    /// How long to wait for an answer that needs no disk, if `local` suffices on a local network. That is longer while
+    /// a broken link to the peer is about to be bypassed.
+    pub fn timeout(&self, peer: &Process, local: Duration) -> Duration {
+        let Some(link) = self.links.get(peer) else { return local };
+        let bypass = self.election_timeout * BYPASS_TIMEOUTS;
+        let is_bypassing = !link.detour_for.is_zero() && link.detour_for < bypass;
+        let grace = if is_bypassing && link.finding().is_none() { bypass } else { Duration::ZERO };
+        local + tolerated_round_trip(link) * ROUND_TRIPS + grace
+    }
+
+    /// How long a follower waits for the next message of a leader in this peer. Heartbeats of a busy machine come late,
+    /// and the next leader would be no faster. That of a degraded one would.
+    pub fn leader_timeout(&self, peer: &Process, configured: Duration) -> Duration {
+        let Some(link) = self.links.get(peer) else { return configured };
+        let gap =
+            if link.finding().is_some() { Duration::ZERO } else { link.heartbeat_gaps.peak() };
+        let wait = (configured + tolerated_round_trip(link)).max(gap * GAP_RESERVE);
+        wait.min(configured * LEADER_WAIT_MAX)
+    }
+
+    /// How long it takes until the fastest majority of this process and these `others` has stored something and said so.
+    pub fn quorum_time(&self, others: &[Process]) -> Duration {
+        let time = |link: &Link| Some(link.delay()? + sync_time(link).max(self.own_sync_time()));
+        self.of_quorum(others, time).unwrap_or(self.own_sync_time())
+    }
+
+    /// The network's share of that. Zero if it is not known.
+    pub fn quorum_delay(&self, others: &[Process]) -> Duration {
+        self.of_quorum(others, Link::delay).unwrap_or_default()
+    }
+
+    /// The same at best, when no process is busy.
+    pub fn quorum_distance(&self, others: &[Process]) -> Duration {
+        self.of_quorum(others, |link| link.delay().and(link.round_trips.least()))
+            .unwrap_or_default()
+    }
+
+    /// How much longer than on a local network with fast disks a piece of work may take that needs several commits, or
+    /// an election, in any shard. A degraded minority does not count, since it leads nothing.
+    pub fn slack(&self) -> Duration {
+        let reachable = || self.links.values().filter(|link| link.delay().is_some());
+        let delays = reachable().filter(|link| link.finding().is_none()).filter_map(Link::delay);
+        let sync = upper_median(reachable().map(sync_time).chain([self.own_sync_time()]));
+        (delays.max().unwrap_or_default().min(ROUND_TRIP_MAX) + sync.unwrap_or_default()) * STEPS
+    }
+
+    /// Whether a peer is unlikely to store soon what it is sent. This does not wait for a verdict on its disk, since
+    /// what is kept for it can fill another one within seconds. Distance alone holds nothing up.
+    pub fn is_stuck(&self, peer: &Process) -> bool {
+        self.links.get(peer).is_some_and(|link| {
+            let (measured, usual) = (sync_time(link), self.own_sync_time());
+            let disk = Finding { symptom: Symptom::Sync, measured, usual };
+            link.delay().is_none()
+                || link.finding().is_some_and(|it| it.symptom != Symptom::Distance)
+                || disk.holds(self.election_timeout, self.election_timeout)
+        })
+    }
+
+    fn own_sync_time(&self) -> Duration {
+        self.vitals.sync.min(SYNC_MAX)
+    }
+
+    fn of_quorum(
+        &self,
+        others: &[Process],
+        figure: impl Fn(&Link) -> Option<Duration>,
+    ) -> Option<Duration> {
+        let figures = sorted(others.iter().filter_map(|peer| figure(self.links.get(peer)?)));
+        figures.get(others.len().checked_sub(1)? / 2).copied()
+    }
+}
+
+/// A degraded peer is allowed its distance, but not its lateness: that would pass its fault on to those who wait.
+fn tolerated_round_trip(link: &Link) -> Duration {
+    let expected = link.delay().unwrap_or(link.round_trip).min(ROUND_TRIP_MAX);
+    link.finding().and(link.round_trips.floor()).map_or(expected, |floor| floor.min(expected))
+}
+
+fn sync_time(link: &Link) -> Duration {
+    link.report().map_or(Duration::ZERO, |report| report.vitals.sync.min(SYNC_MAX))
+}

@@ -1,0 +1,114 @@
+//! Probes on the wire: one stream to each watched process, on the connection of the heartbeats.
+
+use std::time::Duration;
+
+use futures::stream::{self, Stream};
+use health::{DOUBTED_MAX, Finding, Process, Report, Sighting, Symptom, Vitals};
+use tokio::sync::watch;
+use tonic::{Code, Status};
+
+use super::Health;
+use super::channel::Class;
+use super::neighbor::Neighbor;
+use crate::{pb, uptime};
+
+/// Changes whenever a probe is due, to the processes that it is to ask about.
+type Due = watch::Receiver<Vec<pb::ProcessName>>;
+
+/// Probes a process, and gives its answers to the detector. Ends when the sender of `due` is dropped.
+pub(super) async fn run(health: Health, peer: Process, neighbor: Neighbor, mut due: Due) {
+    while due.changed().await.is_ok() {
+        let begun = uptime();
+        let (mut client, request) = neighbor.call(Class::Urgent, probes(due.clone()));
+        let listening = async {
+            let mut replies = client.probe(request).await?.into_inner();
+            while let Some(reply) = replies.message().await? {
+                let round_trip = uptime().saturating_sub(Duration::from_micros(reply.sent_at_us));
+                health.detector().answered(&peer, round_trip, Some(read_report(reply)));
+            }
+            Ok::<(), Status>(())
+        };
+        if listening.await.is_err_and(|status| status.code() == Code::Unimplemented) {
+            // The refusal of an older version is an answer too.
+            health.detector().answered(&peer, uptime().saturating_sub(begun), None);
+        }
+    }
+}
+
+/// A probe gets its time when the connection takes it, so that connecting does not count as a round trip.
+fn probes(mut due: Due) -> impl Stream<Item = pb::ProbeRequest> + Send {
+    due.mark_changed();
+    stream::unfold(due, |mut due| async {
+        due.changed().await.ok()?;
+        let doubted = due.borrow().clone();
+        Some((pb::ProbeRequest { sent_at_us: uptime().as_micros().try_into().ok()?, doubted }, due))
+    })
+}
+
+/// The receiving side.
+pub(super) fn answer(health: &Health, probe: pb::ProbeRequest) -> pb::ProbeReply {
+    let doubted: Vec<Process> =
+        probe.doubted.into_iter().take(DOUBTED_MAX).map(read_name).collect();
+    let Report { boot, vitals, finding, is_stopping, sightings } =
+        health.detector().report(&doubted);
+    let us = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+    let sighting = |it: &Sighting| pb::Sighting {
+        of: Some(name(&it.of)),
+        round_trip_us: us(it.round_trip),
+        heard_ago_us: us(it.heard_ago),
+    };
+    pb::ProbeReply {
+        sent_at_us: probe.sent_at_us,
+        boot,
+        distance_us: us(vitals.distance),
+        jitter_us: us(vitals.jitter),
+        stall_us: us(vitals.stall),
+        sync_us: us(vitals.sync),
+        finding: finding.map(|it| pb::Finding {
+            symptom: it.symptom.name().into(),
+            measured_us: us(it.measured),
+            usual_us: us(it.usual),
+        }),
+        is_stopping,
+        sightings: sightings.iter().map(sighting).collect(),
+    }
+}
+
+fn read_report(reply: pb::ProbeReply) -> Report {
+    let time = |us: u32| Duration::from_micros(us.into());
+    let [distance, jitter, stall, sync] =
+        [reply.distance_us, reply.jitter_us, reply.stall_us, reply.sync_us].map(time);
+    let finding = |it: pb::Finding| Finding {
+        symptom: Symptom::ALL
+            .into_iter()
+            .find(|known| known.name() == it.symptom)
+            .unwrap_or(Symptom::Jitter),
+        measured: time(it.measured_us),
+        usual: time(it.usual_us),
+    };
+    let sighting = |it: pb::Sighting| {
+        Some(Sighting {
+            of: read_name(it.of?),
+            round_trip: time(it.round_trip_us),
+            heard_ago: time(it.heard_ago_us),
+        })
+    };
+    Report {
+        boot: reply.boot,
+        vitals: Vitals { distance, jitter, stall, sync },
+        finding: reply.finding.map(finding),
+        is_stopping: reply.is_stopping,
+        sightings: reply.sightings.into_iter().take(DOUBTED_MAX).filter_map(sighting).collect(),
+    }
+}
+
+pub(super) fn name(process: &Process) -> pb::ProcessName {
+    match process {
+        Process::Machine(id) => pb::ProcessName { machine: id.to_string(), node: 0 },
+        Process::Node(id) => pb::ProcessName { machine: String::new(), node: *id },
+    }
+}
+
+pub(super) fn read_name(pb::ProcessName { machine, node }: pb::ProcessName) -> Process {
+    if machine.is_empty() { Process::Node(node) } else { Process::Machine(machine.into()) }
+}
