@@ -67,6 +67,12 @@ impl Disk {
         &self.mount_point
     }
 
+    /// Makes all that was written durable.
+    pub fn sync(&self) {
+        let root = File::open(&self.mount_point).expect("a mounted disk");
+        rustix::fs::syncfs(root).expect("a disk with power");
+    }
+
     /// Cuts its power: unsynced data is lost, and all I/O fails from now on.
     #[expect(unsafe_code, reason = "no library has a safe function for this request")]
     pub fn cut_power(&self) {

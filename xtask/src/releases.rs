@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use crate::shell::{TaskResult, cargo, command, output, run, server, target};
-use crate::verify;
+use crate::{tools, verify};
 
 /// The versions that were released and their commits, the oldest first.
 const RELEASES: [(&str, &str); 4] =
@@ -35,6 +35,9 @@ pub(crate) fn upgrade(from: &str, rounds: u64) -> TaskResult {
 
 /// Records that commit's folder in `compat-tests/golden`.
 pub(crate) fn golden(commit: &str) -> TaskResult {
+    tools::expect_root()?;
+    tools::ensure(&tools::FOR_FAULTS)?;
+    tools::ensure(&[tools::REDIS_SERVER])?;
     let release = build(commit, &["ringfort", "ringfort-operator", "ringfort-trace"])?;
     let source = release.ancestors().nth(3).expect("its worktree, which has target/release");
     let mut golden = cargo();

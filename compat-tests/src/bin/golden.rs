@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use compat_tests::golden::{Release, folders, machines, messages, prepared, surface};
+use compat_tests::golden::{Release, folders, large_key, machines, messages, prepared, surface};
 use compat_tests::loopback;
 use compat_tests::standalone::program;
 
@@ -24,5 +24,8 @@ fn main() {
         messages::save(&release);
     }
     surface::save(&release, &PathBuf::from(source));
+    if release.has_journals() && !release.file("large-key.tar.gz").exists() {
+        large_key::make(&release);
+    }
     println!("{} has written {}", release.version, release.file("").display());
 }

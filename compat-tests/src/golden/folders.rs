@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::backups::Backups;
-use super::{Release, answers, expect_admin, import};
+use super::{Release, answers, expect_admin, graphs, import};
 use crate::cluster::{Cluster, Site, info_field};
 use crate::standalone::Standalone;
 use crate::{disk, wait};
@@ -43,6 +43,7 @@ fn make_standalone(release: &Release) {
     save(release, RESENT, &resent);
     backups.finish(node.port, release, STANDALONE);
     save(release, STANDALONE, &answers::read(&mut client, STANDALONE));
+    graphs::wait_until_stored(&node.data_dir(), 1);
     // Killed, so that the last commands are only in the log.
     node.process.kill();
     pack(&node.data_dir(), &release.file("standalone.tar.gz"));

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::backups::Backups;
 use super::folders::CLUSTER_SETTINGS;
-use super::{Release, import};
+use super::{Release, import, machine_messages};
 use crate::cluster::{Cluster, Site, info_field};
 use crate::{loopback, ports, wait};
 
@@ -32,7 +32,7 @@ const KNOWN: u16 = 10_000;
 /// Offset to the port where the node itself listens for peers.
 const OWN: u16 = 12_000;
 /// Most messages recorded per file. Each has another set of fields.
-const KEPT_MAX: usize = 16;
+const KEPT_MAX: usize = 48;
 const KEPT_BYTES_MAX: usize = 4_096;
 /// HTTP/2 flow control windows, larger than any message.
 const WINDOW_BYTES: u32 = 16 << 20;
@@ -60,6 +60,11 @@ pub fn save(release: &Release) {
             runtime.spawn(listen(listener, own, seen.clone()));
         }
         use_everything();
+        for (known, own) in machine_messages::proxies() {
+            let listener = runtime.block_on(TcpListener::bind(known)).expect("every port is free");
+            runtime.spawn(listen(listener, own, seen.clone()));
+        }
+        machine_messages::use_everything();
     });
     let folder = release.file("messages");
     std::fs::create_dir_all(&folder).expect("the repository is writable");
@@ -121,6 +126,9 @@ fn use_as_client(cluster: &Cluster) {
         call(&["EVAL", "return redis.call('RENAME', KEYS[1], KEYS[2])", "2", &pair[0], &pair[1]]);
     }
     call(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    call(&["FT.CREATE", "index", "PREFIX", "1", "text:", "SCHEMA", "text", "TEXT"]);
+    call(&["HSET", "text:1", "text", "word"]);
+    call(&["FT.SEARCH", "index", "word"]);
     call(&["MULTI"]);
     call(&["INCR", "{t}n"]);
     call(&["LPUSH", "{t}l", "a"]);

@@ -12,6 +12,7 @@
 //! golden/0.2.0/resent.txt        commands that run only once, with the release's replies
 //! golden/0.3.0/machines.*        the data folders of three machines, and their replies
 //! golden/0.3.0/prepared-*        the same of two shards with a prepared transaction
+//! golden/0.4.0/large-key.*       the same of a node that has restored a key in parts
 //! ```
 //!
 //! Invariant: only the release itself writes these files (`cargo xtask golden`). They are never edited.
@@ -19,7 +20,10 @@
 pub mod answers;
 pub mod backups;
 pub mod folders;
+pub mod graphs;
 mod import;
+pub mod large_key;
+mod machine_messages;
 pub mod machines;
 pub mod messages;
 pub mod prepared;
@@ -83,6 +87,11 @@ impl Release {
     /// Whether it is 0.3.0 or later.
     pub fn has_machines(&self) -> bool {
         !self.is_first() && self.version != "0.2.0"
+    }
+
+    /// Whether it is 0.4.0 or later, which has journals and search indexes.
+    pub fn has_journals(&self) -> bool {
+        self.has_machines() && self.version != "0.3.0"
     }
 
     /// Whether it is 0.1.0, whose data has no feature level.

@@ -9,7 +9,7 @@ use compat_tests::cluster::Cluster;
 use compat_tests::faults::shifted_clock;
 use compat_tests::golden::folders::{CLUSTER, RESENT, STANDALONE};
 use compat_tests::golden::machines::{MACHINES, PORTS, RecordedMachines};
-use compat_tests::golden::{Release, answers, folders, prepared};
+use compat_tests::golden::{Release, answers, folders, graphs, large_key, prepared};
 use compat_tests::loopback::with_recorded_ports;
 use compat_tests::machines::LIMIT;
 use compat_tests::standalone::admin;
@@ -36,6 +36,9 @@ fn a_node_goes_on_with_the_data_of_every_release() {
         let (version, wanted) = (&release.version, release.answers(STANDALONE));
         let mut node = folders::open_standalone(release, &[]);
         answers::expect_same(&mut node.client(), &wanted, version);
+        if release.has_journals() {
+            graphs::expect_loaded(&node.process);
+        }
         assert_eq!(node.client().call(&["SET", "new", "v"]).text(), "OK");
         for when in ["opened again", "opened after the upgrade was finished"] {
             assert!(node.process.terminate().success());
@@ -151,4 +154,12 @@ fn a_transaction_that_a_release_has_prepared_ends_as_in_that_release() {
             }
         }
     });
+}
+
+#[test]
+fn a_key_that_a_release_has_restored_in_parts_is_whole() {
+    for release in Release::all().into_iter().filter(Release::has_journals) {
+        let (node, wanted) = (large_key::open(&release), release.answers(large_key::LARGE_KEY));
+        answers::expect_same(&mut node.client(), &wanted, &release.version);
+    }
 }

@@ -23,13 +23,13 @@ fn a_new_cluster_with_an_absent_node_does_not_serve_as_the_first_release() {
         }
     }
     let port = cluster.nodes[0].port;
-    assert_eq!(feature_level(port), 3, "an absent node may run the previous release");
+    assert_eq!(feature_level(port), 3, "an absent node may run an older release");
     absent.into_iter().for_each(|index| cluster.start_node(index));
     wait::until_true("the level to rise further", LIMIT, || feature_level(port) > 3);
 }
 
 #[test]
-fn older_data_is_raised_before_the_first_client_and_can_still_go_back_one_release() {
+fn older_data_is_raised_before_the_first_client_and_only_as_far_as_clients_need() {
     for release in Release::all().iter().filter(|release| !release.has_machines()) {
         let node = folders::open_standalone(release, &[]);
         assert_eq!(node.client().call(&["JSON.SET", "new", "$", "1"]).to_string(), "+OK");

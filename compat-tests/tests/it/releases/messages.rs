@@ -3,7 +3,7 @@
 use prost::Message;
 
 use compat_tests::golden::Release;
-use proto::{admin, consistency, forward, meta, migrate, raft};
+use proto::{admin, consistency, forward, meta, migrate, post, raft};
 
 /// Decodes the messages of a file and encodes them again. Returns their number, or an error for the first that
 /// changed.
@@ -123,6 +123,36 @@ const KINDS: &[(&str, Read)] = &[
     ),
     ("ringfort.forward.v1.Forward.FollowChanges.request", read::<forward::FollowChangesRequest>),
     ("ringfort.forward.v1.Forward.FollowChanges.response", read::<forward::Changes>),
+    ("ringfort.raft.v1.Raft.OfferSnapshot.request", read::<raft::SnapshotOffer>),
+    ("ringfort.raft.v1.Raft.OfferSnapshot.response", read::<raft::SnapshotOfferReply>),
+    ("ringfort.raft.v1.Hub.Ports.request", read::<raft::PortsRequest>),
+    ("ringfort.raft.v1.Hub.Ports.response", read::<raft::PortsReply>),
+    ("ringfort.raft.v1.Hub.Heartbeats.request", read::<raft::HeartbeatBatch>),
+    ("ringfort.raft.v1.Hub.Heartbeats.response", read::<raft::HeartbeatAnswers>),
+    ("ringfort.post.v1.Post.Deliver.request", read::<post::Parcel>),
+    ("ringfort.post.v1.Post.Deliver.response", read::<post::Receipt>),
+    ("ringfort.post.v1.Post.Ask.request", read::<post::Question>),
+    ("ringfort.post.v1.Post.Ask.response", read::<post::Answer>),
+    ("ringfort.forward.v1.Forward.Configure.request", read::<forward::ConfigureRequest>),
+    ("ringfort.forward.v1.Forward.Configure.response", read::<forward::ConfigureResponse>),
+    ("ringfort.forward.v1.Forward.CountKeys.request", read::<forward::CountKeysRequest>),
+    ("ringfort.forward.v1.Forward.CountKeys.response", read::<forward::KeyCounts>),
+    ("ringfort.forward.v1.Forward.RelayLeaders.request", read::<forward::RelayLeadersRequest>),
+    ("ringfort.forward.v1.Forward.RelayLeaders.response", read::<forward::RelayedLeaders>),
+    ("ringfort.forward.v1.Clients.AwaitUsers.request", read::<forward::AwaitUsersRequest>),
+    ("ringfort.forward.v1.Clients.AwaitUsers.response", read::<forward::AwaitUsersResponse>),
+    ("ringfort.forward.v1.Clients.Configure.request", read::<forward::ConfigureRequest>),
+    ("ringfort.forward.v1.Clients.Configure.response", read::<forward::ConfigureResponse>),
+    ("ringfort.admin.v1.MachineService.Describe.request", read::<admin::DescribeRequest>),
+    ("ringfort.admin.v1.MachineService.Describe.response", read::<admin::DescribeResponse>),
+    ("ringfort.admin.v1.MachineService.Claim.request", read::<admin::ClaimRequest>),
+    ("ringfort.admin.v1.MachineService.Claim.response", read::<admin::ClaimResponse>),
+    ("ringfort.admin.v1.MachineService.Found.request", read::<admin::FoundRequest>),
+    ("ringfort.admin.v1.MachineService.Found.response", read::<admin::FoundResponse>),
+    ("ringfort.admin.v1.Admin.SetFleet.request", read::<admin::Fleet>),
+    ("ringfort.admin.v1.Admin.SetFleet.response", read::<admin::SetFleetResponse>),
+    ("ringfort.admin.v1.Admin.OfferTopology.request", read::<admin::EncodedTopology>),
+    ("ringfort.admin.v1.Admin.OfferTopology.response", read::<admin::OfferTopologyResponse>),
 ];
 
 #[test]
