@@ -27,11 +27,22 @@ const AFTER_8_2: &str = "after-8.2.txt";
 /// What a client that tracks gets for FLUSHALL.
 const ALL_INVALID: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
+/// By how much times may differ. The servers read their clocks one after the other, and a busy machine may interrupt
+/// any of them.
+const TOLERANCE_S: i64 = 3;
+const TOLERANCE_MS: i64 = 1_000 * TOLERANCE_S;
+const TOLERANCE_US: i64 = 1_000 * TOLERANCE_MS;
+
 #[derive(Clone, Copy)]
 enum Mode {
     Same,
     /// Integers may differ by this much.
     Shape(i64),
+    /// Any id of a client.
+    Id,
+    /// The shape, with any ids of entries.
+    SlowLog,
+    AclLog,
     Kind,
     AnyOrder,
 }
@@ -147,7 +158,7 @@ fn compare_with_redis(port: u16, of_a_cluster: &Changes) {
     let mut compared = 0;
     for (file, text) in files(COMMON) {
         for protocol in [2, 3] {
-            let mut run = Run::new([port, redis.port], protocol);
+            let mut run = Run { follower: Some(0), ..Run::new([port, redis.port], protocol) };
             for line in text.lines() {
                 let Some(step) = run.step(line) else { continue };
                 compared += 1;
@@ -280,17 +291,22 @@ pub(super) struct Run<const SERVERS: usize> {
     ports: [u16; SERVERS],
     protocol: u8,
     connections: BTreeMap<String, [Client; SERVERS]>,
+    /// The server that may apply a title's FLUSHALL after a client has begun to track.
+    follower: Option<usize>,
+    /// That server, from a title until it has sent the invalidation.
+    late_flush: Option<usize>,
 }
 
 impl<const SERVERS: usize> Run<SERVERS> {
     pub(super) fn new(ports: [u16; SERVERS], protocol: u8) -> Run<SERVERS> {
-        Run { ports, protocol, connections: BTreeMap::new() }
+        Run { ports, protocol, connections: BTreeMap::new(), follower: None, late_flush: None }
     }
 
     /// Parses a line. A title empties the servers and closes the connections.
     pub(super) fn step<'a>(&mut self, line: &'a str) -> Option<Step<'a>> {
         if line.starts_with("==") {
             self.connections.clear();
+            self.late_flush = self.follower;
             for mut client in connect(self.ports, 2) {
                 client.call(&["FLUSHALL"]);
             }
@@ -309,10 +325,13 @@ impl<const SERVERS: usize> Run<SERVERS> {
             .connections
             .entry(step.connection.to_owned())
             .or_insert_with(|| connect(ports, protocol));
-        clients.each_mut().map(|client| {
+        std::array::from_fn(|server| {
+            let client = &mut clients[server];
             let mut answered = client.send(&request).and_then(|()| client.reply_bytes());
-            // A follower may apply the title's FLUSHALL after a client has begun to track.
-            while answered.as_ref().is_ok_and(|reply| reply == ALL_INVALID) {
+            if self.late_flush == Some(server)
+                && answered.as_ref().is_ok_and(|reply| reply == ALL_INVALID)
+            {
+                self.late_flush = None;
                 answered = client.reply_bytes();
             }
             match answered {
@@ -335,7 +354,7 @@ fn parse(line: &str) -> Option<Step<'_>> {
     }
     let mut mode = Mode::Same;
     match line.split_at_checked(2) {
-        Some(("~ ", rest)) => (mode, line) = (Mode::Shape(tolerance(rest)), rest),
+        Some(("~ ", rest)) => (mode, line) = (shape_of(rest), rest),
         Some(("- ", rest)) => (mode, line) = (Mode::Kind, rest),
         Some(("* ", rest)) => (mode, line) = (Mode::AnyOrder, rest),
         _ => {}
@@ -343,14 +362,15 @@ fn parse(line: &str) -> Option<Step<'_>> {
     Some(Step { connection, mode, line })
 }
 
-/// Three seconds, in the unit of the command's times. The servers read their clocks one after the other, and a busy
-/// machine may interrupt any of them.
-fn tolerance(command: &str) -> i64 {
-    match command.split(' ').next() {
-        Some("TTL" | "HTTL" | "OBJECT") => 3,
-        // Their ids are arbitrary.
-        Some("SLOWLOG" | "CLIENT" | "ACL") => i64::MAX,
-        _ => 3_000,
+/// What `~` means for a command.
+fn shape_of(command: &str) -> Mode {
+    match command.split(' ').collect::<Vec<_>>()[..] {
+        ["TTL" | "HTTL" | "OBJECT", ..] => Mode::Shape(TOLERANCE_S),
+        ["CLIENT", "ID"] => Mode::Id,
+        ["SLOWLOG", "GET", ..] => Mode::SlowLog,
+        ["ACL", "LOG", ..] => Mode::AclLog,
+        ["SLOWLOG" | "CLIENT" | "ACL", ..] => Mode::Shape(0),
+        _ => Mode::Shape(TOLERANCE_MS),
     }
 }
 
@@ -363,6 +383,9 @@ fn agree(mode: Mode, ours: &[u8], redis: &[u8]) -> bool {
         Mode::Shape(tolerance) => {
             ours[0] == redis[0] && same_shape(&our_value, &redis_value, tolerance)
         }
+        Mode::Id => are_ids(&our_value, &redis_value),
+        Mode::SlowLog => same_entries(&our_value, &redis_value, same_slow_command),
+        Mode::AclLog => same_entries(&our_value, &redis_value, same_denial),
         Mode::Kind => ours[0] == redis[0],
         Mode::AnyOrder => ours[0] == redis[0] && sorted(&our_value) == sorted(&redis_value),
     }
@@ -408,4 +431,49 @@ fn same_shape(a: &Value, b: &Value, tolerance: i64) -> bool {
         (Value::Error(a), Value::Error(b)) => a == b,
         _ => std::mem::discriminant(a) == std::mem::discriminant(b),
     }
+}
+
+fn are_ids(a: &Value, b: &Value) -> bool {
+    matches!((a, b), (Value::Integer(0..), Value::Integer(0..)))
+}
+
+fn same_entries(a: &Value, b: &Value, same: fn(&Value, &Value) -> bool) -> bool {
+    let (Value::Array(a), Value::Array(b)) = (a, b) else { return a == b };
+    let same_kind = |a, b| std::mem::discriminant::<Value>(a) == std::mem::discriminant(b);
+    a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_kind(a, b) && same(a, b))
+}
+
+/// An entry begins with its id, its time and its duration.
+fn same_slow_command(a: &Value, b: &Value) -> bool {
+    let (a, b) = (a.items(), b.items());
+    a.len() == b.len()
+        && a.iter().zip(b).enumerate().all(|(position, (a, b))| match position {
+            0 => are_ids(a, b),
+            1 => same_shape(a, b, TOLERANCE_S),
+            2 => same_shape(a, b, TOLERANCE_US),
+            _ => same_shape(a, b, 0),
+        })
+}
+
+fn same_denial(a: &Value, b: &Value) -> bool {
+    let (a, b) = (a.pairs(), b.pairs());
+    let same = |name: &str, a, b| match name {
+        "entry-id" => are_ids(a, b),
+        "timestamp-created" | "timestamp-last-updated" => same_shape(a, b, TOLERANCE_MS),
+        _ => same_shape(a, b, 0),
+    };
+    a.len() == b.len()
+        && a.iter().zip(&b).all(|((name, a), (other, b))| name == other && same(&name.text(), a, b))
+}
+
+#[test]
+fn only_ids_may_differ_without_a_limit() {
+    let agrees =
+        |command, [a, b]: [String; 2]| agree(shape_of(command), a.as_bytes(), b.as_bytes());
+    let denial = |id, count| format!("*1\r\n%2\r\n+count\r\n:{count}\r\n+entry-id\r\n:{id}\r\n");
+    assert!(agrees("ACL LOG", [denial(1, 2), denial(1 << 30, 2)]));
+    assert!(!agrees("ACL LOG", [denial(1, 2), denial(1, 3)]));
+    let slow = |id, time| format!("*1\r\n*3\r\n:{id}\r\n:{time}\r\n:5\r\n");
+    assert!(agrees("SLOWLOG GET", [slow(1, 100), slow(1 << 30, 101)]));
+    assert!(!agrees("SLOWLOG GET", [slow(1, 100), slow(1, 200)]));
 }
