@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use crate::client::Client;
 use crate::disk::Disk;
+use crate::golden::Release;
 use crate::machines::{LIMIT, Machines};
 use crate::resp::Value;
 use crate::{http, wait};
@@ -18,6 +19,8 @@ const SHARDS: u16 = 3;
 const DISK_MIB: u64 = 2_048;
 /// Acknowledged writes before and after each step.
 const WRITES: u64 = 100;
+/// What a group logs when its upgrade is finished.
+const RISEN: &str = "the feature level is 5";
 /// Enough keys to be in several shards.
 const SHARED: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// A script that works like MSET, without declaring its keys.
@@ -34,7 +37,9 @@ pub(super) fn run(older: &Path) -> String {
         machines.start(host);
     }
     machines.admin(0, &format!("init --shards {SHARDS} --single-redis --password-file password"));
-    let written = AtomicU64::new(0);
+    let (written, had_journals) = (AtomicU64::new(0), Release::of(older).has_journals());
+    let has_journal = |machines: &Machines| machines.data_dir(0).join("journal").exists();
+    let rises = |machines: &Machines, host| machines.started(host).log().matches(RISEN).count();
     for program in [None, Some(older), None] {
         for host in 0..HOSTS {
             under_load(&mut machines, (host + 1) % HOSTS, &written, |machines| {
@@ -45,14 +50,20 @@ pub(super) fn run(older: &Path) -> String {
         }
         // The previous release finds every write also after a kill.
         under_load(&mut machines, 1, &written, |machines| {
-            assert!(!machines.data_dir(0).join("journal").exists(), "the upgrade is not finished");
+            assert_eq!(rises(machines, 0), 0, "the upgrade is not finished");
+            assert_eq!(has_journal(machines), had_journals);
             machines.kill(0);
             restart(machines, 0);
         });
     }
-    // The logs change when a machine begins its journal, and when each of them is linked to that.
+    // The logs change when a machine begins its journal, and when each of them is linked to that. After a release with
+    // journals, the cuts come when some groups have risen and others have not.
     for (host, file) in [(0, "journal"), (1, "shard-1/log/journal")] {
-        cut_power_while_finishing(&mut machines, &disks, &written, (host, file));
+        let is_due = |machines: &Machines| match had_journals {
+            true => rises(machines, host) > host,
+            false => machines.data_dir(host).join(file).exists(),
+        };
+        cut_power_while_finishing(&mut machines, &disks, &written, host, is_due);
     }
     under_load(&mut machines, 0, &written, |machines| {
         machines.admin(0, "upgrade --finish");
@@ -91,14 +102,15 @@ fn refuse_to_finish_with_an_old_spare(older: &Path) {
     assert_eq!(machines.client(1).call(&["SET", "key", "value"]).text(), "OK");
 }
 
-/// Cuts the power of all machines as soon as a file of one exists. The write that fails is the next one to be sent.
+/// Cuts the power of all machines as soon as that is due. The write that fails is the next one to be sent.
 fn cut_power_while_finishing(
     machines: &mut Machines,
     disks: &[Disk],
     written: &AtomicU64,
-    (host, file): (usize, &str),
+    host: usize,
+    is_due: impl Fn(&Machines) -> bool + Sync,
 ) {
-    let (mut client, file) = (machines.client(host), machines.data_dir(host).join(file));
+    let mut client = machines.client(host);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while client
@@ -110,12 +122,12 @@ fn cut_power_while_finishing(
         });
         scope.spawn(|| {
             let deadline = Instant::now() + LIMIT;
-            while !file.exists() && Instant::now() < deadline {
+            while !is_due(machines) && Instant::now() < deadline {
                 std::thread::yield_now();
             }
-            let has_come = file.exists();
+            let has_come = is_due(machines);
             disks.iter().for_each(Disk::cut_power);
-            assert!(has_come, "{} was not created", file.display());
+            assert!(has_come, "machine {host} did not begin to use the new formats");
         });
         // It may fail with the machines.
         machines.try_admin(0, "upgrade --finish");
