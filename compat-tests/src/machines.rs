@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::network::Network;
 use crate::process::{self, Process};
+use crate::slow_syncs::SlowSyncs;
 use crate::standalone::{is_ready, program};
 use crate::{ports, timing};
 
@@ -34,6 +35,10 @@ pub struct Machines {
     /// The program of each host, if it is not this version.
     programs: BTreeMap<usize, PathBuf>,
     environment: Vec<(&'static str, String)>,
+    /// One for each host, or none.
+    syncs: Vec<SlowSyncs>,
+    /// The time limit of `ringfort admin`, if it runs in its host's network.
+    local_admin: Option<Duration>,
     network: Network,
     dir: TempDir,
 }
@@ -52,12 +57,14 @@ impl Machines {
             common_port: None,
             programs: BTreeMap::new(),
             environment: Vec::new(),
+            syncs: Vec::new(),
+            local_admin: None,
             network,
             dir,
         };
         for host in 0..hosts {
-            let (is_ok, output) =
-                machines.run(&["admin", "certs", "tls", "--machine", &machines.ip(host)]);
+            let (is_ok, output) = machines
+                .run(Vec::new(), &["admin", "certs", "tls", "--machine", &machines.ip(host)]);
             assert!(is_ok, "{output}");
         }
         machines
@@ -85,6 +92,25 @@ impl Machines {
     pub fn with_variable(mut self, name: &'static str, value: impl ToString) -> Machines {
         self.environment.push((name, value.to_string()));
         self
+    }
+
+    /// Runs `ringfort admin` in its host's network, with the faults of that, and ends it after `limit`.
+    #[must_use]
+    pub fn with_local_admin(mut self, limit: Duration) -> Machines {
+        self.local_admin = Some(limit);
+        self
+    }
+
+    /// Allows [`Machines::delay_syncs`].
+    #[must_use]
+    pub fn with_intercepted_syncs(mut self) -> Machines {
+        self.syncs = self.running.iter().map(|_| SlowSyncs::create()).collect();
+        self
+    }
+
+    /// From now on every sync on a host takes this much longer.
+    pub fn delay_syncs(&self, host: usize, delay: Duration) {
+        self.syncs[host].set(delay);
     }
 
     /// Chooses a host's program, for later starts; `None`: this version.
@@ -185,7 +211,16 @@ impl Machines {
         let mut command = self.command(self.network.on(host), Some(host));
         command.envs(self.environment.iter().cloned());
         command.args(words).arg("--data-dir").arg(self.data_dir(host)).current_dir(self.dir.path());
-        Process::start(&format!("{name}-{host}"), &mut command, self.dir.path())
+        let name = format!("{name}-{host}");
+        match self.syncs.get(host) {
+            Some(syncs) => syncs.start(name, command, self.dir.path()),
+            None => Process::start(&name, &mut command, self.dir.path()),
+        }
+    }
+
+    /// [`Machines::process`] for signals and its log.
+    pub fn started(&self, host: usize) -> &Process {
+        self.running[host].as_ref().expect("it was started")
     }
 
     /// The process of a machine that was started.
@@ -232,7 +267,14 @@ impl Machines {
     /// Runs `ringfort admin WORDS` as on a host. Returns whether it succeeded, and its output.
     pub fn try_admin(&self, host: usize, words: &str) -> (bool, String) {
         let dir = self.data_dir(host).display().to_string();
-        self.run(&["admin", "--dir", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+        let prefix = self.local_admin.map_or(Vec::new(), |limit| {
+            let timeout = ["timeout", "--verbose", &limit.as_secs().to_string()].map(String::from);
+            [self.network.on(host), timeout.into()].concat()
+        });
+        self.run(
+            prefix,
+            &["admin", "--dir", &dir].into_iter().chain(words.split(' ')).collect::<Vec<_>>(),
+        )
     }
 
     /// The same for a command that has to succeed.
@@ -250,9 +292,8 @@ impl Machines {
         assert!(!is_ok && output.contains(text), "admin {words}: {output}");
     }
 
-    fn run(&self, words: &[&str]) -> (bool, String) {
-        let output =
-            self.command(Vec::new(), None).args(words).current_dir(self.dir.path()).output();
+    fn run(&self, prefix: Vec<String>, words: &[&str]) -> (bool, String) {
+        let output = self.command(prefix, None).args(words).current_dir(self.dir.path()).output();
         let output = output.expect("the server's program runs");
         (
             output.status.success(),

@@ -5,7 +5,9 @@
 //! every node during any fault between the nodes.
 
 use std::process::Command;
+use std::time::Duration;
 
+use crate::delay::DelayedLink;
 use crate::ports::{self, HOSTS_PER_BRIDGE};
 
 /// A bridge and its hosts; removed on drop.
@@ -78,8 +80,8 @@ impl Network {
         let clients = ports::bridge_address(self.first_port);
         // Both rules take effect at the same time, so that the fault has a definite beginning.
         let rules = format!(
-            "add rule inet faults in iifname eth0 ip saddr != {clients} drop; \
-             add rule inet faults out oifname eth0 ip daddr != {clients} drop"
+            "add rule inet faults in iifname != lo ip saddr != {clients} drop; \
+             add rule inet faults out oifname != lo ip daddr != {clients} drop"
         );
         self.nft(u16::try_from(host).expect("few hosts"), &rules);
     }
@@ -94,6 +96,26 @@ impl Network {
         (0..self.hosts).for_each(|host| self.nft(host, &rule));
     }
 
+    /// Drops this percentage of the packets between one host and the others, in each direction.
+    pub fn lose_at(&self, host: usize, percent: u32) {
+        let host = u16::try_from(host).expect("few hosts");
+        for other in (0..self.hosts).filter(|other| *other != host) {
+            // At the receiver: the sender's TCP would notice a drop on its own host.
+            for (from, to) in [(host, other), (other, host)] {
+                let from = ports::host(self.port(from));
+                let rule = format!("ip saddr {from} numgen random mod 100 < {percent} drop");
+                self.nft(to, &format!("add rule inet faults in {rule}"));
+            }
+        }
+    }
+
+    /// Delays each packet between two hosts by `one_way` and up to `jitter` more, until the result is dropped.
+    pub fn delay(&self, hosts: [usize; 2], one_way: Duration, jitter: Duration) -> DelayedLink {
+        let hosts = hosts.map(|host| u16::try_from(host).expect("few hosts"));
+        let ends = hosts.map(|host| (self.name(host), ports::host(self.port(host))));
+        DelayedLink::create(&ends, one_way, jitter)
+    }
+
     /// Limits what a host sends, and what it receives, to a rate such as `16mbit`, for good.
     pub fn throttle(&self, host: u16, rate: &str) {
         let limit = ["root", "tbf", "rate", rate, "burst", "64kb", "latency", "20ms"];
@@ -101,7 +123,7 @@ impl Network {
         run(&[&["tc", "-n", &self.name(host), "qdisc", "add", "dev", "eth0"][..], &limit].concat());
     }
 
-    /// Ends all faults.
+    /// Ends all loss of packets.
     pub fn heal(&self) {
         (0..self.hosts).for_each(|host| self.nft(host, "flush table inet faults"));
     }
@@ -137,11 +159,11 @@ fn bridge(first_port: u16) -> String {
     format!("rf{first_port}")
 }
 
-fn succeeds(words: &[&str]) -> bool {
+pub(crate) fn succeeds(words: &[&str]) -> bool {
     Command::new(words[0]).args(&words[1..]).output().is_ok_and(|output| output.status.success())
 }
 
-fn run(words: &[&str]) {
+pub(crate) fn run(words: &[&str]) {
     let output = Command::new(words[0]).args(&words[1..]).output();
     let output = output.unwrap_or_else(|error| panic!("{}: {error}", words[0]));
     let text = String::from_utf8_lossy(&output.stderr);

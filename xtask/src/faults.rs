@@ -7,13 +7,17 @@ use crate::{clients, minio, tools, verify};
 const WITH_CLIENTS: &str = "resends";
 /// The fault that is tested with object storage.
 const WITH_MINIO: &str = "restores";
+/// The fault that is compared with etcd.
+const WITH_ETCD: &str = "outage";
 
 /// Injects the faults named in `arguments`, or all.
 pub(crate) fn run(arguments: &[String]) -> TaskResult {
-    tools::ensure(&[tools::ETCD])?;
     tools::ensure(&tools::FOR_FAULTS)?;
     let names = || arguments.iter().filter(|word| word.starts_with(char::is_alphabetic));
     let is_chosen = |fault: &str| names().next().is_none() || names().any(|name| name == fault);
+    if is_chosen(WITH_ETCD) {
+        tools::ensure(&[tools::ETCD])?;
+    }
     if is_chosen(WITH_MINIO) {
         minio::install()?;
     }

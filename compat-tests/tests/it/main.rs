@@ -17,6 +17,7 @@ mod dashboard;
 mod encryption;
 mod eviction;
 mod faults;
+mod gray;
 mod image;
 mod import;
 mod large;

@@ -1,9 +1,11 @@
 //! `faults [FAULT]... [--rounds N] [--seconds S] [--shards N] [--transactions] [--megabytes N]`: injects faults into
 //! real clusters, for any number of rounds. `outage` compares the time until a new leader serves clients with
 //! etcd's. With `--transactions`, clients send transactions across shards while slots move.
+//! `faults gray` has the faults under which a machine keeps running.
 //!
 //! Continues after a failure, so that one run covers all faults, and fails at the end.
 
+mod gray;
 mod outage;
 
 use std::process::ExitCode;
@@ -23,6 +25,7 @@ const MEGABYTES: usize = 64;
 /// Default number of shards with `--transactions`.
 const SHARDS_ACROSS: usize = 3;
 const OUTAGE: &str = "outage";
+const GRAY: &str = "gray";
 
 #[derive(Clone)]
 struct Arguments {
@@ -35,6 +38,10 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
+    if std::env::args().nth(1).is_some_and(|first| first == GRAY) {
+        let ran = gray::run(std::env::args().skip(2)).inspect_err(|error| eprintln!("\n{error}"));
+        return if ran.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
     let arguments = match read(std::env::args().skip(1)) {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -152,5 +159,6 @@ fn usage(unknown: &str) -> String {
     for (name, about) in faults.chain(TRIALS.iter().map(|trial| (trial.name, trial.about))) {
         text.push_str(&format!("\n  {name:<17}{about}"));
     }
+    text.push_str(&format!("\n  {GRAY:<17}as the first word: degraded machines and links"));
     text + &format!("\n  {OUTAGE:<17}how long clients wait for a new leader, compared with etcd")
 }

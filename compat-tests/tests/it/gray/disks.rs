@@ -1,0 +1,79 @@
+//! A disk that hangs stops no shard whose other replicas are healthy.
+
+use std::time::Duration;
+
+use compat_tests::cluster::{Cluster, Site};
+use compat_tests::disk::Disk;
+use compat_tests::gray::{Fault, POLL_INTERVAL, Roles, SETTLING, Testbed};
+use compat_tests::random::Random;
+use compat_tests::{ports, timing};
+
+const VALUE_BYTES: usize = 300_000;
+
+/// Incompressible.
+fn large_value() -> Vec<u8> {
+    let mut random = Random::new(1);
+    (0..VALUE_BYTES / 8).flat_map(|_| random.bits().to_le_bytes()).collect()
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn the_log_that_is_kept_for_a_hung_follower_does_not_fill_the_leaders_disk() {
+    const DISK_MIB: u64 = 600;
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let disks = [0, 1, 2].map(|index| Disk::create(dir.path(), &format!("disk-{index}"), DISK_MIB));
+    let site =
+        |index: usize| Site { data_dir: Some(disks[index].path().join("data")), ..Site::default() };
+    let cluster = Cluster::start_at(ports::free_block(3), 1, 3, &["redirect=forward"], site);
+    let (leader, value) = (cluster.leader(0), large_value());
+    let mut client = cluster.client(leader);
+    assert_eq!(client.call(&["SET", "key", "small"]).text(), "OK");
+    cluster.wait_until_replicas_agree();
+    let frozen = disks[(leader + 1) % 3].freeze();
+    // A quarter more than fits on a disk.
+    for number in 0..(DISK_MIB << 20) * 5 / 4 / VALUE_BYTES as u64 {
+        let reply = client.call(&[b"SET".as_slice(), b"key", &value]);
+        assert!(!reply.is_error(), "write {number}: {reply}");
+    }
+    assert_eq!(client.call(&["SET", "key", "last"]).text(), "OK");
+    drop(frozen);
+    cluster.wait_until_replicas_agree();
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_machine_whose_disk_hangs_gives_up_all_its_leaders() {
+    const SHARDS: usize = 9;
+    /// More than a log queues for its disk.
+    const WRITTEN_BYTES: usize = 20 << 20;
+    let mut testbed = Testbed::start(3, SHARDS, &[Fault::HungDisk]);
+    let victim = testbed.leader_of(0);
+    let (peer, led, value) = ((victim + 1) % 3, testbed.led_by(victim), large_value());
+    Fault::HungDisk.during(&mut testbed, Roles { victim, peer }, |testbed| {
+        for shard in 0..SHARDS {
+            let written = testbed.time_to_write(peer, shard, Duration::from_secs(30));
+            timing::expect(written.is_some(), &format!("shard {shard} takes no write"));
+        }
+        timing::until_true(
+            "all its replicas to report the hang, and none to lead",
+            SETTLING,
+            || {
+                std::thread::sleep(POLL_INTERVAL);
+                let hanging: u64 = testbed.metric(victim, "ringfort_disk_hangs").values().sum();
+                hanging == SHARDS as u64 && testbed.led_by(victim).is_empty()
+            },
+        );
+        let mut client = testbed.machines.client(peer);
+        for key in led.keys().map(|shard| testbed.key_in(*shard)) {
+            for _ in 0..WRITTEN_BYTES / VALUE_BYTES {
+                assert_eq!(client.call(&[b"SET".as_slice(), key.as_bytes(), &value]).text(), "OK");
+            }
+        }
+    });
+    testbed.wait_until_ready();
+    let mut client = testbed.machines.client(victim);
+    for shard in led.keys() {
+        assert_eq!(client.call(&["STRLEN", &testbed.key_in(*shard)]).integer(), VALUE_BYTES as i64);
+    }
+    testbed.machines.admin(peer, "digest");
+}

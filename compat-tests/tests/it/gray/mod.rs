@@ -1,0 +1,8 @@
+//! A degraded machine, a broken link or a long distance does not stop the cluster.
+//!
+//! `cargo xtask faults gray` measures what each fault costs.
+
+mod disks;
+mod placement;
+mod regions;
+mod sidekiq;
