@@ -34,6 +34,10 @@ use test_support::Random;
 /// reads the clock.
 const POLLS_MAX: u32 = 20_000;
 
+/// The clock of scripts stands still, since their duration is sent to other nodes. It is ahead of every machine's, so
+/// that none seems to have run for long.
+const SCRIPT_CLOCK_NS: u64 = 1 << 58;
+
 /// The readings of a machine's clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Clocks {
@@ -163,6 +167,14 @@ unsafe fn write_address(from: SocketAddrV4, to: *mut sockaddr, bytes: *mut sockl
     }
 }
 
+/// Whether this is one of the server's threads for Lua, by its name.
+fn runs_scripts() -> bool {
+    let mut name = [0_u8; 16];
+    // SAFETY: a thread's name has at most 16 bytes.
+    unsafe { libc::prctl(libc::PR_GET_NAME, name.as_mut_ptr()) };
+    name.starts_with(b"scripts\0") || name.starts_with(b"transactions\0")
+}
+
 fn kernel_monotonic_ns() -> u64 {
     let (clock, mut now) = (libc::CLOCK_MONOTONIC, timespec { tv_sec: 0, tv_nsec: 0 });
     // SAFETY: `now` has room for the answer.
@@ -174,6 +186,7 @@ fn kernel_monotonic_ns() -> u64 {
 unsafe extern "C" fn clock_gettime(clock: clockid_t, now: *mut timespec) -> c_int {
     let clocks = CLOCKS.get();
     let ns = match clock {
+        libc::CLOCK_MONOTONIC if !SIMULATES.get() && runs_scripts() => Some(SCRIPT_CLOCK_NS),
         libc::CLOCK_MONOTONIC if !SIMULATES.get() => {
             // The kernel gets this thread's deadlines, and would wait for one that is ahead of its own clock.
             threads::monotonic_ns().map(|ns| ns.min(kernel_monotonic_ns()))

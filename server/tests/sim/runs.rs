@@ -11,6 +11,7 @@
 //! | `SIM_PLANTED` | a planted bug to find, or `all` |
 //! | `SIM_SEED` | runs only this seed, in this process |
 //! | `SIM_TRACE` | prints its trace, if set |
+//! | `SIM_BYTES` | prints every write to a socket, if set |
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -285,7 +286,7 @@ fn a_seed_gives_the_same_trace_byte_for_byte() {
     expect_same_trace(1, 1, Variant { has_transactions: true, ..Variant::default() });
     // Subscribers, and a power cut of all machines.
     expect_same_trace(6, 1, Variant { has_machines: true, ..Variant::default() });
-    expect_same_trace(0, 2, Variant { checks_liveness: true, ..Variant::default() });
+    expect_same_trace(0, 4, Variant { checks_liveness: true, ..Variant::default() });
 }
 
 fn expect_same_trace(seed: u64, seconds: u64, variant: Variant<'_>) {

@@ -22,6 +22,8 @@ static TRACE: Mutex<Option<Trace>> = Mutex::new(None);
 struct Trace {
     /// Whether each line is printed.
     shown: bool,
+    /// Whether what machines send is printed too, to find why two runs differ.
+    shows_bytes: bool,
     now: fn() -> (u64, String),
     checksum: DefaultHasher,
     last: VecDeque<String>,
@@ -29,7 +31,9 @@ struct Trace {
 
 /// Begins the trace. `now` returns the time in microseconds and the machine that is running.
 pub fn begin(shown: bool, now: fn() -> (u64, String)) {
-    let trace = Trace { shown, now, checksum: DefaultHasher::new(), last: VecDeque::new() };
+    let shows_bytes = std::env::var_os("SIM_BYTES").is_some();
+    let trace =
+        Trace { shown, shows_bytes, now, checksum: DefaultHasher::new(), last: VecDeque::new() };
     *TRACE.lock() = Some(trace);
     let filter = std::env::var("RUST_LOG").ok().and_then(|text| text.parse::<Targets>().ok());
     let filter =
@@ -64,6 +68,9 @@ pub fn note(line: &str) {
 pub fn bytes(bytes: &[u8]) {
     if let Some(trace) = &mut *TRACE.lock() {
         trace.checksum.write(bytes);
+        if trace.shows_bytes {
+            println!("{}", bytes.escape_ascii());
+        }
     }
 }
 

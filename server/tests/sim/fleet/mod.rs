@@ -192,6 +192,9 @@ impl Fleet {
             self.members[*host].start(if *host == 0 { hosts } else { &FIRST }, self.now_ns);
         }
         self.run_for(100)?;
+        self.wait_until("the first machine's record", |fleet| {
+            Ok(matches!(ringfort::machine::contacts(&fleet.members[0].dir), Ok(Some(_))))
+        })?;
         self.admin(0, &format!("init --set protected-mode=no {flags}"))?
     }
 

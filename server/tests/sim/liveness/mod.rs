@@ -246,7 +246,10 @@ impl Run {
             ));
         }
         let messages = probes.messages.finish(cluster);
-        probes.check().map_err(|why| format!("liveness: {why}")).and(messages)?;
+        probes
+            .check()
+            .map_err(|why| format!("liveness: {why}; at {} ms", now_ms()))
+            .and(messages)?;
         self.check_safety(cluster)
     }
 

@@ -162,7 +162,9 @@ impl Probes {
             ),
             Probe::WriteAll => {
                 bound_ms = self.bound_across_ms();
-                let keys: Vec<String> = self.tags.borrow().values().map(|tag| key(*tag)).collect();
+                // Other keys, since these stay locked for a while after the reply.
+                let keys: Vec<String> =
+                    self.tags.borrow().values().map(|tag| key(*tag) + "all").collect();
                 ("MSET on all shards".into(), format!("MSET {} 0", keys.join(" 0 ")))
             }
         };
