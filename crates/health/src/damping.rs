@@ -40,6 +40,11 @@ impl Damping {
         self.restart_hold();
     }
 
+    /// It is not to be used for a moment, but has not failed.
+    pub(crate) fn doubt(&mut self) {
+        self.hold_left = self.hold_left.max(FIRST_HOLD);
+    }
+
     /// Forgets the failures, unless it was degraded.
     pub(crate) fn pardon_outages(&mut self) {
         if !self.was_degraded {

@@ -14,9 +14,14 @@ use crate::{
 /// The processes that one probe asks about.
 pub const DOUBTED_MAX: usize = 32;
 
-/// The own verdict changes after this many ticks against it. When all processes slow down together, their reports show
-/// that up to a period apart.
-const VERDICT_TICKS: u32 = 2 * PERIOD_TICKS;
+/// A process is degraded once a finding has held for this many ticks. When all processes slow down together, their
+/// reports show that up to a period and a round trip apart.
+const DEGRADED_AFTER_TICKS: u32 = PERIOD_TICKS + 4;
+/// It is healthy again after this many without a finding. Random losses leave some seconds untouched.
+const HEALTHY_AFTER_TICKS: u32 = 5 * PERIOD_TICKS;
+
+/// An answer that is this much later than any link explains may be the first sign of a fault.
+const SUSPICIOUS_DELAY: Duration = Duration::from_millis(100);
 
 /// A probe and its answer wait this many times for a busy runtime, once in each task that they pass.
 const TASKS_PER_PROBE: u32 = 4;
@@ -88,8 +93,22 @@ impl Detector {
 
     /// A probe was answered. A peer of an older version sends no report.
     pub fn answered(&mut self, peer: &Process, round_trip: Duration, report: Option<Report>) {
-        if let Some(link) = self.links.get_mut(peer) {
-            link.answered(round_trip, report);
+        let usual = |(other, link): (&Process, &Link)| {
+            if other == peer { link.distance() } else { link.round_trip }
+        };
+        let is_suspicious = self.finding.is_none()
+            && self.links.iter().map(usual).all(|usual| round_trip > usual * 2 + SUSPICIOUS_DELAY);
+        let Some(link) = self.links.get_mut(peer) else { return };
+        if is_suspicious && link.report().is_some() {
+            link.peer_failures.doubt();
+        }
+        link.answered(round_trip, report);
+    }
+
+    /// A replica in this peer was handed the lead, and has not taken it.
+    pub fn failed_to_lead(&mut self, peer: &Process) {
+        if let Some(link) = self.links.get_mut(peer).filter(|_| self.finding.is_none()) {
+            link.peer_failures.fail();
         }
     }
 
@@ -138,7 +157,7 @@ impl Detector {
         let any_heard_ago = self.links.values().filter_map(|link| link.heard_ago).min();
         for (link, detour) in self.links.values_mut().zip(detours) {
             let was_reachable = link.delay().is_some();
-            link.judge(detour, self.election_timeout);
+            link.judge(detour, self.finding.is_some(), self.election_timeout);
             // Otherwise this process may be the one that is cut off, or loses packets.
             let others_answer = any_heard_ago.is_some_and(|ago| ago + TICK < link.silence());
             let others_answer = others_answer && self.finding.is_none();
@@ -162,16 +181,20 @@ impl Detector {
         };
         self.vitals.distance = of_links(Window::floor);
         self.vitals.jitter = of_links(Window::jitter);
-        self.vitals.stall = self.stalls.recurring().unwrap_or_default();
+        let is_busy = self.processor_times.recurring() >= Some(BUSY_MIN);
+        let (lag, stall) = (self.lags.recurring().unwrap_or_default(), self.stalls.recurring());
+        let (lag, unexplained) =
+            if is_busy { (lag, Duration::ZERO) } else { (Duration::ZERO, lag) };
+        self.vitals.stall = stall.unwrap_or_default().max(unexplained);
         // Its partners need the present figure for their timeouts, but one slow sync is no fault.
         let own = Vitals { sync: self.syncs.floor().unwrap_or_default(), ..self.vitals };
         let others: Vec<Vitals> =
             partners().filter_map(|link| Some(link.report()?.vitals)).collect();
-        let is_busy = self.processor_times.recurring() >= Some(BUSY_MIN);
-        let lag = self.lags.recurring().filter(|_| is_busy).unwrap_or_default();
         let finding = diagnose(&own, &others, lag * TASKS_PER_PROBE, self.election_timeout);
+        let ticks_needed =
+            if finding.is_some() { DEGRADED_AFTER_TICKS } else { HEALTHY_AFTER_TICKS };
         self.ticks_against += 1;
-        if finding.is_some() == self.finding.is_some() || self.ticks_against >= VERDICT_TICKS {
+        if finding.is_some() == self.finding.is_some() || self.ticks_against >= ticks_needed {
             if finding.is_some() && self.finding.is_none() {
                 // Its peers' recent silences were probably its own fault.
                 self.links.values_mut().for_each(|link| link.peer_failures.pardon_outages());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::damping::Damping;
 use crate::window::Window;
-use crate::{Finding, Process, TICK, Vitals};
+use crate::{Finding, Process, Symptom, TICK, Vitals};
 
 /// A timeout allows for this many round trips: a new connection with TLS takes as many until its first answer.
 pub(crate) const ROUND_TRIPS: u32 = 4;
@@ -75,6 +75,11 @@ impl PeerStatus {
     /// Whether the peer answers, and is not degraded.
     pub fn is_healthy(&self) -> bool {
         self.is_reachable && self.finding.is_none()
+    }
+
+    /// Whether it is degraded in a way that holds up some of its answers, and not only its disk or all answers alike.
+    pub fn is_erratic(&self) -> bool {
+        self.finding.is_some_and(|it| matches!(it.symptom, Symptom::Stall | Symptom::Jitter))
     }
 
     /// Whether it may be given leaders.
@@ -156,6 +161,11 @@ impl Link {
         let latest = self.last_two.into_iter().flatten().min();
         let expected = latest.max(self.round_trips.recurring());
         self.round_trip = expected.unwrap_or_default().min(ROUND_TRIP_MAX);
+    }
+
+    /// The round trip without any lateness.
+    pub(crate) fn distance(&self) -> Duration {
+        self.round_trips.floor().map_or(self.round_trip, |floor| floor.min(self.round_trip))
     }
 
     pub(crate) fn silence(&self) -> Duration {

@@ -37,11 +37,20 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
 }
 
 impl Link {
-    /// Updates the link's state and its relay. Called once in a tick.
-    pub(crate) fn judge(&mut self, detour: Option<Detour>, election_timeout: Duration) {
-        let is_silent = self.silence() >= election_timeout + self.round_trip * ROUND_TRIPS;
+    /// Updates the link's state and its relay. Called once in a tick. All links of a process that `is_degraded` are
+    /// slow, so it gains nothing by a detour.
+    pub(crate) fn judge(
+        &mut self,
+        detour: Option<Detour>,
+        is_degraded: bool,
+        election_timeout: Duration,
+    ) {
+        let is_silent = self.silence() >= election_timeout + self.distance() * ROUND_TRIPS;
         let is_overdue = self.silence() > self.round_trip + TICK;
-        let slowness = detour.as_ref().and_then(|it| self.slowness(it, election_timeout));
+        let slowness = detour
+            .as_ref()
+            .filter(|_| !is_degraded)
+            .and_then(|it| self.slowness(it, election_timeout));
         if detour.is_some() && (is_overdue || slowness.is_some()) {
             self.detour_for += TICK;
         } else if !is_overdue || is_silent {

@@ -237,3 +237,19 @@ fn the_quorum_is_as_far_as_its_farthest_member_was_recently_at_best() {
     assert_eq!([distance(&[]), distance(&[node(1), node(2)])], [ms(0), ms(4)]);
     assert_eq!(distance(&[1, 2, 3, 4].map(node)), ms(8));
 }
+
+#[test]
+fn a_process_whose_answers_begin_to_be_late_gets_no_leaders_before_any_verdict() {
+    let mut cluster = Cluster::new();
+    let view = cluster
+        .run(1_050, |(_, b), tick| Some(if b == 2 && tick % 4 == 0 { 200 } else { 1 }))
+        .view(0, 2);
+    assert!(view.is_healthy() && !view.may_lead());
+}
+
+#[test]
+fn a_runtime_that_is_late_without_working_is_stalled() {
+    let mut cluster = Cluster::new();
+    cluster.own[2].lag = ms(50);
+    cluster.run(7_000, LOCAL).expect_only_2(Symptom::Stall);
+}

@@ -9,8 +9,8 @@ const PERIODS_MAX: usize = 64;
 /// an outage arrive in one period, or two.
 const RECURRENCES: usize = 3;
 const RECENT: usize = 10;
-/// The periods for which a peak is remembered.
-const PEAK_PERIODS: usize = 16;
+/// Periods without a sample are passed over, but none counts that is older than this.
+const AGE_MAX: usize = 16;
 
 /// The samples of the last minute.
 #[derive(Debug, Default)]
@@ -28,6 +28,12 @@ struct Period {
     count: u32,
 }
 
+impl Period {
+    fn mean(self) -> Duration {
+        self.sum / self.count
+    }
+}
+
 impl Window {
     pub(crate) fn add(&mut self, sample: Duration) {
         let first = Period { min: sample, max: sample, sum: Duration::ZERO, count: 0 };
@@ -43,12 +49,17 @@ impl Window {
 
     /// The highest mean that recurs. `None`: there are too few samples.
     pub(crate) fn recurring(&self) -> Option<Duration> {
-        self.recurring_by(|period| period.sum / period.count)
+        recurring(self.last(AGE_MAX).map(Period::mean))
     }
 
-    /// The same for the amount by which a period's mean exceeds its minimum.
+    /// The same for the amount by which a period's mean exceeds the minimum of it and of the period before.
     pub(crate) fn jitter(&self) -> Option<Duration> {
-        self.recurring_by(|period| (period.sum / period.count).saturating_sub(period.min))
+        let earlier = self.last(AGE_MAX).skip(1).map(|it| it.min).chain([Duration::MAX]);
+        recurring(
+            self.last(AGE_MAX)
+                .zip(earlier)
+                .map(|(it, min)| it.mean().saturating_sub(it.min.min(min))),
+        )
     }
 
     /// What every sample of the last periods has reached.
@@ -64,17 +75,18 @@ impl Window {
 
     /// The largest recent sample, or zero.
     pub(crate) fn peak(&self) -> Duration {
-        self.last(PEAK_PERIODS).chain(self.open).map(|period| period.max).max().unwrap_or_default()
-    }
-
-    fn recurring_by(&self, figure: fn(Period) -> Duration) -> Option<Duration> {
-        let mut figures = [None; RECENT];
-        figures.iter_mut().zip(self.last(RECENT)).for_each(|(at, it)| *at = Some(figure(it)));
-        figures.sort_unstable();
-        figures[RECENT - RECURRENCES]
+        self.last(AGE_MAX).chain(self.open).map(|period| period.max).max().unwrap_or_default()
     }
 
     fn last(&self, periods: usize) -> impl Iterator<Item = Period> + Clone {
         self.closed.iter().take(periods).flatten().copied()
     }
+}
+
+/// The highest figure that recurs among the newest ones.
+fn recurring(newest_first: impl Iterator<Item = Duration>) -> Option<Duration> {
+    let mut figures = [None; RECENT];
+    figures.iter_mut().zip(newest_first).for_each(|(at, figure)| *at = Some(figure));
+    figures.sort_unstable();
+    figures[RECENT - RECURRENCES]
 }

@@ -36,7 +36,11 @@ pub(super) async fn hand_over(inner: &Inner, to: NodeId) -> Result<(), TransferE
     });
     match timeout(TAKE_OVER_TIMEOUT + inner.peers.health().slack(), taken).await {
         Ok(Ok(now)) if now.leader == Some(to) => Ok(()),
-        Ok(Ok(_)) | Err(_) => Err(TransferError::Late(to)),
+        Ok(Ok(_)) | Err(_) => {
+            let process = inner.peers.process_of(to);
+            inner.peers.health().detector().failed_to_lead(&process);
+            Err(TransferError::Late(to))
+        }
         Ok(Err(_)) => Err(TransferError::Stopped),
     }
 }

@@ -63,6 +63,9 @@ pub(super) struct State {
     pub(super) reach: Reach,
     /// It counts for a majority.
     pub(super) is_voter: bool,
+    /// Its answers are often late, and a majority remains without it. Publishers wait for it only if it is known to
+    /// want their messages: without a lease, it is given up instead.
+    pub(super) is_expendable: bool,
     pub(super) boot: u64,
     /// Wakes the present stream.
     stream: Option<Arc<Notify>>,
@@ -114,7 +117,14 @@ impl Link {
         let receivers = reached.map(|(_, clients)| clients).sum();
         if state.reach == Reach::Needless || (receivers == 0 && state.has_lease(now)) {
             return (0, None);
-        } else if state.is_given_up() {
+        }
+        // Messages under way would still be delivered, and could be overtaken by those of publishers that went on.
+        let is_idle = state.acknowledged >= state.messages_end;
+        if receivers == 0 && state.is_expendable && is_idle && !state.is_given_up() {
+            self.end_stream(state, Reach::Silent);
+            self.is_overdue.notify_waiters();
+        }
+        if state.is_given_up() {
             state.dropped += 1;
             return (0, Some(0));
         } else if !is_awaited && state.end() - state.acknowledged > UNAWAITED_BYTES_MAX {
@@ -180,7 +190,10 @@ impl Link {
 
     /// Notes that no stream goes there now, and what follows from the way that the last one ended.
     pub(super) fn lost(&self, reach: Reach) {
-        let state = &mut *self.state.lock();
+        self.end_stream(&mut self.state.lock(), reach);
+    }
+
+    fn end_stream(&self, state: &mut State, reach: Reach) {
         state.wake();
         (state.stream, state.lease_until, state.is_linked) = (None, Duration::ZERO, false);
         if reach == Reach::Trying && (state.is_given_up() || state.reach == Reach::Needless) {
@@ -405,6 +418,19 @@ mod tests {
         send(&link, "news", "c", NOW);
         link.received(&greeting(ends[0]), NOW);
         assert_eq!((sent(&link), *link.done.borrow()), (vec!["b".into(), "c".into()], ends[0]));
+    }
+
+    #[test]
+    fn publishers_wait_for_an_erratic_process_only_while_it_has_messages_to_get() {
+        let link = Link::new(Peer::Node(2));
+        link.received(&greeting(0), NOW);
+        link.state.lock().is_expendable = true;
+        send(&link, "news", "a", NOW * 2);
+        let offset = send(&link, "other", "b", NOW * 2).1.unwrap();
+        assert_eq!(sent(&link), ["a", "b"]);
+        link.received(&Receipt { offset, ..Receipt::default() }, NOW * 2);
+        assert_eq!(send(&link, "other", "c", NOW * 2), (0, Some(0)));
+        assert_eq!(link.gap(&link.state.lock()).unwrap().dropped, 1);
     }
 
     #[test]

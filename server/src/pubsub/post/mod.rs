@@ -27,7 +27,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use base::random::random_u64;
-use health::Process;
 use parking_lot::{Mutex, RwLock};
 use proto::post::{Gap, Kind, Report, Sender, Source};
 use raft::{Health, NodeId, uptime};
@@ -49,9 +48,6 @@ use super::outbox::Outbox;
 
 /// [`Post::silence_max`] until a node has started.
 const FIRST_SILENCE_MAX: Duration = Duration::from_secs(1);
-
-/// See [`Post::lease`].
-const DEGRADED_LEASE_FACTOR: u32 = 4;
 
 /// See the module's documentation.
 pub struct Post {
@@ -280,6 +276,7 @@ impl Post {
         let is_ready = |link: &Arc<Link>| {
             let state = &mut *link.state.lock();
             match (state.reach, need) {
+                (_, Need::Counts | Need::Publishing) if state.is_expendable => true,
                 (Reach::Trying, _) => false,
                 (Reach::Up, Need::Subscribing) => state.is_linked,
                 (Reach::Up, _) => state.has_lease(now),
@@ -469,18 +466,12 @@ impl Post {
 
     /// How long to wait for a process, if `local` suffices on a local network.
     fn timeout(&self, peer: &Peer, local: Duration) -> Duration {
-        let process = match peer {
-            Peer::Machine(id) => Process::Machine(id.as_str().into()),
-            Peer::Node(id) => Process::Node(*id),
-        };
-        self.health.get().map_or(local, |health| health.detector().timeout(&process, local))
+        self.health.get().map_or(local, |health| health.detector().timeout(&peer.process(), local))
     }
 
-    /// For how long a sender may rely on the subscriptions that it was told. Without a lease, its publishers wait for
-    /// this process. So a degraded one, whose renewals come late, grants longer ones, and its own SUBSCRIBE waits.
-    fn lease(&self) -> Duration {
-        let is_degraded = self.health.get().is_some_and(|it| it.detector().finding().is_some());
-        self.silence_max() * if is_degraded { DEGRADED_LEASE_FACTOR } else { 1 }
+    fn is_erratic(&self, peer: &Peer) -> bool {
+        let status = self.health.get().and_then(|it| it.detector().status(&peer.process()));
+        status.is_some_and(|it| it.is_erratic())
     }
 
     pub(super) fn tick(&self) -> Duration {

@@ -261,8 +261,8 @@ impl Receiving {
             receipt.subscribed.push(Subscribed { kind: kind.into(), name: name.into(), clients });
         }
         if untold.is_empty() {
-            let lease = self.post.lease();
-            known.lease_until = known.lease_until.max(uptime() + lease);
+            let lease = self.post.silence_max();
+            known.lease_until = uptime() + lease;
             (receipt.version, receipt.lease_ms) =
                 (version, u32::try_from(lease.as_millis()).unwrap_or(0));
         } else {

@@ -11,6 +11,7 @@ use cluster::STANDALONE_NODE_ID;
 use cluster::fleet::State;
 use futures::Stream;
 use futures::stream::BoxStream;
+use health::Process;
 use proto::post::post_client::PostClient;
 use proto::post::{Answer, Parcel, Question, Receipt};
 use raft::{Channel, MachineChannel, NodeId};
@@ -86,6 +87,14 @@ enum Way {
 }
 
 impl Peer {
+    /// Its name at the failure detector.
+    pub(super) fn process(&self) -> Process {
+        match self {
+            Peer::Machine(id) => Process::Machine(id.as_str().into()),
+            Peer::Node(id) => Process::Node(*id),
+        }
+    }
+
     fn way(&self, router: &Router) -> Result<Way, Status> {
         let way = match self {
             Peer::Machine(id) => {

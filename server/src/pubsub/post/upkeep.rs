@@ -32,12 +32,17 @@ pub(super) struct Links {
 impl Links {
     /// Whether more than half of the cluster's processes are silent. This one may be the one that is cut off.
     pub(super) fn are_mostly_silent(&self) -> bool {
-        let (mut voters, mut silent) = (1, 0);
-        for state in self.all.iter().map(|link| link.state.lock()).filter(|state| state.is_voter) {
-            voters += 1;
-            silent += usize::from(state.reach == Reach::Silent);
+        self.are_mostly(|_, reach| reach == Reach::Silent)
+    }
+
+    fn are_mostly(&self, holds: impl Fn(&Peer, Reach) -> bool) -> bool {
+        let (mut voters, mut count) = (1, 0);
+        for link in &self.all {
+            let state = link.state.lock();
+            voters += usize::from(state.is_voter);
+            count += usize::from(state.is_voter && holds(&link.peer, state.reach));
         }
-        2 * silent > voters
+        2 * count > voters
     }
 }
 
@@ -121,7 +126,10 @@ impl Post {
     fn check(&self, wants_reports: bool) {
         self.take_own_sources();
         let links = self.links.read();
+        let needs_all =
+            links.are_mostly(|peer, reach| reach == Reach::Silent || self.is_erratic(peer));
         for link in &links.all {
+            link.state.lock().is_expendable = !needs_all && self.is_erratic(&link.peer);
             let ticks_max =
                 self.timeout(&link.peer, self.silence_max()).div_duration_f64(self.tick());
             link.tick(wants_reports, self.has_listeners(), ticks_max as u32);
