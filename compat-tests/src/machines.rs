@@ -236,6 +236,11 @@ impl Machines {
         });
     }
 
+    /// Kills all that run.
+    pub fn kill_all(&mut self) {
+        self.running.iter_mut().flatten().for_each(Process::kill);
+    }
+
     /// Copies a machine's folder to another host, for which it is killed and started again.
     pub fn clone_to(&mut self, host: usize, to: usize) {
         self.kill(host);

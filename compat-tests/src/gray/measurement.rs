@@ -142,7 +142,8 @@ impl<'a> Run<'a> {
         let pairs =
             self.healthy.iter().flat_map(|host| (0..testbed.shards).map(|shard| (*host, shard)));
         let fails = |&(host, shard): &(usize, usize)| {
-            testbed.time_to_write(host, shard, self.failover_limit()).is_none()
+            let limit = self.failover_limit();
+            testbed.time_to_write(host, shard, limit).is_none_or(|time| time > limit)
         };
         std::thread::scope(|scope| {
             let writers: Vec<_> =

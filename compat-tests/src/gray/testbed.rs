@@ -40,7 +40,8 @@ impl Testbed {
         let mounted = if faults.contains(&Fault::HungDisk) { hosts } else { 0 };
         let disks =
             (0..mounted).map(|host| Disk::create(&folder, &format!("data-{host}"), DISK_MIB));
-        let mut testbed = Testbed { disks: disks.collect(), ..Testbed::new(machines, hosts) };
+        let mut testbed = Testbed::new(machines, hosts);
+        testbed.disks = disks.collect();
         testbed.form(shards);
         testbed
     }
@@ -149,6 +150,13 @@ impl Testbed {
         wait::until(&format!("{path} of machine {host}"), LIMIT, || {
             Some(self.machines.page(host, path)?.split_once(" 200 OK: ")?.1.to_owned())
         })
+    }
+}
+
+impl Drop for Testbed {
+    fn drop(&mut self) {
+        // Or their logs would end with the loss of their disks.
+        self.machines.kill_all();
     }
 }
 

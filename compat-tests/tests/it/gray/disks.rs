@@ -32,8 +32,8 @@ fn the_log_that_is_kept_for_a_hung_follower_does_not_fill_the_leaders_disk() {
     let frozen = disks[(leader + 1) % 3].freeze();
     // A quarter more than fits on a disk.
     for number in 0..(DISK_MIB << 20) * 5 / 4 / VALUE_BYTES as u64 {
-        let reply = client.call(&[b"SET".as_slice(), b"key", &value]);
-        assert!(!reply.is_error(), "write {number}: {reply}");
+        let reply = client.try_call(&[b"SET".as_slice(), b"key", &value]);
+        assert!(reply.as_ref().is_ok_and(|it| !it.is_error()), "write {number}: {reply:?}");
     }
     assert_eq!(client.call(&["SET", "key", "last"]).text(), "OK");
     drop(frozen);
