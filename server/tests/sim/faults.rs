@@ -415,7 +415,8 @@ fn revealing_kinds(planted: Planted) -> Vec<Kind> {
         | Planted::TokenForgotten
         | Planted::Across(_)
         | Planted::Messages(_)
-        | Planted::Search(_) => {
+        | Planted::Search(_)
+        | Planted::Liveness(_) => {
             vec![Kind::Kill, Kind::Isolate]
         }
         Planted::RepliesCross

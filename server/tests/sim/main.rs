@@ -155,6 +155,8 @@ fn simulate(options: &RunOptions, dir: &std::path::Path) -> Report {
         options.planted
     {
         flaw.plant();
+    } else if let Some(Planted::Liveness(flaw)) = options.planted {
+        flaw.plant();
     }
     trace::begin(options.is_traced, || {
         (NOW_US.load(Ordering::Relaxed), format!("at {}", os::host() + 1))

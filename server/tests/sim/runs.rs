@@ -162,7 +162,8 @@ fn one_seed() {
     // Only a machine has replicas of other shards to predict with.
     let has_machines = env::var_os("SIM_FLEET").is_some()
         || planted == Some(Planted::Across(shard::Flaw::PredictionTrusted));
-    let checks_liveness = env::var_os("SIM_LIVENESS").is_some();
+    let checks_liveness =
+        env::var_os("SIM_LIVENESS").is_some() || matches!(planted, Some(Planted::Liveness(_)));
     let options = RunOptions {
         seed,
         seconds,
