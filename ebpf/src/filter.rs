@@ -72,13 +72,11 @@ impl Filter {
     }
 }
 
-/// Whether an event occurs regularly in an idle cluster: heartbeats, probes, requests for a node's status (this
-/// tracer sends them, too), and the ends of successful calls, whose messages are shown anyway.
+/// Whether an event occurs regularly in an idle cluster: heartbeats, requests for a node's status (this tracer
+/// sends them, too), and the ends of successful calls, whose messages are shown anyway.
 fn is_routine(seen: &PeerEvent) -> bool {
     match seen {
-        PeerEvent::Message { call, idle, .. } => {
-            *idle || call.method == Method::Probe || call.method.name() == "Admin/Status"
-        }
+        PeerEvent::Message { call, idle, .. } => *idle || call.method.name() == "Admin/Status",
         PeerEvent::End { call, status, .. } => {
             let has_messages = !matches!(call.method, Method::Other(_));
             *status == Some(0) && (has_messages || call.method.name() == "Admin/Status")

@@ -91,6 +91,13 @@ impl Detector {
         }
     }
 
+    /// Has a peer probed in each tick of the next period, for a stream that cannot wait long for a detour.
+    pub fn attend_to(&mut self, peer: &Process) {
+        if let Some(link) = self.links.get_mut(peer) {
+            link.attended_for = TICK * PERIOD_TICKS;
+        }
+    }
+
     /// A probe was answered. A peer of an older version sends no report.
     pub fn answered(&mut self, peer: &Process, round_trip: Duration, report: Option<Report>) {
         let usual = |(other, link): (&Process, &Link)| {
@@ -122,7 +129,9 @@ impl Detector {
     /// An otherwise idle thread has slept for a tick, and woken `late`. Meanwhile the process has used
     /// `processor_time`. As far as that has occupied its `cores`, it was busy and not stalled.
     pub fn scheduled(&mut self, late: Duration, processor_time: Duration, cores: u32) {
-        self.stalls.add(late.saturating_sub(processor_time / cores.max(1)));
+        // Nothing counts up to a quarter of a core, which is too little for a leader, and everything at half a core.
+        let work = processor_time.saturating_sub((TICK + late) / 4) * 2;
+        self.stalls.add(late.saturating_sub(work / cores.max(1)));
         self.processor_times.add(processor_time.mul_f64(TICK.div_duration_f64(TICK + late)));
     }
 
@@ -141,7 +150,10 @@ impl Detector {
         self.links.values_mut().for_each(|link| link.tick(ends_period));
         self.judge_peers();
         self.judge_self();
-        let due = self.links.iter_mut().filter(|(_, link)| link.is_partner || ends_period);
+        let due = self
+            .links
+            .iter_mut()
+            .filter(|(_, link)| link.is_partner || !link.attended_for.is_zero() || ends_period);
         let probe = |(peer, link): (&Process, &mut Link)| {
             link.unanswered_for.get_or_insert_default();
             peer.clone()
@@ -224,6 +236,7 @@ impl Detector {
                 of: of.clone(),
                 round_trip: link.round_trip,
                 heard_ago: link.heard_ago?,
+                finding: link.report().and_then(|report| report.finding),
             })
         };
         let Detector { boot, vitals, finding, is_stopping, .. } = *self;

@@ -40,6 +40,8 @@ pub struct Sighting {
     pub round_trip: Duration,
     /// The age of its last answer.
     pub heard_ago: Duration,
+    /// Why it is degraded, by that answer.
+    pub finding: Option<Finding>,
 }
 
 /// The verdict on a direct link.
@@ -114,6 +116,8 @@ impl fmt::Display for LinkState {
 pub(crate) struct Link {
     /// The two processes have replicas of the same shard.
     pub(crate) is_partner: bool,
+    /// For this long it is probed as often as a partner.
+    pub(crate) attended_for: Duration,
     pub(crate) round_trips: Window,
     last_two: [Option<Duration>; 2],
     /// The round trip to expect.
@@ -125,6 +129,8 @@ pub(crate) struct Link {
     /// `None`: it has never answered.
     pub(crate) heard_ago: Option<Duration>,
     report: Option<Report>,
+    /// Why the peer is degraded, as another process has heard since the last report.
+    pub(crate) hearsay: Option<Finding>,
     pub(crate) state: LinkState,
     /// For how long another process has offered a better way to it.
     pub(crate) detour_for: Duration,
@@ -146,6 +152,7 @@ impl Link {
         if self.report.as_ref().map(|it| it.boot) != report.as_ref().map(|it| it.boot) {
             (self.round_trips, self.heartbeat_gaps, self.last_two) = Default::default();
         }
+        self.hearsay = None;
         self.round_trips.add(round_trip);
         self.last_two = [Some(round_trip), self.last_two[0]];
         (self.unanswered_for, self.heard_ago, self.report) = (None, Some(Duration::ZERO), report);
@@ -153,6 +160,7 @@ impl Link {
 
     pub(crate) fn tick(&mut self, ends_period: bool) {
         self.unanswered_for.iter_mut().chain(&mut self.heard_ago).for_each(|age| *age += TICK);
+        self.attended_for = self.attended_for.saturating_sub(TICK);
         if ends_period {
             self.round_trips.end_period();
             self.heartbeat_gaps.end_period();
@@ -181,7 +189,7 @@ impl Link {
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
-        self.report()?.finding
+        self.report().and_then(|report| report.finding).or(self.hearsay)
     }
 
     /// The round trip on the way that calls take. `None`: the peer does not answer there.

@@ -18,9 +18,11 @@ const SLOW_FOR_MIN: Duration = Duration::from_secs(3);
 pub(crate) struct Detour {
     through: Process,
     round_trip: Duration,
+    /// What that process has last heard of the peer.
+    finding: Option<Finding>,
 }
 
-/// The detour that is in use if it still works, and otherwise the fastest one.
+/// The detour that is in use if it still works, and otherwise the fastest one. A degraded process comes last.
 pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Option<Detour> {
     let link = &links[to];
     let usable = links.iter().filter(|(_, first)| first.state == LinkState::Healthy);
@@ -30,10 +32,16 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
         let age = first.heard_ago? + second.heard_ago + round_trip;
         let is_news = age + TICK < link.silence();
         let answers_here = link.silence() <= link.round_trip + TICK || link.relay.is_some();
-        (is_news || answers_here).then(|| Detour { through: through.clone(), round_trip })
+        (is_news || answers_here).then(|| Detour {
+            through: through.clone(),
+            round_trip,
+            finding: second.finding,
+        })
     });
     let in_use = link.relay.as_ref().map(|relay| &relay.through);
-    detours.min_by_key(|detour| (Some(&detour.through) != in_use, detour.round_trip))
+    detours.min_by_key(|it| {
+        (links[&it.through].finding().is_some(), Some(&it.through) != in_use, it.round_trip)
+    })
 }
 
 impl Link {
@@ -47,6 +55,9 @@ impl Link {
     ) {
         let is_silent = self.silence() >= election_timeout + self.distance() * ROUND_TRIPS;
         let is_overdue = self.silence() > self.round_trip + TICK;
+        if let Some(detour) = detour.as_ref().filter(|_| is_overdue) {
+            self.hearsay = detour.finding;
+        }
         let slowness = detour
             .as_ref()
             .filter(|_| !is_degraded)
@@ -72,7 +83,12 @@ impl Link {
         } else if is_healthy {
             self.link_failures.work();
         }
-        let stays = self.relay.is_some() && !self.link_failures.hold_left().is_zero();
+        let is_same = self
+            .relay
+            .as_ref()
+            .zip(detour.as_ref())
+            .is_some_and(|(old, new)| old.through == new.through);
+        let stays = is_same && !self.link_failures.hold_left().is_zero();
         self.relay = match detour {
             _ if !needs_relay && !stays => None,
             Some(it) => Some(Relay { through: it.through, round_trip: Some(it.round_trip) }),

@@ -106,9 +106,12 @@ fn one_distant_or_lossy_process_is_degraded_within_seven_seconds() {
 
 #[test]
 fn one_starved_process_or_slow_disk_is_degraded() {
-    let mut cluster = Cluster::new();
-    cluster.scheduling[2] = (50, 10);
-    cluster.run(7_000, LOCAL).expect_only_2(Symptom::Stall);
+    // A twentieth of a core, and a fifth.
+    for scheduling in [(50, 10), (32, 36)] {
+        let mut cluster = Cluster::new();
+        cluster.scheduling[2] = scheduling;
+        cluster.run(7_000, LOCAL).expect_only_2(Symptom::Stall);
+    }
     let mut cluster = Cluster::new();
     cluster.own[2].sync = ms(500);
     cluster.run(7_000, LOCAL).expect_only_2(Symptom::Sync);
@@ -252,4 +255,24 @@ fn a_runtime_that_is_late_without_working_is_stalled() {
     let mut cluster = Cluster::new();
     cluster.own[2].lag = ms(50);
     cluster.run(7_000, LOCAL).expect_only_2(Symptom::Stall);
+}
+
+#[test]
+fn a_verdict_passes_around_a_cut_link() {
+    let mut cluster = Cluster::new();
+    cluster.run(3_000, CUT).own[1].sync = ms(500);
+    assert!(cluster.run(8_000, CUT).view(0, 1).finding.is_some());
+    cluster.own[1].sync = ms(1);
+    assert!(cluster.run(8_000, CUT).view(0, 1).is_healthy());
+}
+
+#[test]
+fn a_peer_without_a_common_shard_is_probed_rarely_unless_a_stream_needs_it() {
+    let mut detector = Detector::new(0);
+    detector.watch(&[(node(1), false)].into());
+    let probes =
+        |it: &mut Detector| (0..PERIOD_TICKS).flat_map(|_| it.tick(OwnSample::default())).count();
+    assert_eq!(probes(&mut detector), 1);
+    detector.attend_to(&node(1));
+    assert_eq!([probes(&mut detector), probes(&mut detector)], [6, 1]);
 }

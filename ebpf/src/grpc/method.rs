@@ -15,9 +15,9 @@ pub enum Method {
     Heartbeat,
     /// Hub/Heartbeats, whose messages are reported as those of Raft/Heartbeat that they hold.
     Heartbeats,
-    /// Links/Probe, whose messages are not decoded.
+    /// Links/Probe, whose messages are not shown.
     Probe,
-    /// Links/Tunnel, likewise.
+    /// Links/Tunnel, whose messages are not decoded.
     Tunnel,
     /// Raft/Vote
     Vote,

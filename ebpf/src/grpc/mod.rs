@@ -269,6 +269,8 @@ impl Calls {
                     let read = open.heartbeats.read(request, encoded, time_ns, emit);
                     self.unread.messages += u64::from(read.is_none());
                 }
+                // They say nothing of clients or replication; the metrics have their results.
+                Some((call, _)) if call.method == Method::Probe => {}
                 Some((call, message)) => {
                     let (latency_ns, idle) = open.pair(&message, request, time_ns);
                     emit(PeerEvent::Message {

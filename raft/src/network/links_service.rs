@@ -50,3 +50,30 @@ impl Links for LinksService {
         Ok(Response::new(chunks.map(Ok).boxed()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use health::Process;
+    use tokio_stream::wrappers::TcpListenerStream;
+    use tonic::Code;
+
+    use super::*;
+    use crate::pb::links_client::LinksClient;
+
+    #[tokio::test]
+    async fn a_tunnel_is_refused_to_a_stranger_and_to_an_unknown_process() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let service = LinksService::server(Hub::default(), Identity::new("c", 2).ok());
+        let router = crate::peer_server().add_service(service);
+        tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+        let mut client = LinksClient::connect(format!("http://{address}")).await.unwrap();
+        for (cluster, refusal) in [("other", Code::PermissionDenied), ("c", Code::NotFound)] {
+            // A name is never taken for an address.
+            let to = Some(probe::name(&Process::Machine(address.as_str().into())));
+            let first = futures::stream::iter([pb::TunnelData { to, ..Default::default() }]);
+            let request = Identity::new(cluster, 1).unwrap().request(2, first);
+            assert_eq!(client.tunnel(request).await.unwrap_err().code(), refusal);
+        }
+    }
+}

@@ -52,10 +52,16 @@ pub(super) fn answer(health: &Health, probe: pb::ProbeRequest) -> pb::ProbeReply
     let Report { boot, vitals, finding, is_stopping, sightings } =
         health.detector().report(&doubted);
     let us = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+    let encode = |it: Finding| pb::Finding {
+        symptom: it.symptom.name().into(),
+        measured_us: us(it.measured),
+        usual_us: us(it.usual),
+    };
     let sighting = |it: &Sighting| pb::Sighting {
         of: Some(name(&it.of)),
         round_trip_us: us(it.round_trip),
         heard_ago_us: us(it.heard_ago),
+        finding: it.finding.map(encode),
     };
     pb::ProbeReply {
         sent_at_us: probe.sent_at_us,
@@ -64,11 +70,7 @@ pub(super) fn answer(health: &Health, probe: pb::ProbeRequest) -> pb::ProbeReply
         jitter_us: us(vitals.jitter),
         stall_us: us(vitals.stall),
         sync_us: us(vitals.sync),
-        finding: finding.map(|it| pb::Finding {
-            symptom: it.symptom.name().into(),
-            measured_us: us(it.measured),
-            usual_us: us(it.usual),
-        }),
+        finding: finding.map(encode),
         is_stopping,
         sightings: sightings.iter().map(sighting).collect(),
     }
@@ -91,6 +93,7 @@ fn read_report(reply: pb::ProbeReply) -> Report {
             of: read_name(it.of?),
             round_trip: time(it.round_trip_us),
             heard_ago: time(it.heard_ago_us),
+            finding: it.finding.map(finding),
         })
     };
     Report {

@@ -504,7 +504,7 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open_dir(dir.path(), LogOptions::default()).unwrap().group(0).reader();
     let mut network = Network {
-        distances: Arc::default(),
+        placement: Arc::default(),
         piggybacks: Arc::default(),
         group: 0,
         peers,
@@ -515,7 +515,6 @@ async fn a_snapshot_is_sent_at_most_one_window_ahead_of_the_learner() {
         growth,
         log,
         clocks: Arc::new(crate::clocks::Clocks::new(1)),
-        reversions: Arc::default(),
         condition: Arc::new(crate::group::Condition::at_start(false).into()),
     };
     let mut link = network.new_client(2, &openraft::BasicNode::new(address)).await;

@@ -101,6 +101,7 @@ impl Answers {
         let newer = folder.topology().filter(|known| known.epoch() > known_epoch);
         let broken = self.machine.breakdowns.lock();
         proto::DescribeResponse {
+            level_max: raft::LEVEL_MAX,
             machine,
             fleet_id: folder
                 .topology()

@@ -3342,6 +3342,9 @@ pub struct DescribeResponse {
     pub epoch: u64,
     #[prost(uint64, repeated, tag = "11")]
     pub meta_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// The highest feature level that its version understands. Not before 0.5.0.
+    #[prost(uint32, tag = "12")]
+    pub level_max: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimRequest {

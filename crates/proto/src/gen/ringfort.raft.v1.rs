@@ -62,6 +62,8 @@ pub struct Sighting {
     pub round_trip_us: u32,
     #[prost(uint32, tag = "3")]
     pub heard_ago_us: u32,
+    #[prost(message, optional, tag = "4")]
+    pub finding: ::core::option::Option<Finding>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TunnelData {

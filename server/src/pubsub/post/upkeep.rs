@@ -129,6 +129,7 @@ impl Post {
         let needs_all =
             links.are_mostly(|peer, reach| reach == Reach::Silent || self.is_erratic(peer));
         for link in &links.all {
+            self.health.get().inspect(|it| it.detector().attend_to(&link.peer.process()));
             link.state.lock().is_expendable = !needs_all && self.is_erratic(&link.peer);
             let ticks_max =
                 self.timeout(&link.peer, self.silence_max()).div_duration_f64(self.tick());
