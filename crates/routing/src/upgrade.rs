@@ -12,10 +12,9 @@ use cluster::admin::proto::admin_client::AdminClient;
 use cluster::fleet::{Fleet, Machine};
 use cluster::topology::Shard;
 use futures::future::join_all;
-use proto::forward::AwaitUsersRequest;
-use proto::forward::clients_client::ClientsClient;
+use proto::admin::DescribeRequest;
+use proto::admin::machine_service_client::MachineServiceClient;
 use raft::{Group, LEVEL_MAX, Level, NodeId};
-use tonic::Code;
 
 use crate::meta::{META_SHARD, machine_name};
 use crate::router::Router;
@@ -327,7 +326,7 @@ async fn raise(router: &Router, reason: Reason) -> Result<(), UpgradeError> {
         target = target.min(status.level_max);
     }
     if !follows {
-        expect_upgraded_spares(router).await?;
+        expect_upgraded_spares(router, target).await?;
     }
     for group in led {
         let raised = group.raise_level(target).await;
@@ -336,8 +335,8 @@ async fn raise(router: &Router, reason: Reason) -> Result<(), UpgradeError> {
     Ok(())
 }
 
-/// A spare of 0.3.0 would get a replica that it cannot run. It has no node to ask, but lacks this call.
-async fn expect_upgraded_spares(router: &Router) -> Result<(), UpgradeError> {
+/// An older spare would get a replica that it cannot run. It has no node to ask, so the machine is asked.
+async fn expect_upgraded_spares(router: &Router, target: raft::Level) -> Result<(), UpgradeError> {
     let topology = router.topology();
     let has_node = |machine: &Machine| {
         machine.seat_ids().any(|((_, at), _)| topology.replicas().any(|(_, it)| it.client == at))
@@ -346,18 +345,12 @@ async fn expect_upgraded_spares(router: &Router) -> Result<(), UpgradeError> {
     let asked = spares.map(async |spare| {
         let channel = router.peers.machine(&machine_name(spare));
         let silent = || UpgradeError::SilentSpare(spare.address.clone());
-        let mut client = ClientsClient::new(channel.ok_or_else(silent)?);
-        let asked =
-            client.await_users(router.identity().request(0, AwaitUsersRequest { epoch: 0 }));
-        match tokio::time::timeout(STATUS_TIMEOUT, asked)
-            .await
-            .map_err(|_| silent())?
-            .map_err(|it| it.code())
-        {
-            // The refusal means that it has not heard of its cluster yet.
-            Ok(_) | Err(Code::PermissionDenied) => Ok(()),
-            Err(Code::Unimplemented) => Err(UpgradeError::OldSpare(spare.address.clone())),
-            Err(_) => Err(silent()),
+        let mut client = MachineServiceClient::new(channel.ok_or_else(silent)?);
+        let asked = client.describe(DescribeRequest { known_epoch: u64::MAX });
+        let answer = tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok().and_then(Result::ok);
+        match answer.ok_or_else(silent)?.get_ref().level_max >= target {
+            true => Ok(()),
+            false => Err(UpgradeError::OldSpare(spare.address.clone())),
         }
     });
     join_all(asked).await.into_iter().collect()
