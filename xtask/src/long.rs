@@ -47,7 +47,10 @@ pub(crate) fn run(parts: &[Part]) -> TaskResult {
                     sim::run_seeds_of_today(SEEDS[3], sim::Kind::Liveness)
                 });
             }
-            Part::Faults => steps.run("faults", || faults::run(&[])),
+            Part::Faults => {
+                steps.run("faults", || faults::run(&[]));
+                steps.run("gray faults", || faults::run(&["gray".into()]));
+            }
             Part::Upgrade => steps
                 .run("upgrade", || releases::upgrade(releases::PREVIOUS_RELEASE, UPGRADE_ROUNDS)),
             Part::Kube => steps.run("Kubernetes", || kube::run(&[])),

@@ -91,6 +91,7 @@ enum Task {
     /// Injects faults into real clusters: crashes, partitions, power cuts, damaged disks.
     Faults {
         /// Passed on: names of faults [default: all], `--rounds N`, `--seconds S`, `--shards N`, `--transactions`.
+        /// With `gray` first: the faults under which a machine keeps running, but badly.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },

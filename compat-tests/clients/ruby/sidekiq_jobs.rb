@@ -11,6 +11,7 @@ JOB_S = 0.1
 # Sidekiq's keys have no prefix, but those of the queues contain their names.
 QUEUES = %w[critical default low].map { |name| "#{ENV["KEY_TAG"]}#{name}" }
 
+ENV["NETWORK_TIMEOUT_S"]&.then { |text| Sidekiq.default_configuration.redis = {network_timeout: Integer(text)} }
 Sidekiq.configure_server { |config| config.queues = QUEUES }
 
 # Whether jobs must not end yet, so that a backlog builds up.

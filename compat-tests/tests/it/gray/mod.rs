@@ -6,3 +6,4 @@ mod disks;
 mod placement;
 mod regions;
 mod sidekiq;
+mod status;

@@ -1,4 +1,5 @@
-//! Sidekiq with its defaults, on one cluster that suffers every gray fault in turn.
+//! Sidekiq on a cluster that suffers every gray fault in turn. It has its defaults, except where the syncs of one
+//! transaction take longer than its timeout, which the manual tells users to raise then.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,15 +20,25 @@ const JOB_TIME: Duration = Duration::from_secs(5);
 const JOB_SYNCS: u32 = 30;
 /// For the jobs that are queued when a fault ends.
 const BACKLOG_LIMIT: Duration = Duration::from_secs(60);
+/// Three such syncs in a row use up Sidekiq's default `network_timeout`.
+const SYNC_BEYOND_DEFAULT: Duration = Duration::from_secs(1);
+const RAISED_TIMEOUT_S: &str = "60";
 
 #[test]
 #[ignore = "cargo xtask long: root, frameworks, alone"]
 fn sidekiq_runs_every_acknowledged_job_through_all_gray_faults() {
     let scenarios = SCENARIOS.iter().filter(|scenario| scenario.hosts == 3);
     let faults: Vec<Fault> = scenarios.map(|scenario| scenario.fault).collect();
+    let (slowest, others) =
+        faults.into_iter().partition(|it| it.sync_time() >= SYNC_BEYOND_DEFAULT);
+    run_through(others, None);
+    run_through(slowest, Some(RAISED_TIMEOUT_S));
+}
+
+fn run_through(faults: Vec<Fault>, timeout_s: Option<&str>) {
     let mut testbed = Testbed::start(3, 3, &faults);
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let mut sidekiq = Sidekiq::start(&testbed.machines, dir.path());
+    let mut sidekiq = Sidekiq::start(&testbed.machines, dir.path(), timeout_s);
     timing::expect(sidekiq.completes_a_job(LIMIT), "Sidekiq does not begin");
     let (shard, mut stalled) = (testbed.shard_of("queue:default"), Vec::new());
     let mut lost = BTreeSet::new();
@@ -64,12 +75,13 @@ struct Sidekiq {
 }
 
 impl Sidekiq {
-    fn start(machines: &Machines, dir: &Path) -> Sidekiq {
+    fn start(machines: &Machines, dir: &Path, timeout_s: Option<&str>) -> Sidekiq {
         let framework = FRAMEWORKS.iter().find(|it| it.name == "Sidekiq").expect("it is listed");
         let start = |name: &str, program: usize, host| {
             let url = format!("redis://:{PASSWORD}@{}:{}", machines.ip(host), machines.port(host));
             let commands = framework.commands(&url, None, &dir.join("hold"));
             let mut commands = commands.expect("run `cargo xtask install frameworks`");
+            commands[program].envs(timeout_s.map(|it| ("NETWORK_TIMEOUT_S", it)));
             Process::start(&format!("{name}-{host}"), &mut commands[program], dir)
         };
         Sidekiq {
