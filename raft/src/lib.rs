@@ -21,7 +21,7 @@
 //! | growth; a lost majority | `group::growth` hands Raft a log, `group::takeover` one member (decision 0042) |
 //! | a disk that fills | `disk::volume` measures it, and `group::disk_watch` acts (decision 0048) |
 //! | a disk that hangs | `log::disk_wait` notices it, and `group::withdrawal` gives up the lead |
-//! | sick peers, broken links | `network::monitor` runs the failure detector; `group::placement` moves the lead (decision 0050) |
+//! | sick peers, broken links | `network::monitor` runs the failure detector; `group::placement` moves the lead |
 
 mod archive;
 mod checkpoint;

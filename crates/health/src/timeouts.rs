@@ -42,7 +42,7 @@ impl Detector {
         wait.min(configured * LEADER_WAIT_MAX)
     }
 
-    /// How long it takes until the fastest majority of this process and these `others` has stored something and said so.
+    /// The time until the fastest majority of this process and these `others` has stored something and said so.
     pub fn quorum_time(&self, others: &[Process]) -> Duration {
         let time = |link: &Link| Some(link.delay()? + sync_time(link).max(self.own_sync_time()));
         self.of_quorum(others, time).unwrap_or(self.own_sync_time())

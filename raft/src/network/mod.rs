@@ -11,7 +11,7 @@
 //! Between machines, all nodes share their connections (`hub`, `machine_link`) and one message for their heartbeats
 //! (`heartbeat_stream`). `channel` chooses the way for each call.
 //!
-//! `monitor` runs the failure detector of the process, and sends its probes (`probe`). While it finds a link broken, the
+//! `monitor` runs the failure detector of the process, and sends its probes (`probe`). While a link is broken, the
 //! `connections` on that link go through a `tunnel` at a third process.
 //!
 //! Every call names its cluster, sender and receiver (see `identity`); any other node refuses it before it

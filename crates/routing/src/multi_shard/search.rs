@@ -85,7 +85,7 @@ impl Searching {
         self.authorize(&request).await?;
         let answer = self.query(&request, args).await;
         if answer.is_err() {
-            // The name may have passed to another index meanwhile. Parts have their index's prefixes, but errors do not.
+            // The name may have passed to another index meanwhile. Errors lack the index's prefixes.
             self.authorize(&request).await?;
         }
         answer
