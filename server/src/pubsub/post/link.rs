@@ -89,13 +89,14 @@ pub(super) struct State {
     reports_gaps: bool,
     unlinked_ticks: u32,
     /// Letters that were dropped; how many of them it was told of, and the others.
-    dropped: u64,
+    pub(super) dropped: u64,
     told_dropped: u64,
     pub(super) relayed_dropped: u64,
     /// The end of the letter that told it.
     gap_end: u64,
-    /// The others have acknowledged that it is given up.
-    pub(super) is_witnessed: bool,
+    /// How many the others have acknowledged, and how many there were when its last stream began.
+    pub(super) witnessed_dropped: u64,
+    greeted_dropped: u64,
 }
 
 impl Link {
@@ -161,7 +162,8 @@ impl Link {
                 state.drop_letters();
             }
             state.resend();
-            (state.boot, state.reach, state.is_witnessed) = (receipt.boot, Reach::Up, false);
+            (state.boot, state.reach, state.greeted_dropped) =
+                (receipt.boot, Reach::Up, state.dropped);
             (state.subscribed, state.version, state.told_version) = Default::default();
             self.tell_gap(state);
         }
@@ -243,6 +245,16 @@ impl State {
 
     pub(super) fn is_given_up(&self) -> bool {
         matches!(self.reach, Reach::Silent | Reach::Stopped)
+    }
+
+    /// Whether it may have missed letters without knowing that. It may be back before it has been told.
+    pub(super) fn may_be_unaware(&self) -> bool {
+        self.is_given_up() || self.told_dropped < self.dropped || self.acknowledged < self.gap_end
+    }
+
+    /// Whether the others know of a gap that closes all who have missed a letter.
+    pub(super) fn is_witnessed(&self) -> bool {
+        self.witnessed_dropped == self.dropped || self.witnessed_dropped > self.greeted_dropped
     }
 
     /// Whether its present subscribers get what is published from now on.
@@ -431,6 +443,24 @@ mod tests {
         link.received(&Receipt { offset, ..Receipt::default() }, NOW * 2);
         assert_eq!(send(&link, "other", "c", NOW * 2), (0, Some(0)));
         assert_eq!(link.gap(&link.state.lock()).unwrap().dropped, 1);
+    }
+
+    #[test]
+    fn a_gap_needs_witnesses_until_it_is_told_also_if_its_process_is_back() {
+        let link = Link::new(Peer::Node(2));
+        let needs_witnesses = || {
+            let state = link.state.lock();
+            state.may_be_unaware() && !state.is_witnessed()
+        };
+        for dropped in 1..=2 {
+            link.lost(Reach::Silent);
+            send(&link, "news", "a", NOW);
+            assert!(needs_witnesses());
+            link.received(&greeting(0), NOW);
+            assert!(needs_witnesses());
+            link.state.lock().witnessed_dropped = dropped;
+            assert!(!needs_witnesses());
+        }
     }
 
     #[test]

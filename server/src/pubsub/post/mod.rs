@@ -239,10 +239,14 @@ impl Post {
         let given_up = arrival(ticket).await;
         if given_up.is_empty() {
             return Ok(());
-        } else if given_up.iter().any(|link| !link.state.lock().is_witnessed) {
+        } else if given_up.iter().any(|link| !link.state.lock().is_witnessed()) {
             // So they learn of it even if this process dies.
+            let counts: Vec<u64> = given_up.iter().map(|link| link.state.lock().dropped).collect();
             arrival(self.relay_gaps(true)).await;
-            given_up.iter().for_each(|link| link.state.lock().is_witnessed = true);
+            for (link, dropped) in given_up.iter().zip(counts) {
+                let mut state = link.state.lock();
+                state.witnessed_dropped = state.witnessed_dropped.max(dropped);
+            }
         }
         if self.links.read().are_mostly_silent() { Err(CutOff) } else { Ok(()) }
     }
@@ -253,7 +257,7 @@ impl Post {
         for link in &links.all {
             let gap = {
                 let state = &mut *link.state.lock();
-                let gap = link.gap(state).filter(|_| state.is_given_up());
+                let gap = link.gap(state).filter(|_| state.may_be_unaware());
                 gap.filter(|gap| {
                     std::mem::replace(&mut state.relayed_dropped, gap.dropped) < gap.dropped || all
                 })
@@ -262,8 +266,11 @@ impl Post {
                 gap.iter().flat_map(|gap| links.all.iter().map(move |other| (gap, other)))
             {
                 let state = &mut *other.state.lock();
-                if matches!(state.reach, Reach::Up | Reach::Trying) {
-                    ticket.add(other, state.send_gap(gap.clone()));
+                if matches!(state.reach, Reach::Up | Reach::Trying) && !Arc::ptr_eq(link, other) {
+                    let end = state.send_gap(gap.clone());
+                    if !state.is_expendable {
+                        ticket.add(other, end);
+                    }
                 }
             }
         }
@@ -316,13 +323,13 @@ impl Post {
     }
 }
 
-/// Waits for a ticket's letters. Returns the links that have dropped them.
+/// Waits for a ticket's letters. Returns the links that may have dropped them.
 async fn arrival(Ticket { mut ends, .. }: Ticket) -> Vec<Arc<Link>> {
     for (link, end) in &ends {
         // The sender lives as long as the link.
         let _ = link.done.subscribe().wait_for(|done| done >= end).await;
     }
-    ends.retain(|(link, _)| link.state.lock().is_given_up());
+    ends.retain(|(link, _)| link.state.lock().may_be_unaware());
     ends.into_iter().map(|(link, _)| link).collect()
 }
 

@@ -32,17 +32,18 @@ pub(super) struct Links {
 impl Links {
     /// Whether more than half of the cluster's processes are silent. This one may be the one that is cut off.
     pub(super) fn are_mostly_silent(&self) -> bool {
-        self.are_mostly(|_, reach| reach == Reach::Silent)
+        self.compare_with_half(|_, reach| reach == Reach::Silent).is_gt()
     }
 
-    fn are_mostly(&self, holds: impl Fn(&Peer, Reach) -> bool) -> bool {
+    /// Compares the number of processes of which something holds with half of all.
+    fn compare_with_half(&self, holds: impl Fn(&Peer, Reach) -> bool) -> std::cmp::Ordering {
         let (mut voters, mut count) = (1, 0);
         for link in &self.all {
             let state = link.state.lock();
             voters += usize::from(state.is_voter);
             count += usize::from(state.is_voter && holds(&link.peer, state.reach));
         }
-        2 * count > voters
+        (2 * count).cmp(&voters)
     }
 }
 
@@ -126,8 +127,9 @@ impl Post {
     fn check(&self, wants_reports: bool) {
         self.take_own_sources();
         let links = self.links.read();
-        let needs_all =
-            links.are_mostly(|peer, reach| reach == Reach::Silent || self.is_erratic(peer));
+        let needs_all = links
+            .compare_with_half(|peer, reach| reach == Reach::Silent || self.is_erratic(peer))
+            .is_ge();
         for link in &links.all {
             self.health.get().inspect(|it| it.detector().attend_to(&link.peer.process()));
             link.state.lock().is_expendable = !needs_all && self.is_erratic(&link.peer);
