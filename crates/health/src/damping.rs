@@ -19,6 +19,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
 pub(crate) struct Damping {
     failures: u32,
     hold_left: Duration,
+    doubt_left: Duration,
     trusted_for: Duration,
     /// The present hold is for that, and not only for an outage.
     was_degraded: bool,
@@ -42,7 +43,7 @@ impl Damping {
 
     /// It is not to be used for a moment, but has not failed.
     pub(crate) fn doubt(&mut self) {
-        self.hold_left = self.hold_left.max(FIRST_HOLD);
+        self.doubt_left = FIRST_HOLD;
     }
 
     /// Forgets the failures, unless it was degraded.
@@ -54,6 +55,7 @@ impl Damping {
 
     /// It has worked for a tick.
     pub(crate) fn work(&mut self) {
+        self.doubt_left = self.doubt_left.saturating_sub(TICK);
         if !self.hold_left.is_zero() {
             self.hold_left = self.hold_left.saturating_sub(TICK);
         } else if self.trusted_for < FORGOTTEN_AFTER {
@@ -65,7 +67,7 @@ impl Damping {
 
     /// For how long it still has to work before it is used again.
     pub(crate) fn hold_left(&self) -> Duration {
-        self.hold_left
+        self.hold_left.max(self.doubt_left)
     }
 
     fn restart_hold(&mut self) {

@@ -1,6 +1,6 @@
 //! The detector's state, its inputs, and its verdicts on processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::link::Link;
@@ -35,6 +35,7 @@ pub struct Detector {
     boot: u64,
     pub(crate) election_timeout: Duration,
     pub(crate) links: BTreeMap<Process, Link>,
+    wanted: BTreeSet<Process>,
     tick_in_period: u32,
     lags: Window,
     syncs: Window,
@@ -65,6 +66,7 @@ impl Detector {
             boot,
             election_timeout: DEFAULT_ELECTION_TIMEOUT,
             links: BTreeMap::new(),
+            wanted: BTreeSet::new(),
             tick_in_period: 0,
             lags: Window::default(),
             syncs: Window::default(),
@@ -91,8 +93,26 @@ impl Detector {
         }
     }
 
+    /// Somebody waits for a peer, which may not be watched.
+    pub fn want(&mut self, peer: &Process) {
+        self.wanted.insert(peer.clone());
+    }
+
+    /// The peers that were wanted since the last time.
+    pub fn take_wanted(&mut self) -> BTreeSet<Process> {
+        std::mem::take(&mut self.wanted)
+    }
+
+    /// The relay to a peer has not opened a tunnel. Any other one is preferred from now on.
+    pub fn relay_failed(&mut self, peer: &Process) {
+        if let Some(link) = self.links.get_mut(peer) {
+            link.failed_relay = link.relay.as_ref().map(|relay| relay.through.clone());
+        }
+    }
+
     /// Has a peer probed in each tick of the next period, for a stream that cannot wait long for a detour.
     pub fn attend_to(&mut self, peer: &Process) {
+        self.want(peer);
         if let Some(link) = self.links.get_mut(peer) {
             link.attended_for = TICK * PERIOD_TICKS;
         }

@@ -135,6 +135,7 @@ pub(crate) struct Link {
     /// For how long another process has offered a better way to it.
     pub(crate) detour_for: Duration,
     pub(crate) relay: Option<Relay>,
+    pub(crate) failed_relay: Option<Process>,
     pub(crate) link_failures: Damping,
     pub(crate) peer_failures: Damping,
 }

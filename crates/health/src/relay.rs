@@ -40,7 +40,13 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
     });
     let in_use = link.relay.as_ref().map(|relay| &relay.through);
     detours.min_by_key(|it| {
-        (links[&it.through].finding().is_some(), Some(&it.through) != in_use, it.round_trip)
+        let has_failed = link.failed_relay.as_ref() == Some(&it.through);
+        (
+            has_failed,
+            links[&it.through].finding().is_some(),
+            Some(&it.through) != in_use,
+            it.round_trip,
+        )
     })
 }
 

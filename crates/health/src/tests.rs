@@ -276,3 +276,38 @@ fn a_peer_without_a_common_shard_is_probed_rarely_unless_a_stream_needs_it() {
     detector.attend_to(&node(1));
     assert_eq!([probes(&mut detector), probes(&mut detector)], [6, 1]);
 }
+
+#[test]
+fn the_hold_doubles_with_each_relapse_into_packet_loss() {
+    let mut cluster = Cluster::new();
+    for hold_s in [20, 40, 80] {
+        cluster.run(10_000, |(_, b), tick| Some(if b == 2 && tick % 4 == 0 { 200 } else { 1 }));
+        assert_eq!(cluster.view(0, 2).hold.as_secs(), hold_s);
+        assert!(cluster.run(120_000, LOCAL).view(0, 2).may_lead());
+    }
+}
+
+#[test]
+fn timeouts_allow_for_a_distant_process_once_the_majority_needs_it() {
+    let mut cluster = Cluster::new();
+    assert!(
+        cluster.run(9_000, |(_, b), _| Some(if b == 2 { 250 } else { 1 })).all[0].slack() < ms(10)
+    );
+    assert!(cluster.run(900, |link, _| (link == (0, 2)).then_some(250)).all[0].slack() > ms(1_000));
+}
+
+#[test]
+fn a_relay_that_opens_no_tunnel_is_replaced() {
+    let mut detector = Detector::new(0);
+    detector.watch(&(1..=3).map(|it| (node(it), true)).collect());
+    let sighting = Sighting { of: node(1), round_trip: ms(1), heard_ago: ms(0), finding: None };
+    let report = Report { sightings: vec![sighting], ..Report::default() };
+    for expected in [2, 3] {
+        for _ in 0..10 {
+            detector.tick(OwnSample::default());
+            (2..=3).for_each(|it| detector.answered(&node(it), ms(1), Some(report.clone())));
+        }
+        assert_eq!(detector.status(&node(1)).unwrap().relay, Some(node(expected)));
+        detector.relay_failed(&node(1));
+    }
+}

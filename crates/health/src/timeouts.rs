@@ -60,10 +60,14 @@ impl Detector {
     }
 
     /// How much longer than on a local network with fast disks a piece of work may take that needs several commits, or
-    /// an election, in any shard. A degraded minority does not count, since it leads nothing.
+    /// an election, in any shard. A degraded minority does not count, since it leads nothing, unless a majority
+    /// may need it in place of a partner that is gone.
     pub fn slack(&self) -> Duration {
         let reachable = || self.links.values().filter(|link| link.delay().is_some());
-        let delays = reachable().filter(|link| link.finding().is_none()).filter_map(Link::delay);
+        let needs_all = self.links.values().any(|link| link.is_partner && link.delay().is_none());
+        let delays = reachable()
+            .filter(|link| needs_all || link.finding().is_none())
+            .map(tolerated_round_trip);
         let sync = upper_median(reachable().map(sync_time).chain([self.own_sync_time()]));
         (delays.max().unwrap_or_default().min(ROUND_TRIP_MAX) + sync.unwrap_or_default()) * STEPS
     }
@@ -78,6 +82,12 @@ impl Detector {
                 || link.finding().is_some_and(|it| it.symptom != Symptom::Distance)
                 || disk.holds(self.election_timeout, self.election_timeout)
         })
+    }
+
+    /// How long a sync takes at the partners.
+    pub fn usual_sync_time(&self) -> Duration {
+        upper_median(self.links.values().filter(|link| link.is_partner).map(sync_time))
+            .unwrap_or_default()
     }
 
     fn own_sync_time(&self) -> Duration {

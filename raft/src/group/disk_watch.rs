@@ -32,14 +32,16 @@ pub(crate) struct DiskStates {
     /// The others that are full, by their last answers to heartbeats.
     full: Mutex<BTreeSet<NodeId>>,
     changed: Notify,
+    /// [`Group::dispensable_followers`] at the last check with little room.
+    dispensable: Mutex<BTreeSet<NodeId>>,
     /// Ends what is being sent to a follower.
     give_up: Mutex<BTreeMap<NodeId, Arc<Notify>>>,
 }
 
 impl DiskStates {
-    /// Whether this replica's disk is short of room.
-    pub(crate) fn is_short(&self) -> bool {
-        self.own.lock().is_short
+    /// Whether there is no room to keep a checkpoint for a snapshot to this follower.
+    pub(crate) fn refuses_snapshot(&self, node: NodeId) -> bool {
+        self.own.lock().is_short && self.dispensable.lock().contains(&node)
     }
 
     /// Resolves when the entries or the snapshot that are being sent to a follower must no longer be kept for it.
@@ -67,12 +69,17 @@ impl Group {
         *self.inner.disks.own.lock()
     }
 
+    /// The followers that do not store what they are sent, if a majority remains without them.
+    pub(super) fn dispensable_followers(&self, status: &GroupStatus) -> BTreeSet<NodeId> {
+        dispensable(self.node(), status, |node| self.peers().is_stuck(node))
+    }
+
     fn give_up_stuck_followers(&self) {
-        for (node, _) in self.status().matched {
-            if self.inner.snapshot_transfers.to(node).is_some() && self.peers().is_stuck(node) {
-                self.inner.disks.give_up(node);
-            }
-        }
+        let (inner, nodes) = (&self.inner, self.dispensable_followers(&self.status()));
+        inner.disks.dispensable.lock().clone_from(&nodes);
+        let receivers =
+            nodes.into_iter().filter(|node| inner.snapshot_transfers.to(*node).is_some());
+        receivers.for_each(|node| inner.disks.give_up(node));
     }
 
     fn must_not_grow(&self) -> bool {
@@ -82,6 +89,23 @@ impl Group {
             && !full.is_empty()
             && lacks_quorum_with_room(self.node(), &self.status(), &full)
     }
+}
+
+fn dispensable(
+    own: NodeId,
+    status: &GroupStatus,
+    is_stuck: impl Fn(NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let stores =
+        |node: NodeId| node == own || (status.answering.contains(&node) && !is_stuck(node));
+    let has_majority =
+        2 * status.voters.iter().filter(|node| stores(**node)).count() > status.voters.len();
+    status
+        .matched
+        .iter()
+        .map(|(node, _)| *node)
+        .filter(|node| has_majority && is_stuck(*node))
+        .collect()
 }
 
 fn lacks_quorum_with_room(own: NodeId, status: &GroupStatus, full: &BTreeSet<NodeId>) -> bool {
@@ -216,6 +240,21 @@ impl EarlyCheckpoints {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stuck_follower_is_not_given_up_while_the_quorum_needs_it() {
+        let given_up = |answering: &[NodeId]| {
+            let (voters, matched) = (vec![1, 2, 3], vec![(2, None), (3, None)]);
+            let status = GroupStatus {
+                voters,
+                matched,
+                answering: answering.into(),
+                ..GroupStatus::default()
+            };
+            dispensable(1, &status, |node| node == 3).contains(&3)
+        };
+        assert_eq!([given_up(&[2, 3]), given_up(&[3])], [true, false]);
+    }
 
     #[test]
     fn data_may_grow_while_a_quorum_has_room() {

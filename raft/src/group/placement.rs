@@ -23,6 +23,10 @@ use crate::{Flaw, NodeId};
 const CHECK_INTERVAL: Duration = Duration::from_millis(300);
 /// The longest pause after a transfer has failed. Each attempt may stop the group for an election.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// If all healthy voters have failed recently, one of them takes over all the same, but ever more rarely: a fault that
+/// follows the lead would send it round in a circle.
+const LAST_RESORT_PAUSE_MIN: Duration = Duration::from_secs(30);
+const LAST_RESORT_PAUSE_MAX: Duration = Duration::from_secs(1_200);
 /// For how long an operator's choice of a leader stands.
 const PINNED_FOR: Duration = Duration::from_secs(600);
 
@@ -130,12 +134,12 @@ impl Group {
 
     /// Who is to lead in place of this degraded replica. Nobody if the healthy voters are no majority: every commit
     /// would still wait for a degraded one.
-    fn healthy_successor(&self, attempt: usize) -> Option<NodeId> {
+    fn healthy_successor(&self, attempt: usize, ignores_holds: bool) -> Option<NodeId> {
         let others = self.other_voters();
         let statuses = others.iter().filter_map(|node| Some((*node, self.peers().status(*node)?)));
         let mut healthy: Vec<_> = statuses.filter(|(_, it)| it.is_healthy()).collect();
         (2 * healthy.len() > others.len() + 1).then_some(())?;
-        healthy.retain(|(_, it)| it.may_lead());
+        healthy.retain(|(_, it)| ignores_holds || it.may_lead());
         // The groups of one process choose different successors.
         let choice = (self.id() as usize).wrapping_add(attempt).checked_rem(healthy.len())?;
         Some(healthy[choice].0)
@@ -145,6 +149,8 @@ impl Group {
 /// Hands the lead over whenever this process is degraded; ends with the group.
 pub(super) async fn hand_over_while_degraded(group: Weak<Inner>) {
     let (mut backoff, mut attempt) = (Backoff::new(CHECK_INTERVAL, RETRY_DELAY_MAX), 0);
+    let (mut last_resorts, mut last_resort_at) =
+        (Backoff::new(LAST_RESORT_PAUSE_MIN, LAST_RESORT_PAUSE_MAX), Instant::now());
     while !Flaw::DegradedLeads.is_planted() {
         base::tick(CHECK_INTERVAL).await;
         let Some(group) = group.upgrade().map(|inner| Group { inner }) else { return };
@@ -153,9 +159,13 @@ pub(super) async fn hand_over_while_degraded(group: Weak<Inner>) {
             continue;
         }
         let must_go = group.leads() && !group.pin().is_some_and(|pin| pin.was_degraded);
-        let Some(to) = must_go.then(|| group.healthy_successor(attempt)).flatten() else {
-            continue;
-        };
+        let trusted = must_go.then(|| group.healthy_successor(attempt, false)).flatten();
+        let is_last_resort = must_go && trusted.is_none() && Instant::now() >= last_resort_at;
+        let held = is_last_resort.then(|| group.healthy_successor(attempt, true)).flatten();
+        let Some(to) = trusted.or(held) else { continue };
+        if held.is_some() {
+            last_resort_at = Instant::now() + last_resorts.next_delay();
+        }
         tracing::info!(
             group = group.id(),
             to,

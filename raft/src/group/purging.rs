@@ -70,8 +70,9 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
         u64::MAX
     });
     let wanted = log.kept_from(status.checkpoint, entries_max, bytes_max);
+    let dispensable = group.dispensable_followers(&status);
     // Clients would be refused for the sake of a follower that does not catch up.
-    status.answering.retain(|node| !(room.is_short && group.peers().is_stuck(*node)));
+    status.answering.retain(|node| !(room.is_short && dispensable.contains(node)));
     let transfers = &group.inner.snapshot_transfers;
     let sends_snapshot =
         if room.is_short { transfers.is_any_running() } else { transfers.is_any() };
@@ -93,7 +94,7 @@ async fn purge(group: &Group, log: &GroupReader, growth: &LogGrowth) -> Result<b
         group.inner.sequencer.purge(kept - 1).await.map_err(drop)?;
         let is_behind = |matched: &Option<u64>| matched.is_none_or(|index| index + 1 < kept);
         for (node, _) in status.matched.iter().filter(|(_, matched)| is_behind(matched)) {
-            let may_catch_up = !room.is_short && !group.peers().is_stuck(*node);
+            let may_catch_up = !room.is_short && !dispensable.contains(node);
             if !may_catch_up && transfers.to(*node).is_none() {
                 group.inner.disks.give_up(*node);
             }

@@ -436,7 +436,7 @@ impl NetSnapshot<TypeConfig> for Link {
         let mut client = RaftClient::new(self.channel(Class::Snapshots)?)
             .max_encoding_message_size(limits::SNAPSHOT_PART_BYTES_MAX)
             .max_decoding_message_size(limits::SMALL_BYTES_MAX);
-        if self.network.disks.is_short() && self.network.peers.is_stuck(self.target) {
+        if self.network.disks.refuses_snapshot(self.target) {
             return Err(no_room().into());
         }
         let (checkpoint, mut given_up) =

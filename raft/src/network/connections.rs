@@ -46,6 +46,8 @@ struct Detour {
     /// By this name the relay knows the port's process.
     to: Process,
     pool: Pool,
+    /// A tunnel was not opened.
+    has_failed: Arc<AtomicBool>,
 }
 
 /// Runs the tasks of a pool's connections, until they are aborted.
@@ -85,7 +87,12 @@ impl Connections {
 
     /// Changes the path of all calls. Those under way fail: their streams would stay on the old path for ever.
     pub(super) fn set_relay(&self, relay: Option<(Neighbor, Process)>) {
-        let next = relay.map(|(relay, to)| Detour { relay, to, pool: Pool::default() });
+        let next = relay.map(|(relay, to)| Detour {
+            relay,
+            to,
+            pool: Pool::default(),
+            has_failed: Arc::default(),
+        });
         let mut detour = self.detour.lock();
         let old = match std::mem::replace(&mut *detour, next) {
             Some(old) => old.pool,
@@ -93,6 +100,11 @@ impl Connections {
             None => return,
         };
         old.tasks.0.cancel();
+    }
+
+    /// Whether the relay has failed to open a tunnel since the last time.
+    pub(super) fn take_relay_failure(&self) -> bool {
+        self.detour.lock().as_ref().is_some_and(|it| it.has_failed.swap(false, Ordering::Relaxed))
     }
 
     pub(super) fn is_relayed(&self) -> bool {
@@ -103,12 +115,18 @@ impl Connections {
     pub(super) fn of(&self, class: Class) -> Channel {
         self.was_used.store(true, Ordering::Relaxed);
         self.was_called.store(true, Ordering::Relaxed);
-        let Some(Detour { relay, to, pool }) = &mut *self.detour.lock() else {
+        let Some(Detour { relay, to, pool, has_failed }) = &mut *self.detour.lock() else {
             return self.direct(class);
         };
         self.connect(pool, class, || {
-            let (relay, to) = (relay.clone(), to.clone());
-            Path::Tunnel(Arc::new(move || tunnel::open(relay.clone(), class, to.clone()).boxed()))
+            let (relay, to, has_failed) = (relay.clone(), to.clone(), Arc::clone(has_failed));
+            Path::Tunnel(Arc::new(move || {
+                let (opening, has_failed) =
+                    (tunnel::open(relay.clone(), class, to.clone()), Arc::clone(&has_failed));
+                opening
+                    .inspect(move |it| _ = has_failed.fetch_or(it.is_err(), Ordering::Relaxed))
+                    .boxed()
+            }))
         })
     }
 

@@ -1,6 +1,6 @@
 //! Runs the failure detector of a process: gives it ticks and samples, sends its probes, and applies its routes.
 //!
-//! Close peers are always watched. In a large cluster the others are watched only after a call to them, so that idle
+//! Close peers are always watched. In a large fleet the other machines are watched only while in use, so that idle
 //! traffic does not grow with the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,8 +97,11 @@ pub(super) async fn run(hub: WeakHub) {
             let groups = hub.groups();
             if ticks % PERIOD_TICKS == 0 || watched.is_empty() {
                 choose_peers(&hub, &groups, &mut watched);
-                let slow =
-                    if ticks == 0 { SLOW_SYNC } else { SLOW_SYNC.max(hub.health().slack() / 2) };
+                let slow = if ticks == 0 {
+                    SLOW_SYNC
+                } else {
+                    SLOW_SYNC.max(hub.health().detector().usual_sync_time() * 2)
+                };
                 let storages = groups.iter().map(Group::storage);
                 storages.filter(|it| it.sync_time() > slow).for_each(|it| it.refresh_sync_time());
             }
@@ -120,12 +123,14 @@ fn choose_peers(hub: &Hub, groups: &[Group], watched: &mut BTreeMap<Process, Wat
         None => groups.first().map(|group| group.peers().neighbors()).unwrap_or_default(),
     };
     let (mut before, health) = (std::mem::take(watched), hub.health());
+    let wanted = health.detector().take_wanted();
     for (peer, neighbor, is_close) in neighbors {
         let known = before.remove(&peer).filter(|known| known.neighbor.is(&neighbor));
         let connections = neighbor.connections();
         let is_wanted = connections.take_was_called()
             || connections.is_relayed()
             || is_close
+            || wanted.contains(&peer)
             || partners.contains(&peer);
         let mut entry = match known {
             Some(known) if is_wanted || known.periods_left > 0 => known,
@@ -159,6 +164,9 @@ fn tick(health: &Health, own: OwnSample, watched: &mut BTreeMap<Process, Watched
         let relay = status.relay.as_ref().filter(|_| !Flaw::LinkNotBypassed.is_planted());
         let relay = relay.and_then(|relay| Some(watched.get(relay)?.neighbor.clone()));
         let entry = watched.get_mut(&peer).expect("the detector has the same peers");
+        if entry.neighbor.connections().take_relay_failure() {
+            health.detector().relay_failed(&peer);
+        }
         if due.binary_search(&peer).is_ok() {
             entry.due.send_replace(doubted.clone());
         }

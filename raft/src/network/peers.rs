@@ -60,7 +60,9 @@ impl Peers {
     /// How long to wait for a node's answer that needs no disk, if `local` suffices on a local network.
     pub fn timeout(&self, node: NodeId, local: Duration) -> Duration {
         let process = self.process_of(node);
-        self.health().detector().timeout(&process, local)
+        let mut detector = self.health().detector();
+        detector.want(&process);
+        detector.timeout(&process, local)
     }
 
     /// What the failure detector says of a node's process. `None`: it is this one, or is not watched.
@@ -83,11 +85,11 @@ impl Peers {
         }
     }
 
-    /// The other nodes as processes of their own, each with whether it is close.
+    /// The other nodes as processes of their own. All count as close, since each node follows all others anyway.
     pub(super) fn neighbors(&self) -> Vec<(Process, Neighbor, bool)> {
         let neighbor = |to| {
             let (from, route) = (self.identity.clone(), self.channel(to)?.route);
-            Some((Process::Node(to), Neighbor::Node { from, to, route }, !self.is_distant(to)))
+            Some((Process::Node(to), Neighbor::Node { from, to, route }, true))
         };
         self.nodes()
             .into_iter()
