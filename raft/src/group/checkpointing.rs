@@ -20,15 +20,17 @@ impl Group {
     }
 
     async fn checkpoint(&self) -> StorageResult<()> {
-        let Some(applied) = self.inner.metrics().borrow_watched().last_applied else {
-            return Ok(());
+        // A proposal is answered before the metrics show that it is applied.
+        let last = {
+            let metrics = self.inner.metrics().borrow_watched();
+            metrics.last_applied.max(metrics.local_committed)
         };
         let given_up = || self.inner.checkpoints.given_up.load(Ordering::Relaxed);
         let given_up_before = given_up();
         loop {
             let mut metrics = self.inner.metrics().clone();
             let current = metrics.borrow_and_update().snapshot;
-            if current >= Some(applied) {
+            if current >= last {
                 return Ok(());
             }
             if given_up() != given_up_before {

@@ -129,8 +129,10 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         // up the new leader's first heartbeats, and their answers.
         let stored = self.reader.state.inner.lock().written.vote;
         if vote.committed && stored.is_some_and(|it| it.leader_id == vote.leader_id) {
+            self.reader.state.inner.lock().committed_vote = Some(*vote);
             return self.submit(Op::Vote(*vote), None);
         }
+        self.reader.state.inner.lock().committed_vote = None;
         self.submit_and_wait(Op::Vote(*vote)).await
     }
 
@@ -206,7 +208,8 @@ impl RaftLogReader<TypeConfig> for GroupReader {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.state.inner.lock().written.vote)
+        let inner = self.state.inner.lock();
+        Ok(inner.committed_vote.or(inner.written.vote))
     }
 }
 

@@ -38,6 +38,8 @@ pub(super) struct GroupState {
 /// A group's log: what is written, and the tail in memory.
 #[derive(Debug, Default)]
 pub(super) struct Inner {
+    /// The written vote, marked as committed. That mark may still be queued.
+    pub(super) committed_vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
     pub(super) committed: Option<LogId>,
     pub(super) last: Option<LogId>,
@@ -116,6 +118,7 @@ impl Inner {
     /// A group as recovery found it.
     pub(super) fn recovered(written: WrittenState) -> Self {
         Self {
+            committed_vote: None,
             purged: written.purged,
             committed: written.committed,
             last: written.last,

@@ -284,13 +284,18 @@ async fn leaders_that_die_between_the_steps_leave_nothing_half_done() {
 async fn a_change_that_nobody_asks_for_again_does_not_leave_two_sets_of_voters() {
     let mut cluster = TestCluster::with(3, of(3)).await;
     let is_half_done = |group: &Group| !group.status().fewer_voters.is_empty();
-    // The leader has to die within a millisecond or two, which takes a few attempts.
+    // The first step needs the replica that stays. It gets that step only once the leader is frozen.
     for _ in 0..100 {
         let leader = cluster.leader().await;
         let (stays, leaves) = ((leader + 1) % 3, (leader + 2) % 3);
         let group = cluster.group(leader).clone();
+        cluster.freeze(stays, std::time::Duration::from_millis(50));
         let change = tokio::spawn(async move { group.remove(TestCluster::id(leaves)).await });
-        while !change.is_finished() && !is_half_done(cluster.group(leader)) {
+        while !change.is_finished() && !is_half_done(cluster.group(leaves)) {
+            tokio::task::yield_now().await;
+        }
+        cluster.freeze(leader, std::time::Duration::from_millis(100));
+        while !change.is_finished() && !is_half_done(cluster.group(stays)) {
             tokio::task::yield_now().await;
         }
         cluster.kill(leader).await;
