@@ -682,17 +682,6 @@ impl Settings {
         self.number(Id::ForwardTimeoutMs)
     }
 
-    /// The same, with the `slack` that distances and slow disks call for, unless the user has set the timeout.
-    pub fn forward_timeout(&self, slack: std::time::Duration) -> std::time::Duration {
-        let timeout = std::time::Duration::from_millis(self.forward_timeout_ms());
-        let id = Id::ForwardTimeoutMs;
-        // Every request asks, and a little slack makes no difference.
-        let is_fixed = slack < timeout / 4
-            || self.is_configured(id)
-            || self.value(id) != self.default_of(id.row());
-        if is_fixed { timeout } else { timeout + slack }
-    }
-
     /// The names under which SENTINEL announces a master.
     pub fn sentinel_master_names(&self) -> Vec<String> {
         self.master_names.read().split_ascii_whitespace().map(str::to_owned).collect()

@@ -38,6 +38,17 @@ impl Settings {
         self.complete(true).expect("redirect has its default");
     }
 
+    /// `forward-timeout-ms` plus the `slack` that distances and slow disks call for, unless the user has set it.
+    pub fn forward_timeout(&self, slack: std::time::Duration) -> std::time::Duration {
+        let timeout = std::time::Duration::from_millis(self.forward_timeout_ms());
+        let id = Id::ForwardTimeoutMs;
+        // Every request asks, and a little slack makes no difference.
+        let is_fixed = slack < timeout / 4
+            || self.is_configured(id)
+            || self.value(id) != self.default_of(id.row());
+        if is_fixed { timeout } else { timeout + slack }
+    }
+
     /// The value that a setting has unless the configuration names it.
     pub(super) fn default_of(&self, row: &Row) -> String {
         match row.id {
