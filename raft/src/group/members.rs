@@ -2,8 +2,10 @@
 //!
 //! A replica joins as a learner, which receives the log and does not vote, and becomes a voter when it has
 //! caught up. It leaves in the reverse order. Every step can be requested again, from any leader: a
-//! completed step succeeds at once. One that a lost leader left half done (two sets of voters) is completed
-//! by the next leader, also if nobody asks again. Waiting for a learner to catch up does not block other changes.
+//! completed step succeeds at once. Waiting for a learner to catch up does not block other changes.
+//!
+//! A step is one entry, since the majorities before and after it overlap. Releases up to 0.4 go through two sets of
+//! voters. What one of them left half done is completed by the next leader, also if nobody asks again.
 //!
 //! Invariants: a voter leaves only if the remaining ones can still commit, that is, a majority of them
 //! answers. A leader does not take back a member that it has just removed.
@@ -28,7 +30,7 @@ use crate::{Group, NodeId, TransferError};
 
 /// A learner that lags by at most this much catches up while the change that makes it a voter is committed.
 const LAG_ENTRIES_MAX: u64 = 256;
-/// A change is two entries that a quorum has to write.
+/// How long a quorum may take to write a change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a leader looks for a change that was left half done.
 const PENDING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,6 +182,23 @@ impl Group {
     /// repeat the request at its successor.
     pub fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MemberError>> {
         self.change(move |inner| async move { remove(&inner, node).await })
+    }
+
+    /// For tests: commits the two sets of voters with which release 0.4 begins to remove a voter.
+    #[doc(hidden)]
+    pub async fn begin_joint_removal(&self, node: NodeId) -> Result<(), MemberError> {
+        let metrics = leader_metrics(&self.inner)?;
+        let before: BTreeSet<_> = membership(&metrics).voter_ids().collect();
+        let after = before.iter().copied().filter(|voter| *voter != node).collect();
+        let nodes =
+            members(&metrics).into_iter().map(|one| (one.node, BasicNode::new(one.address)));
+        let joint =
+            openraft::Membership::new(vec![before, after], nodes.collect::<BTreeMap<_, _>>())
+                .map_err(|lacking| MemberError::NotMember(lacking.node_id))?;
+        let raft = self.inner.sequencer.raft().ok_or(MemberError::Standalone)?;
+        let appended =
+            raft.append_membership(joint, openraft::entry::RaftPayload::blank(), []).await;
+        appended.map(drop).map_err(|error| member_error(&self.inner, error))
     }
 
     /// Runs one change at a time.

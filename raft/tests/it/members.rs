@@ -284,25 +284,14 @@ async fn leaders_that_die_between_the_steps_leave_nothing_half_done() {
 async fn a_change_that_nobody_asks_for_again_does_not_leave_two_sets_of_voters() {
     let mut cluster = TestCluster::with(3, of(3)).await;
     let is_half_done = |group: &Group| !group.status().fewer_voters.is_empty();
-    // The first step needs the replica that stays. It gets that step only once the leader is frozen.
-    for _ in 0..100 {
+    // The leader has to die before it completes the change itself, which may take another attempt.
+    for _ in 0..10 {
+        cluster.put("leader", "has committed").await;
         let leader = cluster.leader().await;
         let (stays, leaves) = ((leader + 1) % 3, (leader + 2) % 3);
-        let group = cluster.group(leader).clone();
-        cluster.freeze(stays, std::time::Duration::from_millis(50));
-        let change = tokio::spawn(async move { group.remove(TestCluster::id(leaves)).await });
-        while !change.is_finished() && !is_half_done(cluster.group(leaves)) {
-            tokio::task::yield_now().await;
-        }
-        cluster.freeze(leader, std::time::Duration::from_millis(100));
-        while !change.is_finished() && !is_half_done(cluster.group(stays)) {
-            tokio::task::yield_now().await;
-        }
+        cluster.group(leader).begin_joint_removal(TestCluster::id(leaves)).await.unwrap();
         cluster.kill(leader).await;
         let was_in_time = is_half_done(cluster.group(stays));
-        // It has the group, and so keeps the log locked.
-        change.abort();
-        drop(change.await);
         cluster.restart(leader).await;
         if was_in_time {
             let is_done = || (!is_half_done(cluster.group(stays))).then_some(());
