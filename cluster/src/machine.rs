@@ -59,6 +59,11 @@ impl MachineClient {
         self.connection.answer(self.client.describe(request).await)
     }
 
+    /// Whether the link to the machine is broken, so that another one carries this connection.
+    pub(crate) fn is_relayed(&self) -> bool {
+        self.connection.is_tunnel()
+    }
+
     /// Another machine has answered than was meant, so its name has to be resolved again.
     pub fn give_up(&self) {
         self.connection.give_up();

@@ -1,4 +1,6 @@
 //! Asks all nodes of a cluster for their status at the same time.
+//!
+//! A node that does not answer is asked once more through another one, since only the link to it may be broken.
 
 use std::net::IpAddr;
 
@@ -10,6 +12,8 @@ use tls::Wire;
 
 /// Nodes asked at the same time.
 const ASKED_MAX: usize = 64;
+/// The nodes that are asked for a tunnel to one that does not answer: all others of a shard of five.
+const RELAYS_MAX: usize = 4;
 
 /// The answers of all nodes.
 pub struct Survey {
@@ -87,7 +91,7 @@ impl Survey {
                 targets.push((shard.id, replica.node_id, peer));
             }
         }
-        let asked = futures::stream::iter(targets).map(|(shard, node_id, peer)| async move {
+        let ask = |(shard, node_id, peer): (u32, u64, Address)| async move {
             let answer = async {
                 let mut node = connections.node(&peer, wire).await?;
                 let status = node.status_since(known_epoch).await?;
@@ -95,9 +99,33 @@ impl Survey {
             };
             let answer = answer.await;
             Surveyed { shard, node_id, peer, answer }
+        };
+        let nodes = futures::stream::iter(targets).map(ask).buffered(ASKED_MAX).collect().await;
+        let mut survey =
+            Survey { topology, nodes, wire: wire.clone(), connections: connections.clone() };
+        let is_silent =
+            |node: &Surveyed| matches!(node.answer, Err(AdminError::Unreachable { .. }));
+        let silent: Vec<_> =
+            (0..survey.nodes.len()).filter(|at| is_silent(&survey.nodes[*at])).collect();
+        let direct = &survey;
+        let asked_again = futures::stream::iter(silent).map(|at| async move {
+            let Surveyed { shard, node_id, peer, .. } = &direct.nodes[at];
+            direct.bypass(peer, *shard).await.then_some(())?;
+            Some((at, ask((*shard, *node_id, peer.clone())).await))
         });
-        let nodes = asked.buffered(ASKED_MAX).collect().await;
-        Some(Survey { topology, nodes, wire: wire.clone(), connections: connections.clone() })
+        let relayed: Vec<_> = asked_again.buffered(ASKED_MAX).collect().await;
+        for (at, node) in relayed.into_iter().flatten().filter(|(_, node)| node.answer.is_ok()) {
+            survey.nodes[at] = node;
+        }
+        Some(survey)
+    }
+
+    /// Connects to a peer port through a node of `shard` that has answered; the replicas of a shard are on different
+    /// machines. Returns whether [`Survey::connections`] reach that port now.
+    pub(crate) async fn bypass(&self, address: &Address, shard: u32) -> bool {
+        let relays = self.nodes.iter().filter(|node| node.shard == shard && node.answer.is_ok());
+        let relays: Vec<_> = relays.map(|node| &node.peer).take(RELAYS_MAX).collect();
+        self.connections.bypass(address, &self.wire, &relays).await
     }
 
     /// Connects to one of the nodes.

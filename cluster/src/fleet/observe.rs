@@ -6,14 +6,17 @@ use futures::StreamExt;
 
 use super::{Fleet, Machine, SeatId};
 use crate::PEER_PORT_OFFSET;
-use crate::admin::Greeting;
 use crate::admin::proto::DescribeResponse;
 use crate::admin::proto::Shard;
+use crate::admin::{AdminError, Greeting};
+use crate::machine::MACHINE_PORT_OFFSET;
 use crate::plan::{Cluster, Occupant, Situation};
 use crate::survey::Survey;
 
 /// Machines or seats asked at the same time.
 const ASKED_MAX: usize = 64;
+/// Its nodes relay the calls to machines and empty seats behind a broken link. Every cluster has it.
+const RELAY_SHARD: u32 = 0;
 
 /// A fleet, and what has answered.
 pub struct Observation {
@@ -120,8 +123,17 @@ async fn ask(
     known: &BTreeMap<SeatId, Occupant>,
 ) -> Option<(DescribeResponse, Vec<(SeatId, Occupant)>)> {
     let Survey { connections, wire, .. } = survey;
-    let mut client = connections.machine(&machine.address, wire).await.ok()?;
-    let described = client.ask(u64::MAX).await.ok()?;
+    let describe = || async {
+        let mut client = connections.machine(&machine.address, wire).await?;
+        client.ask(u64::MAX).await.map(|described| (client, described))
+    };
+    let port = machine.address.higher(MACHINE_PORT_OFFSET);
+    let (client, described) = match describe().await {
+        Err(AdminError::Unreachable { .. }) if survey.bypass(&port, RELAY_SHARD).await => {
+            describe().await.ok()?
+        }
+        answer => answer.ok()?,
+    };
     if !is_own(&described, machine) {
         client.give_up();
         return Some((described, Vec::new()));
@@ -129,6 +141,9 @@ async fn ask(
     let mut found = Vec::new();
     for (seat, _) in machine.seat_ids().filter(|(seat, _)| !known.contains_key(seat)) {
         let peer = seat.1.higher(PEER_PORT_OFFSET);
+        if client.is_relayed() && !connections.has(&peer) {
+            survey.bypass(&peer, RELAY_SHARD).await;
+        }
         match async { connections.node(&peer, wire).await?.greet_since(u64::MAX).await }.await {
             // The node of an earlier seat on this port, which is about to stop.
             Ok(Greeting::Placed(status)) if status.shard != seat.0 => {}

@@ -22,6 +22,7 @@ mod outside;
 mod resolver;
 mod socket;
 mod stream;
+pub mod tunnel;
 mod wire;
 
 pub use credentials::{ClientAuth, CredentialFiles, Credentials, expiry_warning};

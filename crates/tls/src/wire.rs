@@ -89,15 +89,14 @@ impl Wire {
         endpoint.connect_with_connector_lazy(Connector { wire: self.clone(), whom, path })
     }
 
-    /// The same, but connects by TCP before it returns.
+    /// The same, but connects before it returns.
     pub async fn connect(
         &self,
         endpoint: &Endpoint,
         whom: ExpectedPeer,
-        tcp_timeout: Duration,
+        path: Path,
     ) -> Result<Channel, tonic::transport::Error> {
-        let connector = Connector { wire: self.clone(), whom, path: Path::Direct(tcp_timeout) };
-        endpoint.connect_with_connector(connector).await
+        endpoint.connect_with_connector(Connector { wire: self.clone(), whom, path }).await
     }
 
     /// A connection to a node's client port, `host:port`. With TLS, any certificate of the authority is

@@ -169,6 +169,23 @@ impl Hub {
             .collect()
     }
 
+    /// The process of this cluster that has a peer port at an address: a node's, a seat's, or a machine's own.
+    pub(super) fn process_at(&self, address: &str) -> Option<Process> {
+        let of_machine = match self.seat(address) {
+            Some(Seat::There(link, _)) => Some(link.process.clone()),
+            _ => {
+                let directory = self.0.directory.read();
+                let found = directory.links.iter().find(|(name, _)| name.address == address);
+                found.map(|(_, link)| link.process.clone())
+            }
+        };
+        of_machine.or_else(|| {
+            let peers = self.groups().first()?.peers().clone();
+            let is_there = |node: &u64| peers.address(*node).is_some_and(|at| at == address);
+            peers.nodes().into_iter().find(is_there).map(Process::Node)
+        })
+    }
+
     /// The id of the machine that this process is.
     pub fn own_id(&self) -> Option<&str> {
         self.0.own.get().map(|own| &*own.name.id)

@@ -47,8 +47,8 @@ pub(super) const HEARTBEAT_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// finds many. hyper's default of 20 would end the connection, and with it the
 /// streams of entries, when it is needed most.
 pub(super) const PENDING_RESETS_MAX: usize = 16_384;
-/// The bytes in one message of a tunnel, and the messages that wait for the connection.
-pub(super) const TUNNEL_CHUNK_BYTES: usize = SMALL_BYTES_MAX / 2;
-pub(super) const TUNNEL_CHUNKS_IN_FLIGHT: usize = 4;
 /// The tunnels that a process relays. A broken link takes up to six, and each buffers at most a stream's window.
 pub(super) const TUNNELS_MAX: usize = 192;
+/// Its tunnels for admin clients, which take one for each node of a machine. They are counted apart, since replication
+/// must not wait for them.
+pub(super) const ADMIN_TUNNELS_MAX: usize = 320;

@@ -1,4 +1,4 @@
-//! The gRPC service that answers probes and opens tunnels, for the nodes of this cluster only.
+//! The gRPC service that answers probes and opens tunnels, for the members of this cluster only.
 
 use futures::stream::{BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status, Streaming};
@@ -20,12 +20,20 @@ impl LinksService {
             .max_decoding_message_size(limits::SMALL_BYTES_MAX)
     }
 
-    fn admit<T>(&self, request: Request<T>) -> Result<T, Status> {
+    fn admit_node<T>(&self, request: &Request<T>) -> Result<(), Status> {
         match &self.node {
-            Some(node) => node.identify(&request).map(drop)?,
-            None => self.hub.admit(&request)?,
+            Some(node) => node.identify(request).map(drop),
+            None => self.hub.admit(request),
         }
-        Ok(request.into_inner())
+    }
+
+    /// Whether the caller may administer this node's cluster, and names the far end of a tunnel as such a client does.
+    fn is_admin<T>(&self, request: &Request<T>) -> bool {
+        let peer = request.extensions().get::<tls::Peer>();
+        let certificate = peer.and_then(|peer| peer.certificate.as_ref());
+        let is_member = |node: &Identity| certificate.is_none_or(|it| it.is_member(node.cluster()));
+        request.metadata().contains_key(tls::tunnel::ADDRESS_KEY)
+            && self.node.as_ref().is_some_and(is_member)
     }
 }
 
@@ -38,7 +46,8 @@ impl Links for LinksService {
         &self,
         request: Request<Streaming<pb::ProbeRequest>>,
     ) -> Result<Response<Self::ProbeStream>, Status> {
-        let (probes, health) = (self.admit(request)?, self.hub.health().clone());
+        self.admit_node(&request)?;
+        let (probes, health) = (request.into_inner(), self.hub.health().clone());
         Ok(Response::new(probes.map_ok(move |probe| probe::answer(&health, probe)).boxed()))
     }
 
@@ -46,7 +55,10 @@ impl Links for LinksService {
         &self,
         request: Request<Streaming<pb::TunnelData>>,
     ) -> Result<Response<Self::TunnelStream>, Status> {
-        let chunks = tunnel::serve(self.hub.health(), self.admit(request)?).await?;
+        if !self.is_admin(&request) {
+            self.admit_node(&request)?;
+        }
+        let chunks = tunnel::serve(&self.hub, request).await?;
         Ok(Response::new(chunks.map(Ok).boxed()))
     }
 }
@@ -75,5 +87,9 @@ mod tests {
             let request = Identity::new(cluster, 1).unwrap().request(2, first);
             assert_eq!(client.tunnel(request).await.unwrap_err().code(), refusal);
         }
+        // Something listens there, but it is no peer.
+        let mut request = Request::new(futures::stream::empty());
+        request.metadata_mut().insert(tls::tunnel::ADDRESS_KEY, address.parse().unwrap());
+        assert_eq!(client.tunnel(request).await.unwrap_err().code(), Code::NotFound);
     }
 }

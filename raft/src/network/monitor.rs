@@ -38,6 +38,7 @@ struct Shared {
     /// Where the tunnels to each watched process go.
     addresses: Mutex<BTreeMap<Process, String>>,
     tunnels: Arc<Semaphore>,
+    admin_tunnels: Arc<Semaphore>,
 }
 
 impl Default for Health {
@@ -47,6 +48,7 @@ impl Default for Health {
             slack_us: AtomicU64::new(0),
             addresses: Mutex::default(),
             tunnels: Arc::new(Semaphore::new(limits::TUNNELS_MAX)),
+            admin_tunnels: Arc::new(Semaphore::new(limits::ADMIN_TUNNELS_MAX)),
         }))
     }
 }
@@ -68,6 +70,10 @@ impl Health {
 
     pub(super) fn tunnel_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0.tunnels).try_acquire_owned().ok()
+    }
+
+    pub(super) fn admin_tunnel_permit(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.0.admin_tunnels).try_acquire_owned().ok()
     }
 }
 

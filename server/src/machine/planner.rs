@@ -12,7 +12,6 @@ use cluster::plan::{self, Occupant, Step};
 use cluster::survey::Survey;
 use cluster::topology::Replica;
 use cluster::{Address, Connections, PEER_PORT_OFFSET, balance};
-use health::Process;
 use tls::Wire;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -38,7 +37,7 @@ pub(super) async fn run(machine: &super::Machine, mut leader: watch::Receiver<Op
         let mut planner = Planner::default();
         while let Some(node) = { leader.borrow_and_update().clone() } {
             let pause = match planner.survey(&node, wire).await {
-                Some(survey) => planner.round(Rc::new(survey), machine.host.hub.health()).await,
+                Some(survey) => planner.round(Rc::new(survey)).await,
                 None => WAITING_INTERVAL,
             };
             tokio::time::sleep(BUSY_INTERVAL).await;
@@ -109,16 +108,8 @@ impl Planner {
     }
 
     /// Returns the time until the next round.
-    async fn round(&mut self, survey: Rc<Survey>, health: &raft::Health) -> Duration {
+    async fn round(&mut self, survey: Rc<Survey>) -> Duration {
         let Some(mut seen) = Observation::of(&survey).await else { return WAITING_INTERVAL };
-        // A machine behind a broken link still serves, so its replicas are not rebuilt.
-        for (peer, status) in health.detector().statuses() {
-            if let (Process::Machine(id), true) =
-                (peer, status.relay.is_some() && status.is_reachable)
-            {
-                self.silent_since.remove(&**id);
-            }
-        }
         let placed = self.place(&mut seen);
         let Observation { fleet, situation, .. } = seen;
         let is_finished = placed == fleet && situation.unfinished().is_none();

@@ -2,6 +2,7 @@
 //!
 //! `cargo xtask faults gray` measures what each fault costs.
 
+mod changes;
 mod disks;
 mod placement;
 mod regions;

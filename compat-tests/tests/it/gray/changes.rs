@@ -1,0 +1,37 @@
+//! A cluster is changed and backed up while a link is broken, also from a machine at an end of that link.
+
+use compat_tests::gray::{Fault, Roles, Testbed};
+use compat_tests::machines::{LIMIT, Machines};
+use compat_tests::standalone::{Standalone, admin};
+use compat_tests::timing;
+
+const SHARDS: usize = 3;
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn scaling_and_backups_go_around_a_broken_link() {
+    let mut testbed = Testbed::new(Machines::create(3, 3).with_local_admin(LIMIT), 3);
+    testbed.form(SHARDS);
+    // It plans the changes, and `ringfort admin` runs there. The peer leads another shard.
+    let victim = testbed.leader_of(0);
+    let (peer, dir) = (testbed.leader_of(1), tempfile::tempdir().expect("a temporary folder"));
+    let backup = dir.path().join("backup").display().to_string();
+    let keys = Vec::from_iter((0..SHARDS).map(|shard| testbed.key_in(shard)));
+    Fault::Cut.during(&mut testbed, Roles { victim, peer }, |testbed| {
+        for shard in 0..SHARDS {
+            let written = testbed.time_to_write(victim, shard, LIMIT);
+            timing::expect(written.is_some(), &format!("shard {shard} takes no write"));
+        }
+        let machines = &testbed.machines;
+        machines.admin(victim, &format!("scale --shards {} --wait", SHARDS + 1));
+        machines.admin(victim, &format!("backup {backup}"));
+        machines.admin(peer, "digest");
+        let status = machines.admin(victim, "status");
+        assert!(status.contains("3 of 3 processes and 4 of 6 links are healthy"), "{status}");
+        assert_eq!(testbed.metric(peer, "ringfort_raft_term").len(), SHARDS + 1);
+    });
+    let node = Standalone::start(&["fsync=no"]);
+    let (is_restored, output) = admin(node.port, &["restore", &backup]);
+    assert!(is_restored, "{output}");
+    keys.iter().for_each(|key| assert_eq!(node.client().call(&["GET", key]).text(), "1"));
+}
