@@ -27,6 +27,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// follows the lead would send it round in a circle.
 const LAST_RESORT_PAUSE_MIN: Duration = Duration::from_secs(30);
 const LAST_RESORT_PAUSE_MAX: Duration = Duration::from_secs(1_200);
+/// Interval at which a leader repeats that its majority is too far away.
+const DISTANCE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// For how long an operator's choice of a leader stands.
 const PINNED_FOR: Duration = Duration::from_secs(600);
 
@@ -143,6 +145,26 @@ impl Group {
         // The groups of one process choose different successors.
         let choice = (self.id() as usize).wrapping_add(attempt).checked_rem(healthy.len())?;
         Some(healthy[choice].0)
+    }
+}
+
+/// Says why a leader takes no writes if its majority is too far away, since no status shows that; ends with the group.
+/// openraft accepts an entry only while a quorum has answered a message that is younger than the vote lease.
+pub(super) async fn warn_while_majority_is_too_far(group: Weak<Inner>) {
+    loop {
+        base::tick(DISTANCE_CHECK_INTERVAL).await;
+        let Some(group) = group.upgrade().map(|inner| Group { inner }) else { return };
+        let (distance, vote_lease) =
+            (group.quorum_round_trip(), group.options().timing.vote_lease());
+        if group.leads() && distance >= vote_lease {
+            tracing::warn!(
+                group = group.id(),
+                "the round trip to a majority takes {} ms, which is more than raft-election-ms, so the shard takes no \
+                 writes: set raft-election-ms to {} on all its nodes",
+                distance.as_millis(),
+                distance.as_millis().next_multiple_of(100) * 3
+            );
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use super::forming::{form, form_unless_formed, keep_founding};
 use super::growth::RaftParts;
 use super::lease::{Clock, Lease};
 use super::members::complete_abandoned_changes;
-use super::placement::hand_over_while_degraded;
+use super::placement::{hand_over_while_degraded, warn_while_majority_is_too_far};
 use super::purging::purge_after_checkpoints;
 use super::sequencer::Sequencer;
 use super::standalone::Standalone;
@@ -270,6 +270,7 @@ pub(super) fn spawn_raft_tasks(group: &Group, raft: GroupRaft, failure: Arc<Once
     base::spawn(send_heartbeats(group.clone(), raft.clone()));
     base::spawn(run_election_timer(group.clone(), raft));
     base::spawn(hand_over_while_degraded(Arc::downgrade(&group.inner)));
+    base::spawn(warn_while_majority_is_too_far(Arc::downgrade(&group.inner)));
     base::spawn(keep_founding(group.clone()));
     base::spawn(complete_abandoned_changes(Arc::downgrade(&group.inner)));
     // Begins the recovery of a folder that is known to need one.
