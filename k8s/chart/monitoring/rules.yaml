@@ -99,6 +99,20 @@ groups:
         annotations:
           summary: The disk of pod {{ $labels.pod }} hangs
           description: The shard continues without this replica, and tolerates fewer failures. Check the volume.
+      - alert: RingfortPodDegraded
+        expr: ringfort_health_degraded{reason!="distance"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Pod {{ $labels.pod }} is much slower than the other replicas of its shard ({{ $labels.reason }})
+          description: It has handed over its shard, and would slow it down if another replica failed. ringfort admin status has the measurement.
+      - alert: RingfortLinkBroken
+        expr: ringfort_link_relayed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The link from pod {{ $labels.pod }} to {{ $labels.peer }} is broken or slow
+          description: A third pod carries its traffic. Check the network between their machines, and the network policies.
       - alert: RingfortDiskLow
         expr: ringfort_disk_low == 1
         for: 1m
