@@ -39,6 +39,8 @@ pub enum Fault {
     CutOneWay,
     /// It is cut off for 1.5 s of every 8.
     Flapping,
+    /// Each of its syncs takes so many milliseconds.
+    SlowDisk(u64),
     /// It is killed while syncs are slow.
     SlowSyncs {
         /// What each sync takes.
@@ -62,7 +64,7 @@ pub struct Roles {
 }
 
 impl Fault {
-    /// By how much it delays a sync.
+    /// By how much it delays a sync that the majority needs.
     pub fn sync_time(self) -> Duration {
         match self {
             Fault::SlowSyncs { ms, .. } => Duration::from_millis(ms),
@@ -132,6 +134,12 @@ impl Fault {
             }
             Fault::Flapping => {
                 alternate(FLAPS, || network.isolate(victim), || network.heal(), body)
+            }
+            Fault::SlowDisk(ms) => {
+                testbed.machines.delay_syncs(victim, Duration::from_millis(ms));
+                let result = body();
+                testbed.machines.delay_syncs(victim, Duration::ZERO);
+                result
             }
             Fault::HungDisk => {
                 let _frozen = testbed.disks[victim].freeze();

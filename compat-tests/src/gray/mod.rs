@@ -67,7 +67,7 @@ const CUT: Scenario =
 const SLOW: Scenario = Scenario { goals: &[Goal::Failover], ..DEGRADED };
 
 /// All scenarios.
-pub static SCENARIOS: [Scenario; 15] = [
+pub static SCENARIOS: [Scenario; 16] = [
     Scenario {
         name: "distant",
         about: "50 ms away, each way",
@@ -87,6 +87,12 @@ pub static SCENARIOS: [Scenario; 15] = [
         name: "pauses",
         about: "stopped for 300 ms of every second",
         fault: Fault::Pauses,
+        ..DEGRADED
+    },
+    Scenario {
+        name: "slow-syncs",
+        about: "syncs of 2 s",
+        fault: Fault::SlowDisk(2_000),
         ..DEGRADED
     },
     Scenario { name: "cut", about: "link to one other machine cut", ..CUT },

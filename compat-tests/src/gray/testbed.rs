@@ -33,7 +33,8 @@ impl Testbed {
     /// Forms a cluster that can suffer these faults.
     pub fn start(hosts: usize, shards: usize, faults: &[Fault]) -> Testbed {
         let mut machines = Machines::create(hosts, hosts);
-        if faults.iter().any(|fault| matches!(fault, Fault::SlowSyncs { .. })) {
+        if faults.iter().any(|fault| matches!(fault, Fault::SlowDisk(_) | Fault::SlowSyncs { .. }))
+        {
             machines = machines.with_intercepted_syncs();
         }
         let folder = machines.data_dir(0).parent().expect("the test's folder").to_owned();
