@@ -42,11 +42,7 @@ pub fn leaderships(
         let group = leader.group()?;
         let can = |node: &Surveyed| {
             let lag = group.committed.saturating_sub(node.group().map_or(0, |group| group.applied));
-            let is_degraded = node.answer.as_ref().is_ok_and(|answer| answer.is_degraded);
-            node.is_ready()
-                && !is_degraded
-                && group.voters.contains(&node.node_id)
-                && lag <= LAG_MAX
+            node.is_healthy() && group.voters.contains(&node.node_id) && lag <= LAG_MAX
         };
         let replicas = shard.replicas.iter().enumerate();
         let voters = replicas

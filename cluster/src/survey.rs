@@ -2,6 +2,7 @@
 //!
 //! A node that does not answer is asked once more through another one, since only the link to it may be broken.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::admin::proto::{self, StatusResponse};
@@ -12,7 +13,7 @@ use tls::Wire;
 
 /// Nodes asked at the same time.
 const ASKED_MAX: usize = 64;
-/// The nodes that are asked for a tunnel to one that does not answer: all others of a shard of five.
+/// The processes that are asked for a tunnel to a node that does not answer: all others of a shard of five.
 const RELAYS_MAX: usize = 4;
 
 /// The answers of all nodes.
@@ -120,11 +121,15 @@ impl Survey {
         Some(survey)
     }
 
-    /// Connects to a peer port through a node of `shard` that has answered; the replicas of a shard are on different
-    /// machines. Returns whether [`Survey::connections`] reach that port now.
+    /// Connects to a peer port through nodes that have answered. Those of `shard` come first, since their failure
+    /// detectors watch its replicas. Returns whether [`Survey::connections`] reach that port now.
     pub(crate) async fn bypass(&self, address: &Address, shard: u32) -> bool {
-        let relays = self.nodes.iter().filter(|node| node.shard == shard && node.answer.is_ok());
-        let relays: Vec<_> = relays.map(|node| &node.peer).take(RELAYS_MAX).collect();
+        let mut relays: Vec<_> = self.nodes.iter().filter(|node| node.answer.is_ok()).collect();
+        relays.sort_by_key(|node| node.shard != shard);
+        // The nodes of one process have the same links.
+        let mut processes = BTreeSet::new();
+        relays.retain(|node| node.process().is_some_and(|name| processes.insert(name)));
+        let relays: Vec<_> = relays.into_iter().map(|node| &node.peer).take(RELAYS_MAX).collect();
         self.connections.bypass(address, &self.wire, &relays).await
     }
 
@@ -133,7 +138,7 @@ impl Survey {
         self.connections.node(&node.peer, &self.wire).await
     }
 
-    /// Sends a request to the nodes that have answered, ready ones first, until one is reached. The node `except` is
+    /// Sends a request to the nodes that have answered, healthy ones first, until one is reached. The node `except` is
     /// not asked. A refusal counts as the cluster's answer.
     pub async fn ask_any<T>(
         &self,
@@ -142,7 +147,7 @@ impl Survey {
     ) -> Result<T, AdminError> {
         let mut nodes: Vec<&Surveyed> = self.nodes.iter().collect();
         nodes.retain(|node| node.answer.is_ok() && Some(node.node_id) != except);
-        nodes.sort_by_key(|node| !node.is_ready());
+        nodes.sort_by_key(|node| (!node.is_ready(), !node.is_healthy()));
         let (address, why) = (self.nodes[0].peer.clone(), "no other node answers".into());
         let mut outcome = Err(AdminError::Unreachable { address, why });
         for node in nodes {
@@ -210,6 +215,16 @@ impl Surveyed {
     /// Whether it answered that it is ready.
     pub fn is_ready(&self) -> bool {
         self.answer.as_ref().is_ok_and(|answer| answer.ready)
+    }
+
+    /// Whether it answered that it is ready, and that its process is not degraded. Others wait for a degraded one.
+    pub fn is_healthy(&self) -> bool {
+        self.answer.as_ref().is_ok_and(|answer| answer.ready && !answer.is_degraded)
+    }
+
+    /// The name of its process, if it answered with a version that relays.
+    fn process(&self) -> Option<&str> {
+        Some(&self.answer.as_ref().ok()?.health.as_ref()?.name)
     }
 
     /// Whether it says that it leads.

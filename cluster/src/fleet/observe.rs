@@ -15,7 +15,7 @@ use crate::survey::Survey;
 
 /// Machines or seats asked at the same time.
 const ASKED_MAX: usize = 64;
-/// Its nodes relay the calls to machines and empty seats behind a broken link. Every cluster has it.
+/// Its nodes are the first to relay the calls to machines and empty seats behind a broken link. Every cluster has it.
 const RELAY_SHARD: u32 = 0;
 
 /// A fleet, and what has answered.

@@ -6,7 +6,7 @@
 use std::io;
 
 use futures::stream::{self, Stream, StreamExt, TryStreamExt};
-use health::{LinkState, Process};
+use health::Process;
 use tls::Wire;
 use tokio::io::DuplexStream;
 use tokio::time::timeout;
@@ -56,12 +56,12 @@ pub(super) async fn serve(
 }
 
 /// An admin client has no failure detector, and asks for a tunnel to every node that does not answer. This process'
-/// verdict spares it a second timeout for a dead one.
+/// verdict spares it a second timeout for a dead one, and a tunnel over the very link that is broken.
 fn expect_reachable(hub: &Hub, address: &str) -> Result<(), Status> {
     let process = hub.process_at(address).ok_or_else(unknown_process)?;
-    match hub.health().detector().status(&process).map(|status| status.link) {
-        Some(LinkState::Unreachable(_)) => {
-            Err(Status::unavailable("it does not reach that process"))
+    match hub.health().detector().status(&process) {
+        Some(status) if !status.is_reachable || status.relay.is_some() => {
+            Err(Status::unavailable("it does not reach that process directly"))
         }
         _ => Ok(()),
     }

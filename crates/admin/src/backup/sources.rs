@@ -123,8 +123,8 @@ async fn choose(
     Ok(Chosen { shard, node, admin: survey.connect(node).await?, applied_min })
 }
 
-/// The node that sends a shard's data, and the log entry that it must have applied before. A follower that is
-/// ready is better, since a backup takes memory that the leader needs.
+/// The node that sends a shard's data, and the log entry that it must have applied before. A healthy follower is
+/// better, since a backup takes memory that the leader needs. All writes would wait for a degraded one to begin.
 fn source(
     survey: &Survey,
     shard: u32,
@@ -135,7 +135,7 @@ fn source(
     if let Some(leader) = survey.leader(shard) {
         let committed = leader.group().map_or(0, |group| group.committed);
         let follower =
-            replicas.into_iter().find(|one| prefers_follower && one.is_ready() && !one.leads());
+            replicas.into_iter().find(|one| prefers_follower && one.is_healthy() && !one.leads());
         return Ok((follower.unwrap_or(leader), committed));
     }
     if !without_leader {

@@ -329,7 +329,7 @@ impl Backup<'_> {
             } else {
                 node.group().is_some_and(|group| group.applied >= wanted)
             };
-            !node.leads() && node.is_ready() && fits
+            !node.leads() && node.is_healthy() && fits
         });
         let Some(node) = follower.or_else(|| self.survey.leader(timeline.shard)) else { return };
         let Ok(admin) = self.survey.connect(node).await else { return };
