@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::link::Link;
 use crate::relay::{SAVING_MIN, best_detour};
+use crate::timeouts::BYPASS_TIMEOUTS;
 use crate::vitals::{DEFAULT_ELECTION_TIMEOUT, diagnose, lower_median};
 use crate::window::Window;
 use crate::{
@@ -106,7 +107,7 @@ impl Detector {
     /// The relay to a peer has not opened a tunnel. Any other one is preferred from now on.
     pub fn relay_failed(&mut self, peer: &Process) {
         if let Some(link) = self.links.get_mut(peer) {
-            link.failed_relay = link.relay.as_ref().map(|relay| relay.through.clone());
+            link.failed_relay = link.through().cloned();
         }
     }
 
@@ -126,7 +127,7 @@ impl Detector {
         let is_suspicious = self.finding.is_none()
             && self.links.iter().map(usual).all(|usual| round_trip > usual * 2 + SUSPICIOUS_DELAY);
         let Some(link) = self.links.get_mut(peer) else { return };
-        if is_suspicious && link.report().is_some() {
+        if is_suspicious && link.report().is_some() && link.relay.is_none() {
             link.peer_failures.doubt();
         }
         link.answered(round_trip, report);
@@ -187,17 +188,26 @@ impl Detector {
             |peer| doubted.contains(peer).then(|| best_detour(&self.links, peer)).flatten();
         let detours: Vec<_> = self.links.keys().map(detour).collect();
         let any_heard_ago = self.links.values().filter_map(|link| link.heard_ago).min();
+        let overdue = self.links.iter().filter(|(_, link)| link.is_overdue());
+        let overdue: Vec<Process> = overdue.map(|(peer, _)| peer.clone()).collect();
         for (link, detour) in self.links.values_mut().zip(detours) {
-            let was_reachable = link.delay().is_some();
+            let (was_reachable, was_through) = (link.delay().is_some(), link.through().cloned());
             link.judge(detour, self.finding.is_some(), self.election_timeout);
+            if link.through() != was_through.as_ref()
+                || was_through.is_some_and(|relay| overdue.contains(&relay))
+            {
+                link.rerouting_for = self.election_timeout * BYPASS_TIMEOUTS;
+            }
             // Otherwise this process may be the one that is cut off, or loses packets.
             let others_answer = any_heard_ago.is_some_and(|ago| ago + TICK < link.silence());
             let others_answer = others_answer && self.finding.is_none();
-            let is_unplanned = link.report().is_some_and(|report| !report.is_stopping);
+            // If another process still hears the peer, it is the link that has failed.
+            let has_failed = link.detour_for.is_zero()
+                && link.report().is_some_and(|report| !report.is_stopping);
             match (link.delay(), link.finding()) {
                 (Some(_), Some(_)) => link.peer_failures.degrade(),
                 (Some(_), None) => link.peer_failures.work(),
-                (None, _) if was_reachable && others_answer && is_unplanned => {
+                (None, _) if was_reachable && others_answer && has_failed => {
                     link.peer_failures.fail()
                 }
                 (None, _) => {}
@@ -207,19 +217,23 @@ impl Detector {
 
     fn judge_self(&mut self) {
         let partners = || self.links.values().filter(|link| link.is_partner);
-        let of_links = |figure: fn(&Window) -> Option<Duration>| {
-            lower_median(partners().filter_map(|link| figure(&link.round_trips)))
-                .unwrap_or_default()
+        let of_links = |figure: fn(&Window) -> Option<Duration>, of_cut_link: Option<Duration>| {
+            let of_link =
+                |link: &Link| figure(&link.round_trips).or(link.through().and(of_cut_link));
+            lower_median(partners().filter_map(of_link)).unwrap_or_default()
         };
-        self.vitals.distance = of_links(Window::floor);
-        self.vitals.jitter = of_links(Window::jitter);
+        let figures = [Window::floor, Window::jitter];
+        [self.vitals.distance, self.vitals.jitter] = figures.map(|it| of_links(it, None));
+        // A cut link has no samples, and counts in its favour. Otherwise one bad partner of two would degrade it.
+        let [distance, jitter] = figures.map(|it| of_links(it, Some(Duration::ZERO)));
         let is_busy = self.processor_times.recurring() >= Some(BUSY_MIN);
         let (lag, stall) = (self.lags.recurring().unwrap_or_default(), self.stalls.recurring());
         let (lag, unexplained) =
             if is_busy { (lag, Duration::ZERO) } else { (Duration::ZERO, lag) };
         self.vitals.stall = stall.unwrap_or_default().max(unexplained);
         // Its partners need the present figure for their timeouts, but one slow sync is no fault.
-        let own = Vitals { sync: self.syncs.floor().unwrap_or_default(), ..self.vitals };
+        let sync = self.syncs.floor().unwrap_or_default();
+        let own = Vitals { distance, jitter, sync, ..self.vitals };
         let others: Vec<Vitals> =
             partners().filter_map(|link| Some(link.report()?.vitals)).collect();
         let finding = diagnose(&own, &others, lag * TASKS_PER_PROBE, self.election_timeout);

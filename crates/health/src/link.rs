@@ -136,6 +136,8 @@ pub(crate) struct Link {
     pub(crate) detour_for: Duration,
     pub(crate) relay: Option<Relay>,
     pub(crate) failed_relay: Option<Process>,
+    /// For this long its streams may still be moving to another route.
+    pub(crate) rerouting_for: Duration,
     pub(crate) link_failures: Damping,
     pub(crate) peer_failures: Damping,
 }
@@ -162,6 +164,7 @@ impl Link {
     pub(crate) fn tick(&mut self, ends_period: bool) {
         self.unanswered_for.iter_mut().chain(&mut self.heard_ago).for_each(|age| *age += TICK);
         self.attended_for = self.attended_for.saturating_sub(TICK);
+        self.rerouting_for = self.rerouting_for.saturating_sub(TICK);
         if ends_period {
             self.round_trips.end_period();
             self.heartbeat_gaps.end_period();
@@ -179,6 +182,16 @@ impl Link {
 
     pub(crate) fn silence(&self) -> Duration {
         self.unanswered_for.unwrap_or_default()
+    }
+
+    /// Whether the answer to a probe should have arrived by now.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.silence() > self.round_trip + TICK
+    }
+
+    /// The process that carries its connections, if they are not direct.
+    pub(crate) fn through(&self) -> Option<&Process> {
+        self.relay.as_ref().map(|relay| &relay.through)
     }
 
     pub(crate) fn is_unreachable(&self) -> bool {
@@ -205,7 +218,7 @@ impl Link {
         PeerStatus {
             link: self.state,
             round_trip: self.round_trip,
-            relay: self.relay.as_ref().map(|relay| relay.through.clone()),
+            relay: self.through().cloned(),
             is_reachable: self.delay().is_some(),
             finding: self.finding(),
             hold: self.peer_failures.hold_left(),

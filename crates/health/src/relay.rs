@@ -31,14 +31,14 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
         let round_trip = first.round_trip + second.round_trip;
         let age = first.heard_ago? + second.heard_ago + round_trip;
         let is_news = age + TICK < link.silence();
-        let answers_here = link.silence() <= link.round_trip + TICK || link.relay.is_some();
+        let answers_here = !link.is_overdue() || link.relay.is_some();
         (is_news || answers_here).then(|| Detour {
             through: through.clone(),
             round_trip,
             finding: second.finding,
         })
     });
-    let in_use = link.relay.as_ref().map(|relay| &relay.through);
+    let in_use = link.through();
     detours.min_by_key(|it| {
         let has_failed = link.failed_relay.as_ref() == Some(&it.through);
         (
@@ -60,7 +60,7 @@ impl Link {
         election_timeout: Duration,
     ) {
         let is_silent = self.silence() >= election_timeout + self.distance() * ROUND_TRIPS;
-        let is_overdue = self.silence() > self.round_trip + TICK;
+        let is_overdue = self.is_overdue();
         if let Some(detour) = detour.as_ref().filter(|_| is_overdue) {
             self.hearsay = detour.finding;
         }
@@ -94,7 +94,15 @@ impl Link {
             .as_ref()
             .zip(detour.as_ref())
             .is_some_and(|(old, new)| old.through == new.through);
-        let stays = is_same && !self.link_failures.hold_left().is_zero();
+        // The hold guards against a relapse, but is not worth a detour that is itself far worse than the link.
+        let is_bearable = |it: &Detour| {
+            let (measured, usual) = (it.round_trip, self.round_trip);
+            !Finding { symptom: Symptom::Distance, measured, usual }
+                .holds(SAVING_MIN, election_timeout)
+        };
+        let stays = is_same
+            && !self.link_failures.hold_left().is_zero()
+            && detour.as_ref().is_some_and(is_bearable);
         self.relay = match detour {
             _ if !needs_relay && !stays => None,
             Some(it) => Some(Relay { through: it.through, round_trip: Some(it.round_trip) }),
@@ -107,8 +115,13 @@ impl Link {
     fn slowness(&self, detour: &Detour, election_timeout: Duration) -> Option<Finding> {
         let measured = self.round_trips.recurring().filter(|_| self.finding().is_none())?;
         let is_steady = self.round_trips.floor()? * 2 > measured;
-        let symptom = if is_steady { Symptom::Distance } else { Symptom::Jitter };
-        let finding = Finding { symptom, measured, usual: detour.round_trip };
+        // A steady link has to be far worse than the whole detour. Late answers hold up a few commands for long, so a
+        // lossy one has to be far worse than each of its two hops.
+        let (symptom, usual) = match is_steady {
+            true => (Symptom::Distance, detour.round_trip),
+            false => (Symptom::Jitter, detour.round_trip / 2),
+        };
+        let finding = Finding { symptom, measured, usual };
         finding.holds(SAVING_MIN, election_timeout).then_some(finding)
     }
 }

@@ -158,7 +158,8 @@ fn one_pause_or_a_death_degrades_nobody_and_is_not_relayed() {
 fn a_cut_link_is_relayed_until_it_has_worked_for_a_while() {
     let mut cluster = Cluster::new();
     cluster.run(750, CUT);
-    assert!(cluster.all[0].timeout(&node(1), ms(900)) > ms(2_000), "nobody gives the peer up");
+    assert!(cluster.all[0].timeout_across_reroutes(&node(1), ms(900)) > ms(2_000));
+    assert_eq!(cluster.all[0].timeout(&node(1), ms(900)), ms(904));
     cluster.run(600, CUT);
     assert_eq!(
         [cluster.view(0, 1).relay, cluster.view(1, 0).relay],
@@ -310,4 +311,65 @@ fn a_relay_that_opens_no_tunnel_is_replaced() {
         assert_eq!(detector.status(&node(1)).unwrap().relay, Some(node(expected)));
         detector.relay_failed(&node(1));
     }
+}
+
+#[test]
+fn a_link_that_is_cut_again_and_again_is_no_failure_of_its_ends() {
+    let mut cluster = Cluster::new();
+    for _ in 0..3 {
+        assert!(cluster.run(3_000, CUT).view(0, 1).may_lead());
+        assert_eq!(cluster.run(90_000, LOCAL).view(0, 1).relay, None);
+    }
+    let lossy: Network = |link, tick| Some(if link == (0, 1) && tick % 3 == 0 { 250 } else { 1 });
+    assert!(cluster.run(12_000, lossy).view(0, 1).may_lead());
+}
+
+#[test]
+fn a_lossy_link_is_relayed_also_between_busy_processes() {
+    let mut cluster = Cluster::new();
+    cluster.run(8_000, |link, tick| Some(if link == (0, 1) && tick % 3 == 0 { 215 } else { 10 }));
+    assert_eq!(cluster.view(0, 1).relay, Some(node(2)));
+}
+
+#[test]
+fn a_peer_is_not_given_up_while_its_streams_leave_a_dead_relay() {
+    let mut cluster = Cluster::new();
+    cluster.run(5_000, CUT).run(3_000, LOCAL).run(300, WITHOUT_2);
+    for _ in 0..10 {
+        assert!(
+            cluster.run(150, WITHOUT_2).all[0].timeout_across_reroutes(&node(1), ms(900))
+                > ms(2_000)
+        );
+    }
+    assert_eq!(
+        cluster.run(3_000, WITHOUT_2).all[0].timeout_across_reroutes(&node(1), ms(900)),
+        ms(904)
+    );
+}
+
+#[test]
+fn the_ends_of_a_cut_link_are_not_degraded_by_the_late_answers_of_their_relay() {
+    let mut cluster = Cluster::new();
+    cluster.run(20_000, CUT).run(10_000, |link, tick| match link {
+        (0, 1) => None,
+        (0, 2) => Some(if tick % 4 == 0 { 200 } else { 1 }),
+        _ => Some(1),
+    });
+    assert!(!cluster.was_degraded[0]);
+}
+
+#[test]
+fn a_cut_link_between_two_regions_does_not_degrade_the_third() {
+    let mut cluster = Cluster::new();
+    cluster.run(20_000, |_, _| Some(100)).run(30_000, |link, _| (link != (0, 1)).then_some(100));
+    assert_eq!((cluster.view(0, 1).relay, cluster.was_degraded), (Some(node(2)), [false; 3]));
+}
+
+#[test]
+fn a_link_that_works_again_is_used_at_once_when_its_relay_is_far_away() {
+    let far: Network = |(_, b), _| Some(if b == 2 { 100 } else { 1 });
+    let mut cluster = Cluster::new();
+    cluster.run(10_000, far).run(3_000, |(_, b), _| (b == 2).then_some(100));
+    assert_eq!(cluster.view(0, 1).relay, Some(node(2)));
+    assert_eq!(cluster.run(600, far).view(0, 1).relay, None);
 }

@@ -18,18 +18,25 @@ const LEADER_WAIT_MAX: u32 = 4;
 /// An election, or a transaction across shards, takes about this many round trips and syncs in a row.
 const STEPS: u32 = 6;
 
-/// From the first evidence that only the link is broken, a detour is in use within this many election timeouts.
-const BYPASS_TIMEOUTS: u32 = 4;
+/// From the first evidence that a route is broken, streams use another one within this many election timeouts.
+pub(crate) const BYPASS_TIMEOUTS: u32 = 4;
 
 impl Detector {
-    /// How long to wait for an answer that needs no disk, if `local` suffices on a local network. That is longer while
-    /// a broken link to the peer is about to be bypassed.
+    /// How long to wait for an answer that needs no disk, if `local` suffices on a local network.
     pub fn timeout(&self, peer: &Process, local: Duration) -> Duration {
-        let Some(link) = self.links.get(peer) else { return local };
+        self.links.get(peer).map_or(local, |link| local + tolerated_round_trip(link) * ROUND_TRIPS)
+    }
+
+    /// The same for Pub/Sub, where giving a peer up closes its subscribers. It is longer while the route to the peer
+    /// changes. Commands do not wait for that: they are retried, until a deadline that the user may have set.
+    pub fn timeout_across_reroutes(&self, peer: &Process, local: Duration) -> Duration {
         let bypass = self.election_timeout * BYPASS_TIMEOUTS;
-        let is_bypassing = !link.detour_for.is_zero() && link.detour_for < bypass;
-        let grace = if is_bypassing && link.finding().is_none() { bypass } else { Duration::ZERO };
-        local + tolerated_round_trip(link) * ROUND_TRIPS + grace
+        let is_rerouting = self.links.get(peer).is_some_and(|link| {
+            let is_about_to = !link.detour_for.is_zero() && link.detour_for < bypass;
+            let has_begun = !link.rerouting_for.is_zero() && link.delay().is_some();
+            (is_about_to || has_begun) && link.finding().is_none()
+        });
+        self.timeout(peer, local) + if is_rerouting { bypass } else { Duration::ZERO }
     }
 
     /// How long a follower waits for the next message of a leader in this peer. Heartbeats of a busy machine come late,

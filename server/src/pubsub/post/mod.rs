@@ -473,7 +473,9 @@ impl Post {
 
     /// How long to wait for a process, if `local` suffices on a local network.
     fn timeout(&self, peer: &Peer, local: Duration) -> Duration {
-        self.health.get().map_or(local, |health| health.detector().timeout(&peer.process(), local))
+        self.health.get().map_or(local, |health| {
+            health.detector().timeout_across_reroutes(&peer.process(), local)
+        })
     }
 
     fn is_erratic(&self, peer: &Peer) -> bool {
