@@ -12,6 +12,7 @@
 //! followers' silence. After a stall another node may lead, so nothing is proposed before a quorum has
 //! confirmed this leader ([`Quorum::stall_epoch`]).
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -115,13 +116,29 @@ impl Quorum {
     /// here. Fails if another node leads or no quorum answers.
     pub(crate) async fn confirm(&self, group: &Group) -> Result<(), ReadError> {
         loop {
-            match group.read_barrier().await {
+            match self.unless_silent(group.read_barrier()).await {
                 // A quorum does answer, so the cause is a slow disk or a long command of an earlier leader:
                 // retry.
                 Err(ReadError::NoQuorum) if group.leads() && !self.is_silent() => {
                     sleep(CONFIRM_RETRY_DELAY).await;
                 }
                 answer => return answer,
+            }
+        }
+    }
+
+    /// Ends a read barrier early once no quorum answers. It would wait for an election timeout, which the user may have
+    /// set longer than commands are to wait.
+    async fn unless_silent(
+        &self,
+        barrier: impl Future<Output = Result<(), ReadError>>,
+    ) -> Result<(), ReadError> {
+        let mut barrier = pin!(barrier);
+        loop {
+            match timeout(ANSWER_AGE_MAX, &mut barrier).await {
+                Ok(answer) => return answer,
+                Err(_) if self.is_silent() => return Err(ReadError::NoQuorum),
+                Err(_) => {}
             }
         }
     }
