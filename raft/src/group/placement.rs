@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base::Backoff;
 use futures::future::BoxFuture;
-use health::Process;
+use health::{PeerStatus, Process};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -134,18 +134,26 @@ impl Group {
         self.other_voters().into_iter().map(|node| self.peers().process_of(node)).collect()
     }
 
-    /// Who is to lead in place of this degraded replica. Nobody if the healthy voters are no majority: every commit
-    /// would still wait for a degraded one.
     fn healthy_successor(&self, attempt: usize, ignores_holds: bool) -> Option<NodeId> {
-        let others = self.other_voters();
-        let statuses = others.iter().filter_map(|node| Some((*node, self.peers().status(*node)?)));
-        let mut healthy: Vec<_> = statuses.filter(|(_, it)| it.is_healthy()).collect();
-        (2 * healthy.len() > others.len() + 1).then_some(())?;
-        healthy.retain(|(_, it)| ignores_holds || it.may_lead());
+        let others = self.other_voters().into_iter();
+        let others: Vec<_> = others.map(|node| (node, self.peers().status(node))).collect();
         // The groups of one process choose different successors.
-        let choice = (self.id() as usize).wrapping_add(attempt).checked_rem(healthy.len())?;
-        Some(healthy[choice].0)
+        successor(&others, (self.id() as usize).wrapping_add(attempt), ignores_holds)
     }
+}
+
+/// Which of the other voters is to lead in place of a degraded replica. Nobody if the healthy voters are no majority:
+/// every commit would still wait for a degraded one.
+fn successor(
+    others: &[(NodeId, Option<PeerStatus>)],
+    choice: usize,
+    ignores_holds: bool,
+) -> Option<NodeId> {
+    let statuses = others.iter().filter_map(|(node, status)| Some((*node, status.as_ref()?)));
+    let mut healthy: Vec<_> = statuses.filter(|(_, it)| it.is_healthy()).collect();
+    (2 * healthy.len() > others.len() + 1).then_some(())?;
+    healthy.retain(|(_, it)| ignores_holds || it.may_lead());
+    Some(healthy[choice.checked_rem(healthy.len())?].0)
 }
 
 /// Says why a leader takes no writes if its majority is too far away, since no status shows that; ends with the group.
@@ -199,5 +207,28 @@ pub(super) async fn hand_over_while_degraded(group: Weak<Inner>) {
         }
         drop(group);
         sleep(backoff.next_delay()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn peer(is_reachable: bool, hold_s: u64) -> Option<PeerStatus> {
+        let (link, round_trip, relay, finding) = Default::default();
+        let hold = Duration::from_secs(hold_s);
+        Some(PeerStatus { link, round_trip, relay, is_reachable, finding, hold })
+    }
+
+    #[test]
+    fn a_voter_on_hold_takes_over_only_as_the_last_resort_and_with_a_healthy_majority() {
+        let chosen = |second, third| {
+            let others = [(2, second), (3, third)];
+            [false, true].map(|ignores_holds| successor(&others, 0, ignores_holds))
+        };
+        assert_eq!(chosen(peer(true, 20), peer(true, 0))[0], Some(3));
+        assert_eq!(chosen(peer(true, 20), peer(true, 20)), [None, Some(2)]);
+        assert_eq!(chosen(peer(true, 0), peer(false, 0)), [None, None]);
+        assert_eq!(chosen(peer(true, 0), None), [None, None]);
     }
 }

@@ -35,6 +35,11 @@ impl Links {
         self.compare_with_half(|_, reach| reach == Reach::Silent).is_gt()
     }
 
+    /// Whether no majority would remain if the processes that are erratic were given up too.
+    fn majority_needs(&self, is_erratic: impl Fn(&Peer) -> bool) -> bool {
+        self.compare_with_half(|peer, reach| reach == Reach::Silent || is_erratic(peer)).is_ge()
+    }
+
     /// Compares the number of processes of which something holds with half of all.
     fn compare_with_half(&self, holds: impl Fn(&Peer, Reach) -> bool) -> std::cmp::Ordering {
         let (mut voters, mut count) = (1, 0);
@@ -127,9 +132,7 @@ impl Post {
     fn check(&self, wants_reports: bool) {
         self.take_own_sources();
         let links = self.links.read();
-        let needs_all = links
-            .compare_with_half(|peer, reach| reach == Reach::Silent || self.is_erratic(peer))
-            .is_ge();
+        let needs_all = links.majority_needs(|peer| self.is_erratic(peer));
         for link in &links.all {
             self.health.get().inspect(|it| it.detector().attend_to(&link.peer.process()));
             link.state.lock().is_expendable = !needs_all && self.is_erratic(&link.peer);
@@ -162,5 +165,23 @@ impl Post {
             links.all.iter().for_each(|link| link.lost(Reach::Trying));
         }
         links.is_kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn erratic_processes_are_not_given_up_if_only_half_of_the_cluster_would_remain() {
+        let mut links = Links::default();
+        for node in 2..=4 {
+            links.all.push(Arc::new(Link::new(Peer::Node(node))));
+        }
+        links.all.iter().for_each(|link| link.state.lock().is_voter = true);
+        let is_erratic = |peer: &Peer| *peer == Peer::Node(2);
+        assert!(!links.majority_needs(is_erratic));
+        links.all[2].lost(Reach::Silent);
+        assert!(links.majority_needs(is_erratic));
     }
 }
