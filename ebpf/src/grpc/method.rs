@@ -85,7 +85,7 @@ impl Method {
         sole_match([
             (is_append(&shape, message), Method::Append),
             (is_snapshot(&shape, message), Method::Snapshot),
-            (shape.fits("60v 61s", "60v"), Method::Probe),
+            (shape.fits("60v 61s 62s", "60v"), Method::Probe),
             (shape.fits("81s", "81s"), Method::Tunnel),
             (is_heartbeats(message), Method::Heartbeats),
             (shape.has("1v") && is_exactly::<forward::ExecuteRequest>(message), Method::Execute),

@@ -1,7 +1,12 @@
 //! Probes on the wire: one stream to each watched process, on the connection of the heartbeats.
+//!
+//! A path with a wrong MTU delivers small packets and drops full ones, so it would pass heartbeats but no entries. Some
+//! probes and their answers therefore fill a packet. TCP delivers nothing behind a packet that is lost for good, so such
+//! a link falls silent like a cut one.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{self, Stream};
 use health::{DOUBTED_MAX, Finding, Process, Report, Sighting, Symptom, Vitals};
 use tokio::sync::watch;
@@ -11,6 +16,12 @@ use super::Health;
 use super::channel::Class;
 use super::neighbor::Neighbor;
 use crate::{pb, uptime};
+
+/// More than the payload of an Ethernet frame.
+static PADDING: [u8; 1_500] = [0; 1_500];
+/// The first probe of a stream has it, so that a broken link does not look healed on a new connection, and then one in
+/// so many: between partners, every 2.4 s.
+const PADDED_ONE_IN: usize = 16;
 
 /// Changes whenever a probe is due, to the processes that it is to ask about.
 type Due = watch::Receiver<Vec<pb::ProcessName>>;
@@ -38,10 +49,14 @@ pub(super) async fn run(health: Health, peer: Process, neighbor: Neighbor, mut d
 /// A probe gets its time when the connection takes it, so that connecting does not count as a round trip.
 fn probes(mut due: Due) -> impl Stream<Item = pb::ProbeRequest> + Send {
     due.mark_changed();
-    stream::unfold(due, |mut due| async {
+    stream::unfold((due, 0), |(mut due, number)| async move {
         due.changed().await.ok()?;
-        let doubted = due.borrow().clone();
-        Some((pb::ProbeRequest { sent_at_us: uptime().as_micros().try_into().ok()?, doubted }, due))
+        let (doubted, sent_at_us) = (due.borrow().clone(), uptime().as_micros().try_into().ok()?);
+        let padding = if number == 0 { Bytes::from_static(&PADDING) } else { Bytes::new() };
+        Some((
+            pb::ProbeRequest { sent_at_us, doubted, padding },
+            (due, (number + 1) % PADDED_ONE_IN),
+        ))
     })
 }
 
@@ -73,6 +88,7 @@ pub(super) fn answer(health: &Health, probe: pb::ProbeRequest) -> pb::ProbeReply
         finding: finding.map(encode),
         is_stopping,
         sightings: sightings.iter().map(sighting).collect(),
+        padding: Bytes::from_static(&PADDING[..probe.padding.len().min(PADDING.len())]),
     }
 }
 

@@ -19,6 +19,9 @@ pub struct ProbeRequest {
     /// The sender wants to know whether the receiver reaches these.
     #[prost(message, repeated, tag = "61")]
     pub doubted: ::prost::alloc::vec::Vec<ProcessName>,
+    /// Fills a packet, in some probes.
+    #[prost(bytes = "bytes", tag = "62")]
+    pub padding: ::prost::bytes::Bytes,
 }
 /// The crate `health` explains the fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -43,6 +46,9 @@ pub struct ProbeReply {
     pub is_stopping: bool,
     #[prost(message, repeated, tag = "78")]
     pub sightings: ::prost::alloc::vec::Vec<Sighting>,
+    /// From the request.
+    #[prost(bytes = "bytes", tag = "79")]
+    pub padding: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {
