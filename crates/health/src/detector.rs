@@ -9,7 +9,7 @@ use crate::timeouts::BYPASS_TIMEOUTS;
 use crate::vitals::{DEFAULT_ELECTION_TIMEOUT, diagnose, lower_median};
 use crate::window::Window;
 use crate::{
-    Finding, LinkState, PERIOD_TICKS, PeerStatus, Process, Report, Sighting, TICK, Vitals,
+    Finding, LinkState, PERIOD_TICKS, PeerStatus, Process, Report, Sighting, Symptom, TICK, Vitals,
 };
 
 /// The processes that one probe asks about.
@@ -23,6 +23,9 @@ const HEALTHY_AFTER_TICKS: u32 = 5 * PERIOD_TICKS;
 
 /// An answer that is this much later than any link explains may be the first sign of a fault.
 const SUSPICIOUS_DELAY: Duration = Duration::from_millis(100);
+
+/// One outage silences each link once. With this many more silences, they recur.
+const SILENCES_BEYOND_AN_OUTAGE: usize = 2;
 
 /// A probe and its answer wait this many times for a busy runtime, once in each task that they pass.
 const TASKS_PER_PROBE: u32 = 4;
@@ -215,17 +218,28 @@ impl Detector {
         }
     }
 
+    /// How late the answers on its median link are.
+    fn jitter(&self) -> Duration {
+        let partners = || self.links.values().filter(|link| link.is_partner);
+        let silences: usize = partners().map(|link| link.silences.count()).sum();
+        let silences_recur = silences >= partners().count() + SILENCES_BEYOND_AN_OUTAGE;
+        let of_link = |link: &Link| match link.finding().map(|it| it.symptom) {
+            // Its pauses explain its late answers.
+            Some(Symptom::Stall) => Some(Duration::ZERO),
+            _ => link.round_trips.jitter().max(silences_recur.then(|| link.silences.lateness())),
+        };
+        lower_median(partners().filter_map(of_link)).unwrap_or_default()
+    }
+
     fn judge_self(&mut self) {
         let partners = || self.links.values().filter(|link| link.is_partner);
-        let of_links = |figure: fn(&Window) -> Option<Duration>, of_cut_link: Option<Duration>| {
-            let of_link =
-                |link: &Link| figure(&link.round_trips).or(link.through().and(of_cut_link));
-            lower_median(partners().filter_map(of_link)).unwrap_or_default()
-        };
-        let figures = [Window::floor, Window::jitter];
-        [self.vitals.distance, self.vitals.jitter] = figures.map(|it| of_links(it, None));
-        // A cut link has no samples, and counts in its favour. Otherwise one bad partner of two would degrade it.
-        let [distance, jitter] = figures.map(|it| of_links(it, Some(Duration::ZERO)));
+        let floors = || partners().map(|link| (link, link.round_trips.floor()));
+        self.vitals.distance = lower_median(floors().filter_map(|(_, it)| it)).unwrap_or_default();
+        // A cut link has no samples, and counts as short. Otherwise one distant partner of two would degrade it.
+        let distances =
+            floors().filter_map(|(link, it)| it.or(link.through().map(|_| Duration::ZERO)));
+        let distance = lower_median(distances).unwrap_or_default();
+        self.vitals.jitter = self.jitter();
         let is_busy = self.processor_times.recurring() >= Some(BUSY_MIN);
         let (lag, stall) = (self.lags.recurring().unwrap_or_default(), self.stalls.recurring());
         let (lag, unexplained) =
@@ -233,7 +247,7 @@ impl Detector {
         self.vitals.stall = stall.unwrap_or_default().max(unexplained);
         // Its partners need the present figure for their timeouts, but one slow sync is no fault.
         let sync = self.syncs.floor().unwrap_or_default();
-        let own = Vitals { distance, jitter, sync, ..self.vitals };
+        let own = Vitals { distance, sync, ..self.vitals };
         let others: Vec<Vitals> =
             partners().filter_map(|link| Some(link.report()?.vitals)).collect();
         let finding = diagnose(&own, &others, lag * TASKS_PER_PROBE, self.election_timeout);

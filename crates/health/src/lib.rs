@@ -10,7 +10,8 @@
 //!
 //! - **A process is compared with its partners**, the processes with which it shares a shard, and not with a threshold.
 //!   If all are slow, nobody is degraded (`vitals`).
-//! - **A figure counts only if it recurs** in several periods of about a second. One pause degrades nobody (`window`).
+//! - **A figure counts only if it recurs** in several periods of about a second. One pause degrades nobody (`window`,
+//!   `silences`).
 //! - **Time is counted in ticks**, which stop while this process does. Its own pause is not its peers' silence.
 //!
 //! A peer that keeps failing is kept from leading for longer each time (`damping`). `link` has what is known of one
@@ -22,6 +23,7 @@ mod damping;
 mod detector;
 mod link;
 mod relay;
+mod silences;
 #[cfg(test)]
 mod tests;
 mod timeouts;

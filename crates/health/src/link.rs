@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::damping::Damping;
+use crate::silences::Silences;
 use crate::window::Window;
 use crate::{Finding, Process, Symptom, TICK, Vitals};
 
@@ -119,6 +120,7 @@ pub(crate) struct Link {
     /// For this long it is probed as often as a partner.
     pub(crate) attended_for: Duration,
     pub(crate) round_trips: Window,
+    pub(crate) silences: Silences,
     last_two: [Option<Duration>; 2],
     /// The round trip to expect.
     pub(crate) round_trip: Duration,
@@ -153,7 +155,8 @@ pub(crate) struct Relay {
 impl Link {
     pub(crate) fn answered(&mut self, round_trip: Duration, report: Option<Report>) {
         if self.report.as_ref().map(|it| it.boot) != report.as_ref().map(|it| it.boot) {
-            (self.round_trips, self.heartbeat_gaps, self.last_two) = Default::default();
+            (self.round_trips, self.silences, self.heartbeat_gaps, self.last_two) =
+                Default::default();
         }
         self.hearsay = None;
         self.round_trips.add(round_trip);
@@ -173,6 +176,7 @@ impl Link {
         let latest = self.last_two.into_iter().flatten().min();
         let expected = latest.max(self.round_trips.recurring());
         self.round_trip = expected.unwrap_or_default().min(ROUND_TRIP_MAX);
+        self.silences.add(self.heard_ago.is_some() && self.silence() > self.distance() * 2);
     }
 
     /// The round trip without any lateness.

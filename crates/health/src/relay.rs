@@ -14,10 +14,15 @@ pub(crate) const SAVING_MIN: Duration = Duration::from_millis(20);
 /// ...for this long. A fault of the peer itself shows on its other links meanwhile.
 const SLOW_FOR_MIN: Duration = Duration::from_secs(3);
 
+/// A link that has recently fallen silent so often loses packets, and is probably not cut.
+const LOSSY_SILENCES_MIN: usize = 3;
+
 /// A way to a peer that another process offers.
 pub(crate) struct Detour {
     through: Process,
     round_trip: Duration,
+    /// The longer of the round trips of its two hops.
+    slower_hop: Duration,
     /// What that process has last heard of the peer.
     finding: Option<Finding>,
 }
@@ -35,6 +40,7 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
         (is_news || answers_here).then(|| Detour {
             through: through.clone(),
             round_trip,
+            slower_hop: first.round_trip.max(second.round_trip),
             finding: second.finding,
         })
     });
@@ -82,8 +88,10 @@ impl Link {
         // A peer that has just started or resumed answers one process a moment before the other.
         let is_proven =
             |it: &Detour| self.detour_for >= election_timeout + it.round_trip * ROUND_TRIPS;
-        let needs_relay =
-            !is_healthy && (self.relay.is_some() || detour.as_ref().is_some_and(is_proven));
+        // The silences of a lossy peer end by themselves, and a change of route would only add the time to reconnect.
+        let may_end = self.silences.count() >= LOSSY_SILENCES_MIN && self.detour_for < SLOW_FOR_MIN;
+        let needs_relay = !is_healthy
+            && (self.relay.is_some() || (!may_end && detour.as_ref().is_some_and(is_proven)));
         if needs_relay {
             self.link_failures.degrade();
         } else if is_healthy {
@@ -119,7 +127,7 @@ impl Link {
         // lossy one has to be far worse than each of its two hops.
         let (symptom, usual) = match is_steady {
             true => (Symptom::Distance, detour.round_trip),
-            false => (Symptom::Jitter, detour.round_trip / 2),
+            false => (Symptom::Jitter, detour.slower_hop),
         };
         let finding = Finding { symptom, measured, usual };
         finding.holds(SAVING_MIN, election_timeout).then_some(finding)

@@ -24,6 +24,8 @@ struct Cluster {
     own: [OwnSample; 3],
     /// How late an idle thread is, and the processor time in a tick.
     scheduling: [(u64, u64); 3],
+    /// Its probes take a millisecond, whatever those of the others take.
+    quick_prober: Option<usize>,
     ticks: u64,
     was_degraded: [bool; 3],
     has_relayed: bool,
@@ -46,6 +48,7 @@ impl Cluster {
             all,
             own,
             scheduling,
+            quick_prober: None,
             ticks: 0,
             was_degraded,
             has_relayed: false,
@@ -70,6 +73,7 @@ impl Cluster {
                     let Some(trip) = network((from.min(to), from.max(to)), self.ticks) else {
                         continue;
                     };
+                    let trip = if self.quick_prober == Some(from) { 1 } else { trip };
                     let report = self.all[to].report(&doubted);
                     self.all[from].answered(&node(to), ms(trip), Some(report));
                 }
@@ -205,10 +209,10 @@ fn a_flapping_process_is_trusted_at_most_three_times_in_ten_minutes() {
 fn planned_restarts_are_no_failures() {
     let mut cluster = Cluster::new();
     cluster.own[2].is_stopping = true;
-    for _ in 0..5 {
-        assert!(
-            cluster.run(3_000, LOCAL).run(3_000, WITHOUT_2).run(300, LOCAL).view(0, 2).may_lead()
-        );
+    for boot in 10..15 {
+        cluster.run(3_000, LOCAL).run(3_000, WITHOUT_2).all[2] = Detector::new(boot);
+        cluster.all[2].watch(&[(node(0), true), (node(1), true)].into());
+        assert!(cluster.run(300, LOCAL).view(0, 2).may_lead());
     }
 }
 
@@ -348,14 +352,26 @@ fn a_peer_is_not_given_up_while_its_streams_leave_a_dead_relay() {
 }
 
 #[test]
-fn the_ends_of_a_cut_link_are_not_degraded_by_the_late_answers_of_their_relay() {
+fn the_ends_of_a_cut_link_are_not_degraded_by_the_pauses_of_their_relay() {
     let mut cluster = Cluster::new();
-    cluster.run(20_000, CUT).run(10_000, |link, tick| match link {
-        (0, 1) => None,
-        (0, 2) => Some(if tick % 4 == 0 { 200 } else { 1 }),
+    cluster.scheduling[2] = (50, 10);
+    // Its own probes are sent after a pause, and answered before the next.
+    let starved: Network = |(_, b), tick| (b == 2).then_some(if tick % 2 == 0 { 95 } else { 1 });
+    cluster.quick_prober = Some(2);
+    cluster.run(7_000, LOCAL).run(30_000, starved);
+    assert_eq!(cluster.was_degraded, [false, false, true]);
+}
+
+#[test]
+fn a_process_whose_answers_come_in_rare_bursts_is_degraded_but_not_relayed() {
+    let mut cluster = Cluster::new();
+    // TCP's timeouts have doubled on one link, so that few periods have an answer.
+    let lossy: Network = |link, tick| match link {
+        (0, 2) => (tick % 4 < 2).then_some(1),
+        (1, 2) => matches!(tick % 133, 0 | 3 | 6 | 22 | 38 | 54).then_some(1),
         _ => Some(1),
-    });
-    assert!(!cluster.was_degraded[0]);
+    };
+    cluster.run(7_000, lossy).expect_only_2(Symptom::Jitter);
 }
 
 #[test]
