@@ -12,6 +12,7 @@ mod probes;
 
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::LEVEL_MAX;
@@ -179,6 +180,7 @@ impl Run {
             let (replicas, leaders) = (cluster.replicas(), Leaders::of(cluster));
             let mut groups = replicas.iter().flat_map(|(_, node)| node.router.groups());
             let has_formed = replicas.len() >= self.clients.servers
+                && replicas.iter().all(|(_, node)| node.is_open.load(Ordering::Relaxed))
                 && groups.all(|group| group.level() == LEVEL_MAX && group.votes())
                 && leaders.are_complete();
             (!has_formed).then(|| format!("liveness: the cluster does not form; {leaders}"))
