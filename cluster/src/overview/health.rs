@@ -82,14 +82,15 @@ impl Process {
     /// By its `own` view if it has answered, and as it is `seen` by the others.
     fn of(name: &str, own: Option<&ProcessHealth>, seen: &[&LinkHealth]) -> Process {
         let reported = || seen.iter().find_map(|it| filled(&it.peer_finding));
-        let (state, reason) =
-            match (seen.first(), own.map_or_else(reported, |it| filled(&it.finding))) {
-                (Some(first), _) if !seen.iter().any(|it| it.is_reachable) => {
-                    (UNREACHABLE, filled(&first.reason))
-                }
-                (_, Some(finding)) => (DEGRADED, Some(finding)),
-                (_, None) => (HEALTHY, None),
-            };
+        // A link with a relay was silent before the process was.
+        let direct = seen.iter().min_by_key(|it| !it.relay.is_empty());
+        let (state, reason) = match (direct, own.map_or_else(reported, |it| filled(&it.finding))) {
+            (Some(link), _) if !seen.iter().any(|it| it.is_reachable) => {
+                (UNREACHABLE, filled(&link.reason))
+            }
+            (_, Some(finding)) => (DEGRADED, Some(finding)),
+            (_, None) => (HEALTHY, None),
+        };
         let hold_s = seen.iter().map(|it| it.hold_s).max().unwrap_or(0);
         Process { name: name.to_owned(), state, reason, hold_s }
     }
@@ -97,4 +98,20 @@ impl Process {
 
 fn filled(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dead_process_is_not_described_by_a_link_that_was_cut_before() {
+        let link = |reason: &str, relay: &str| LinkHealth {
+            reason: reason.into(),
+            relay: relay.into(),
+            ..LinkHealth::default()
+        };
+        let process = Process::of("a", None, &[&link("for 61 s", "c"), &link("for 17 s", "")]);
+        assert_eq!((process.state, process.reason.as_deref()), (UNREACHABLE, Some("for 17 s")));
+    }
 }
