@@ -70,9 +70,28 @@ impl Network {
 
     /// Drops all packets from one host to another.
     pub fn cut(&self, from: usize, to: usize) {
+        self.drop_matching(from, to, "");
+    }
+
+    /// Drops the packets between two hosts that are longer than `mtu`, and tells the sender nothing.
+    pub fn drop_large_packets(&self, [a, b]: [usize; 2], mtu: u32) {
+        for (from, to) in [(a, b), (b, a)] {
+            self.drop_matching(from, to, &format!("meta length gt {mtu}"));
+        }
+    }
+
+    /// Drops this percentage of the packets between two hosts, in each direction.
+    pub fn lose_between(&self, [a, b]: [usize; 2], percent: u32) {
+        for (from, to) in [(a, b), (b, a)] {
+            self.drop_matching(from, to, &format!("numgen random mod 100 < {percent}"));
+        }
+    }
+
+    /// At the receiver: the sender's TCP would notice a drop on its own host.
+    fn drop_matching(&self, from: usize, to: usize, condition: &str) {
         let from = ports::host(self.port(u16::try_from(from).expect("few hosts")));
         let to = u16::try_from(to).expect("few hosts");
-        self.nft(to, &format!("add rule inet faults in ip saddr {from} drop"));
+        self.nft(to, &format!("add rule inet faults in ip saddr {from} {condition} drop"));
     }
 
     /// Drops all packets between a host and the others; clients still reach all hosts.
@@ -98,15 +117,8 @@ impl Network {
 
     /// Drops this percentage of the packets between one host and the others, in each direction.
     pub fn lose_at(&self, host: usize, percent: u32) {
-        let host = u16::try_from(host).expect("few hosts");
-        for other in (0..self.hosts).filter(|other| *other != host) {
-            // At the receiver: the sender's TCP would notice a drop on its own host.
-            for (from, to) in [(host, other), (other, host)] {
-                let from = ports::host(self.port(from));
-                let rule = format!("ip saddr {from} numgen random mod 100 < {percent} drop");
-                self.nft(to, &format!("add rule inet faults in {rule}"));
-            }
-        }
+        let others = (0..usize::from(self.hosts)).filter(|other| *other != host);
+        others.for_each(|other| self.lose_between([host, other], percent));
     }
 
     /// Delays each packet between two hosts by `one_way` and up to `jitter` more, until the result is dropped.

@@ -15,6 +15,8 @@ use crate::resp;
 const PAUSES: [Duration; 2] = [Duration::from_millis(300), Duration::from_millis(700)];
 /// For how long a link is down, and then up.
 const FLAPS: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_millis(6_500)];
+/// What an overlay network leaves of the hosts' MTU.
+const PATH_MTU: u32 = 1_400;
 /// Syncs are slow for this long before the leader dies.
 const BEFORE_KILL: Duration = Duration::from_secs(3);
 /// The heavy load on each machine, which leaves no core of a small host idle.
@@ -37,6 +39,10 @@ pub enum Fault {
     Cut,
     /// None of its packets reaches the peer.
     CutOneWay,
+    /// This percentage of the packets between it and the peer is lost, each way.
+    LossyLink(u32),
+    /// Only small packets pass between it and the peer.
+    WrongMtu,
     /// It is cut off for 1.5 s of every 8.
     Flapping,
     /// Each of its syncs takes so many milliseconds.
@@ -74,7 +80,14 @@ impl Fault {
 
     /// Whether the victim has to serve its clients too.
     pub(super) fn leaves_victim_healthy(self) -> bool {
-        matches!(self, Fault::Cut | Fault::CutOneWay | Fault::HeavyLoad)
+        matches!(
+            self,
+            Fault::Cut
+                | Fault::CutOneWay
+                | Fault::LossyLink(_)
+                | Fault::WrongMtu
+                | Fault::HeavyLoad
+        )
     }
 
     /// Keeps the fault up while `body` runs. Afterwards all machines run, but may not be ready yet.
@@ -130,6 +143,14 @@ impl Fault {
                 if self == Fault::Cut {
                     network.cut(peer, victim);
                 }
+                body()
+            }
+            Fault::LossyLink(percent) => {
+                network.lose_between([victim, peer], percent);
+                body()
+            }
+            Fault::WrongMtu => {
+                network.drop_large_packets([victim, peer], PATH_MTU);
                 body()
             }
             Fault::Flapping => {

@@ -67,7 +67,7 @@ const CUT: Scenario =
 const SLOW: Scenario = Scenario { goals: &[Goal::Failover], ..DEGRADED };
 
 /// All scenarios.
-pub static SCENARIOS: [Scenario; 16] = [
+pub static SCENARIOS: [Scenario; 18] = [
     Scenario {
         name: "distant",
         about: "50 ms away, each way",
@@ -106,6 +106,18 @@ pub static SCENARIOS: [Scenario; 16] = [
         name: "cut-of-six",
         about: "six machines, link to one without the shard cut",
         hosts: 6,
+        ..CUT
+    },
+    Scenario {
+        name: "lossy-link",
+        about: "15 % packet loss on one link",
+        fault: Fault::LossyLink(15),
+        ..CUT
+    },
+    Scenario {
+        name: "wrong-mtu",
+        about: "one link drops full packets",
+        fault: Fault::WrongMtu,
         ..CUT
     },
     Scenario {

@@ -35,3 +35,19 @@ fn scaling_and_backups_go_around_a_broken_link() {
     assert!(is_restored, "{output}");
     keys.iter().for_each(|key| assert_eq!(node.client().call(&["GET", key]).text(), "1"));
 }
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn admin_commands_reach_a_shard_through_the_machines_of_another() {
+    const HOSTS: usize = 6;
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS).with_local_admin(LIMIT), HOSTS);
+    testbed.form(2);
+    let (near, far): (Vec<_>, Vec<_>) =
+        (0..HOSTS).partition(|host| testbed.node_of(*host, 0).is_none());
+    far.iter().for_each(|host| testbed.machines.network().cut(*host, near[0]));
+    timing::until_true("a status with the leaders of all shards", LIMIT, || {
+        let (is_ok, status) = testbed.machines.try_admin(near[0], "status");
+        is_ok && status.contains("6 of 6 processes and 24 of 30 links are healthy")
+    });
+    testbed.machines.admin(near[0], "digest");
+}

@@ -8,3 +8,4 @@ mod placement;
 mod regions;
 mod sidekiq;
 mod status;
+mod timeouts;

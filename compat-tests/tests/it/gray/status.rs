@@ -24,6 +24,13 @@ fn a_distant_machine_is_named_and_leads_nothing() {
             processes.filter(|it| it["state"] == "degraded").map(|it| &it["name"]).collect();
         assert_eq!(degraded, [&victim]);
         wait::until_true("its leaders to move", LIMIT, || testbed.led_by(ROLES.victim).is_empty());
+        // All writes would wait until it has begun to send.
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let backup = machines.admin(THIRD, &format!("backup {}/backup", dir.path().display()));
+        assert_eq!(backup.matches("from node ").count(), 3, "{backup}");
+        for node in (0..3).filter_map(|shard| testbed.node_of(ROLES.victim, shard)) {
+            assert!(!backup.contains(&format!("from node {node}\n")), "{backup}");
+        }
     });
 }
 
@@ -47,6 +54,22 @@ fn a_cut_link_is_named_and_both_ends_write_through_the_relay() {
             machines,
             &format!("ringfort_link_state{{peer=\"{third}\",state=\"healthy\"}} 1"),
         );
+    });
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_link_that_drops_full_packets_is_named_and_large_values_go_through_the_relay() {
+    Fault::WrongMtu.during(&mut Testbed::start(3, 3, &[Fault::WrongMtu]), ROLES, |testbed| {
+        let machines = &testbed.machines;
+        wait_for_status(machines, "3 of 3 processes and 4 of 6 links are healthy");
+        for (host, other) in [(ROLES.victim, ROLES.peer), (ROLES.peer, ROLES.victim)] {
+            let value = host.to_string().repeat(100_000);
+            for key in (0..3).map(|shard| testbed.key_in(shard)) {
+                assert_eq!(machines.client(host).call(&["SET", &key, &value]).text(), "OK");
+                assert!(machines.client(other).call(&["GET", &key]).text() == value);
+            }
+        }
     });
 }
 
