@@ -21,8 +21,8 @@ use crate::control_plane::{ControlPlane, control_plane_program};
 use crate::kubelet::{Kubelet, NEXT_IMAGE, UNKNOWN_IMAGE};
 use crate::load::{self, Load};
 use crate::{
-    backups, crashes, external_access, has_ipv6, policies, provider, recovery, single_redis,
-    two_operators,
+    backups, crashes, degraded, external_access, has_ipv6, policies, provider, recovery,
+    single_redis, two_operators,
 };
 
 /// Timeout for one change of the store: it takes about a minute, and several on busy cores.
@@ -58,6 +58,9 @@ pub(crate) async fn run(dir: &Path, names: &[String]) {
     }
     if is_wanted("single-redis") {
         single_redis::run(client, started).await;
+    }
+    if is_wanted("degraded") {
+        degraded::run(client, started).await;
     }
     if is_wanted("quota") {
         policies::quota(client, started).await;
@@ -414,11 +417,16 @@ impl<'a> Store<'a> {
         Store { client, stores: Api::default_namespaced(client.clone()), name, started }
     }
 
-    /// `kubectl apply`.
+    /// `kubectl apply`, with long timeouts for elections.
     pub(crate) async fn create(&self, mut spec: Value) {
         // On busy cores a heartbeat may be late although the node is alive.
         spec["config"] =
             json!({ "raft-heartbeat-ms": 250, "raft-election-ms": 2500, "tls-required": false });
+        self.create_unchanged(spec).await;
+    }
+
+    /// `kubectl apply`.
+    pub(crate) async fn create_unchanged(&self, spec: Value) {
         let store = json!({ "apiVersion": "ringfort.dev/v1alpha1", "kind": "KVStore",
             "metadata": { "name": self.name }, "spec": spec });
         let params = PatchParams::apply("test").force();

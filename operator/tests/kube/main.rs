@@ -5,9 +5,9 @@
 //! and outside the Kubernetes cluster: no command may fail, and no acknowledged write may be lost.
 //! A second store is misconfigured at first, then reconciled by two operators at once.
 //!
-//! Arguments name the parts to run: `life`, `single-redis`, `quota`, `backups`, `recovery`, `operators`. With
-//! `serve` it only keeps everything running, for experiments with kubectl. With `ipv6`, pods and Services have
-//! no IPv4 addresses.
+//! Arguments name the parts to run: `life`, `single-redis`, `degraded`, `quota`, `backups`, `recovery`,
+//! `operators`. With `serve` it only keeps everything running, for experiments with kubectl. With `ipv6`, pods and
+//! Services have no IPv4 addresses.
 //!
 //! The test runs in its own mount and PID namespaces, which takes root: its /etc/hosts has the
 //! pods' names, and every process that it started ends with it.
@@ -16,6 +16,7 @@ mod backups;
 mod container;
 mod control_plane;
 mod crashes;
+mod degraded;
 mod external_access;
 mod kubelet;
 mod lifecycle;
