@@ -4,7 +4,6 @@
 //! timeout here, which only ends calls that will not be answered.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -31,6 +30,7 @@ use tonic::body::Body;
 use tonic::{Code, Request, Status};
 
 use super::append_body::{AppendBody, WithBody};
+use super::append_window::AppendWindow;
 use super::channel::{Channel, Class};
 use super::commit_piggyback::{CommitPiggyback, Piggybacks};
 use super::follower_backlog::FollowerBacklog;
@@ -219,8 +219,8 @@ impl Link {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let (group, to) = (self.network.group, self.target);
-        let unanswered = Arc::new(AtomicU64::new(0));
-        let in_flight = Arc::clone(&unanswered);
+        let window = Arc::new(AppendWindow::default());
+        let in_flight = Arc::clone(&window);
         let mut piggyback =
             CommitPiggyback::new(self.network.log.clone(), &self.network.piggybacks);
         let condition = Arc::clone(&self.network.condition);
@@ -229,12 +229,13 @@ impl Link {
             if condition.lock().is_withdrawn() {
                 return Poll::Ready(None);
             }
+            ready!(in_flight.poll_room(context));
             let Some(request) = ready!(piggyback.poll_next(context, &mut input)) else {
                 return Poll::Ready(None);
             };
             let last = request.entries.last().map(|entry| entry.log_id);
             let last = last.or(request.prev_log_id);
-            in_flight.fetch_add(1, Ordering::Relaxed);
+            in_flight.sent();
             let bytes = wire::payload_bytes(&request.entries);
             piggyback.sent(last, bytes);
             Poll::Ready(Some((request, bytes)))
@@ -262,14 +263,14 @@ impl Link {
             Err(status) => Err(failed(&status)),
         });
         let backlog = FollowerBacklog::new(Arc::clone(&self.network.growth));
-        Ok(supervised(results, unanswered, backlog, self.network.disks.given_up(target)))
+        Ok(supervised(results, window, backlog, self.network.disks.given_up(target)))
     }
 }
 
 /// Ends a stream of answers with an error when its peer acknowledges nothing, or falls too far behind.
 fn supervised(
     mut results: impl Stream<Item = RpcResult<AppendResult<TypeConfig>>> + Send + Unpin + 'static,
-    unanswered: Arc<AtomicU64>,
+    window: Arc<AppendWindow>,
     mut backlog: FollowerBacklog,
     mut given_up: BoxFuture<'static, ()>,
 ) -> BoxStream<'static, RpcResult<AppendResult<TypeConfig>>> {
@@ -280,7 +281,7 @@ fn supervised(
             return Poll::Ready(Some(Err(no_room())));
         }
         while checks.poll_tick(context).is_ready() {
-            if unanswered.load(Ordering::Relaxed) == 0 {
+            if window.is_empty() {
                 progressed_at = Instant::now();
             } else if progressed_at.elapsed() > limits::APPEND_SILENCE_MAX {
                 return Poll::Ready(Some(Err(unreachable("the peer acknowledges no entries"))));
@@ -290,7 +291,9 @@ fn supervised(
             }
         }
         let result = ready!(results.poll_next_unpin(context));
-        unanswered.fetch_sub(1, Ordering::Relaxed);
+        if let Some(Ok(_)) = &result {
+            window.answered();
+        }
         progressed_at = Instant::now();
         if let Some(Ok(Ok(Some(matched)))) = &result {
             backlog.matched(matched.index());

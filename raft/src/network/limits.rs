@@ -5,6 +5,8 @@ use std::time::Duration;
 /// Room for one largest payload with its neighbours; the log hands out batches far below it
 /// unless a single entry is larger. Applies after the caller was admitted.
 pub(super) const APPEND_BYTES_MAX: usize = crate::group::PAYLOAD_BYTES_MAX + 16 * 1024 * 1024;
+/// Appends in flight to one follower: as many as openraft's follower takes before it waits for its disk.
+pub(super) const APPENDS_UNANSWERED_MAX: u64 = 64;
 /// Votes, heartbeats and all replies: a few numbers, or the addresses of some members.
 pub(super) const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// A chunk is 64 KiB; a manifest has some 30 bytes for each unit, so that this is room for half a

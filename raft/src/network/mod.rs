@@ -19,6 +19,7 @@
 //! must name the node that the sender claims to be.
 
 mod append_body;
+mod append_window;
 mod channel;
 mod client;
 mod commit_piggyback;

@@ -1,4 +1,4 @@
-//! A disk that hangs stops no shard whose other replicas are healthy.
+//! A disk that is slow or hangs stops no shard whose other replicas are healthy.
 
 use std::time::Duration;
 
@@ -38,6 +38,23 @@ fn the_log_that_is_kept_for_a_hung_follower_does_not_fill_the_leaders_disk() {
     assert_eq!(client.call(&["SET", "key", "last"]).text(), "OK");
     drop(frozen);
     cluster.wait_until_replicas_agree();
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_follower_with_a_slow_disk_is_only_a_few_syncs_behind_when_the_majority_needs_it() {
+    const SYNC: Duration = Duration::from_secs(1);
+    /// One at a time, so that each is an entry. At 64 for each sync, they would take half a minute.
+    const WRITES: usize = 2_000;
+    let mut testbed = Testbed::start(3, 1, &[Fault::SlowDisk(0)]);
+    let leader = testbed.leader_of(0);
+    testbed.machines.delay_syncs((leader + 1) % 3, SYNC);
+    let mut client = testbed.machines.client(leader);
+    (0..WRITES).for_each(|_| assert!(client.call(&["INCR", "count"]).integer() > 0));
+    testbed.machines.kill((leader + 2) % 3);
+    let written = testbed.time_to_write(leader, 0, SYNC * 60);
+    timing::expect(written.is_some_and(|time| time < SYNC * 10), &format!("{written:?}"));
+    assert_eq!(client.call(&["GET", "count"]).text(), WRITES.to_string());
 }
 
 #[test]
