@@ -1,8 +1,8 @@
 //! Probes on the wire: one stream to each watched process, on the connection of the heartbeats.
 //!
 //! A path with a wrong MTU delivers small packets and drops full ones, so it would pass heartbeats but no entries. Some
-//! probes and their answers therefore fill a packet. TCP delivers nothing behind a packet that is lost for good, so such
-//! a link falls silent like a cut one.
+//! probes and their answers therefore fill a packet. TCP delivers nothing behind a packet that is lost for good, so
+//! such a link falls silent like a cut one.
 
 use std::time::Duration;
 
