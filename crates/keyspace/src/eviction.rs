@@ -46,6 +46,7 @@ const SAMPLES_PER_VICTIM: usize = 5;
 struct Sample {
     /// The higher, the sooner it is evicted.
     priority: u64,
+    /// What its deletion frees, also in the indexes.
     bytes: usize,
     db: u8,
     key: Vec<u8>,
@@ -105,6 +106,7 @@ impl Keyspace {
         let volatile_only = eviction.volatile_only;
         let keys = |db| if volatile_only { self.volatile_len(db) } else { self.len(db) };
         let total: usize = (0..self.databases()).map(keys).sum();
+        let index_bytes = self.index_bytes_per_key();
         let mut draw = || {
             let mut rank = below(total, random);
             let mut has_rank =
@@ -126,7 +128,8 @@ impl Keyspace {
                 Order::ShortestLived => u64::MAX - found.expires_at_ms().unwrap_or(u64::MAX),
                 Order::Random => next_random(random),
             };
-            Some(Sample { priority, bytes: found.memory_bytes(), db, key: packed.key().to_vec() })
+            let bytes = found.memory_bytes() + index_bytes(db, packed);
+            Some(Sample { priority, bytes, db, key: packed.key().to_vec() })
         };
         (0..SAMPLES).filter_map(|_| draw()).collect()
     }
@@ -244,6 +247,55 @@ mod tests {
             assert!(!victims.is_empty());
             assert!(victims.iter().all(|(_, key)| is_even(key)), "{order:?}");
         }
+    }
+
+    /// A thousand hashes, whose index takes far more than they do. It is brought up to date only by `catch_up`.
+    fn indexed() -> Keyspace {
+        let keyspace = Keyspace::new(1);
+        keyspace.keep_indexes(|| {});
+        run(&keyspace, START_MS, "ringfort.index put i PREFIX 1 d: SCHEMA t TEXT");
+        for key in 0..1_000 {
+            let words: Vec<String> = (0..40).map(|word| format!("w{key}x{word}")).collect();
+            run(&keyspace, START_MS, &format!("hset d:{key} t {}", words.join(",")));
+        }
+        catch_up(&keyspace);
+        let (index, keys) = (keyspace.index_bytes(), keyspace.database(0).content_bytes());
+        assert!(index > 4 * keys, "{index} bytes of index, {keys} of keys");
+        keyspace
+    }
+
+    fn catch_up(keyspace: &Keyspace) {
+        while !keyspace.live_indexes().iter().all(|index| index.catch_up(keyspace)) {}
+    }
+
+    #[test]
+    fn a_victim_counts_with_its_part_of_the_index() {
+        let keyspace = indexed();
+        let eviction = Eviction { volatile_only: false, order: Order::Random };
+        let tenth = (keyspace.index_bytes() + keyspace.database(0).content_bytes()) / 10;
+        let victims = keyspace.victims(eviction, tenth, 1_000, START_MS, 7, &|_| true).len();
+        assert!((90..=110).contains(&victims), "{victims} of 1,000 keys go for a tenth");
+    }
+
+    #[test]
+    fn a_deletion_makes_room_before_the_index_has_seen_it() {
+        let keyspace = indexed();
+        (0..500).for_each(|key| run(&keyspace, START_MS, &format!("del d:{key}")));
+        let at_once = keyspace.data_bytes();
+        catch_up(&keyspace);
+        let later = keyspace.data_bytes();
+        assert!(at_once.abs_diff(later) < later / 10, "{at_once} bytes at once, {later} later");
+        assert_eq!(later, keyspace.memory_bytes());
+    }
+
+    #[test]
+    fn a_replaced_index_leaves_no_room_behind() {
+        let keyspace = indexed();
+        (0..500).for_each(|key| run(&keyspace, START_MS, &format!("del d:{key}")));
+        run(&keyspace, START_MS, "ringfort.index put i PREFIX 1 d: SCHEMA t TEXT u TAG");
+        catch_up(&keyspace);
+        assert!(keyspace.index_bytes() > 0);
+        assert_eq!(keyspace.data_bytes(), keyspace.memory_bytes());
     }
 
     #[test]

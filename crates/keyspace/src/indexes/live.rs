@@ -30,6 +30,10 @@ const QUICK_WAIT: Duration = Duration::from_millis(2);
 const LOOK_WEIGHT: usize = 4;
 const INDEX_WEIGHT: usize = 256;
 
+/// An index is taken to hold at most so many bytes for each byte of a key. Its average record says little about a small
+/// key that its filter leaves out.
+const BYTES_PER_KEY_BYTE_MAX: usize = 16;
+
 /// See the module's documentation.
 pub struct LiveIndex {
     name: Box<[u8]>,
@@ -41,6 +45,8 @@ pub struct LiveIndex {
     /// As of the last step.
     statistics: Mutex<Statistics>,
     bytes: AtomicUsize,
+    /// What its average record takes.
+    record_bytes: AtomicUsize,
 }
 
 /// An index with the work on whole slots that it still needs.
@@ -95,6 +101,7 @@ impl LiveIndex {
             notes: Mutex::default(),
             statistics: Mutex::new(statistics),
             bytes: AtomicUsize::new(0),
+            record_bytes: AtomicUsize::new(0),
         }
     }
 
@@ -125,8 +132,19 @@ impl LiveIndex {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn retire(&self) {
-        self.notes.lock().is_retired = true;
+    /// Estimates what it frees when a key of its database is deleted.
+    pub(super) fn bytes_for(&self, packed: &Packed) -> usize {
+        if !(self.definition.covers(packed.key()) && is_of_type(packed, &self.definition)) {
+            return 0;
+        }
+        self.record_bytes.load(Ordering::Relaxed).min(BYTES_PER_KEY_BYTE_MAX * packed.heap_bytes())
+    }
+
+    pub(super) fn retire(&self, keyspace: &Keyspace) {
+        let mut notes = self.notes.lock();
+        notes.is_retired = true;
+        let outdated_bytes = std::mem::take(&mut notes.outdated_bytes);
+        keyspace.indexes.outdated_bytes.fetch_sub(outdated_bytes, Ordering::Relaxed);
     }
 
     /// Makes one step. Returns whether the index then has all keys.
@@ -164,15 +182,17 @@ impl LiveIndex {
 
     /// Notes are taken last: a scan reads each slot at another moment, and they make up the difference.
     fn step(&self, keyspace: &Keyspace, built: &mut Built, mut weight_left: usize) {
+        let mut renewed_bytes = 0;
         loop {
             self.work_on_slots(keyspace, built, &mut weight_left);
-            let Notes { changed, replaced, .. } = {
+            let Notes { changed, replaced, outdated_bytes, .. } = {
                 let _between_writes = keyspace.writer_when_free();
                 let mut notes = self.notes.lock();
                 let rest = Notes { is_retired: notes.is_retired, ..Notes::default() };
                 std::mem::replace(&mut *notes, rest)
             };
             changed.into_keys().for_each(|key| _ = self.refresh(keyspace, &mut built.index, &key));
+            renewed_bytes += outdated_bytes;
             let Some(replaced) = replaced else { break };
             built.doubtful.extend(built.index.take_slots(&replaced));
             built.unscanned.add(&replaced);
@@ -184,12 +204,15 @@ impl LiveIndex {
         }
         self.publish(built);
         keyspace.indexes.count_bytes();
+        keyspace.indexes.outdated_bytes.fetch_sub(renewed_bytes, Ordering::Release);
     }
 
     fn publish(&self, built: &Built) {
         let mut statistics = built.index.statistics();
         statistics.unscanned_slots = built.unscanned_slots();
         self.bytes.store(statistics.bytes as usize, Ordering::Relaxed);
+        let records = (statistics.documents + statistics.failures).max(1);
+        self.record_bytes.store((statistics.bytes / records) as usize, Ordering::Relaxed);
         *self.statistics.lock() = statistics;
     }
 

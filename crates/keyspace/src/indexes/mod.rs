@@ -32,6 +32,7 @@ pub(crate) use self::reading::{Overlay, part_of_draft};
 pub(crate) use self::rows::{COMMANDS, INTERNAL_COMMANDS, doomed_keys};
 use crate::keyspace::{Keyspace, Writer};
 use crate::long_work::LongWork;
+use crate::packed::Packed;
 
 /// The indexes of a keyspace. None of this is replicated.
 #[derive(Default)]
@@ -43,6 +44,8 @@ pub(crate) struct Indexes {
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The sum of their sizes.
     bytes: AtomicUsize,
+    /// About the part of it that is for values which writes have replaced or deleted since.
+    outdated_bytes: AtomicUsize,
     /// The notes of one have reached their limit.
     is_behind: AtomicBool,
     cursors: Mutex<Cursors>,
@@ -101,6 +104,23 @@ impl Keyspace {
         self.indexes.bytes.load(Ordering::Relaxed)
     }
 
+    /// The same without what they are about to free. So a deletion makes room at once, and the next write does not
+    /// evict for the same bytes again.
+    pub(crate) fn needed_index_bytes(&self) -> usize {
+        // This first: a step publishes its size before it lowers this.
+        let outdated_bytes = self.indexes.outdated_bytes.load(Ordering::Acquire);
+        self.index_bytes().saturating_sub(outdated_bytes)
+    }
+
+    /// Returns a function that estimates what the indexes free when a key of a database is deleted.
+    pub(crate) fn index_bytes_per_key(&self) -> impl Fn(u8, &Packed) -> usize {
+        let indexes = self.live_indexes();
+        move |db, packed| {
+            let of_database = indexes.iter().filter(|index| index.stored() == self.stored_at(db));
+            of_database.map(|index| index.bytes_for(packed)).sum()
+        }
+    }
+
     /// Call it between entries. If writes have outrun the background task, it indexes them here, which limits the
     /// notes. That never involves a graph.
     #[inline]
@@ -136,7 +156,7 @@ impl Keyspace {
         }
         let gone =
             before.into_iter().filter(|index| !all.iter().any(|kept| Arc::ptr_eq(kept, index)));
-        self.indexes.retired.lock().extend(gone.inspect(|index| index.retire()));
+        self.indexes.retired.lock().extend(gone.inspect(|index| index.retire(self)));
         writer.watchers = Watchers::of(&all);
         *self.indexes.all.lock() = all;
         self.indexes.count_bytes();

@@ -28,6 +28,8 @@ pub(super) struct Notes {
     pub(super) replaced: Option<SlotSet>,
     /// About the work to index the changed keys, in bytes of text.
     pub(super) weight: usize,
+    /// About what the index holds for the earlier values of the changed keys.
+    pub(super) outdated_bytes: usize,
     /// The index gets no more notes, since its definition is gone.
     pub(super) is_retired: bool,
 }
@@ -89,6 +91,9 @@ impl Watchers {
             notes.weight += KEY_WEIGHT
                 + hashed.key.len()
                 + before.map_or(0, Packed::heap_bytes).min(WEIGHT_MAX / 8);
+            let outdated_bytes = before.map_or(0, |packed| index.bytes_for(packed));
+            notes.outdated_bytes += outdated_bytes;
+            keyspace.indexes.outdated_bytes.fetch_add(outdated_bytes, Ordering::Relaxed);
             notes.changed.insert(hashed.key.into(), before.cloned());
             if notes.is_full() {
                 keyspace.indexes.is_behind.store(true, Ordering::Relaxed);

@@ -470,7 +470,7 @@ impl Keyspace {
 
     /// The rest, which `maxmemory` limits.
     pub fn data_bytes(&self) -> usize {
-        self.databases.iter().map(Database::bytes).sum::<usize>() + self.index_bytes()
+        self.databases.iter().map(Database::bytes).sum::<usize>() + self.needed_index_bytes()
     }
 
     /// The bytes that commands with [`Flags::EXPANDS`](crate::command::Flags::EXPANDS) have added under a limit. Unlike
