@@ -69,7 +69,7 @@ pub use log::{Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};
 pub use network::{
     Caller, Channel, Groups, Health, Hub, Identity, MachineChannel, MachineEntry, MachineName,
-    MachinePort, Peers, Port, PortService, peer_server, service,
+    MachinePort, PathGuard, Peers, Port, PortService, peer_server, service,
 };
 pub use record::{Encoded, Life, NodeRecord, NodeState};
 pub use recovery::refill::starts_over;

@@ -54,10 +54,15 @@ impl Testbed {
 
     /// Starts the machines, runs `init`, and waits until the leaders are spread evenly.
     pub fn form(&mut self, shards: usize) {
+        self.form_with(shards, "--single-redis");
+    }
+
+    /// The same with other options of `init` in place of `--single-redis`.
+    pub fn form_with(&mut self, shards: usize, options: &str) {
         self.shards = shards;
         (0..self.hosts).for_each(|host| self.machines.start(host));
         self.machines
-            .admin(0, &format!("init --shards {shards} --single-redis --password-file password"));
+            .admin(0, &format!("init --shards {shards} {options} --password-file password"));
         self.wait_until_ready();
         timing::until_true("the leaders to be spread", LIMIT, || {
             std::thread::sleep(POLL_INTERVAL);

@@ -11,16 +11,21 @@
 //! A request waits for as long as the other node sends keepalives. Without them, nothing more is
 //! sent to it. They queue behind a large message, so a second, urgent link carries the keepalives of transactions
 //! across shards, and an answer there counts too.
+//!
+//! When a path that still works is replaced, a link leaves new requests to its successor, and ends after the answers.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use base::Supervisor;
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
-use raft::{Group, Identity, NodeId, Peers, uptime};
+use raft::{Group, Identity, NodeId, PathGuard, Peers, uptime};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -351,6 +356,12 @@ impl Context {
         others.of_any(shard, own).is_some_and(|leader| leader != self.to)
     }
 
+    /// Makes the next request start a new link, whose stream has none of this one's watches.
+    fn close(&self, link_requests: &mut mpsc::Receiver<LinkRequest>) {
+        self.breaks.fetch_add(u64::from(self.way == Way::Main), Ordering::AcqRel);
+        link_requests.close();
+    }
+
     /// Whether this link's node leads this node's own shard, and sent a heartbeat recently.
     fn has_heartbeats(&self) -> bool {
         let (_, own) = &self.leaders;
@@ -365,8 +376,7 @@ async fn run(context: Context, mut link_requests: mpsc::Receiver<LinkRequest>) {
     if let Err(why) = run_stream(&context, &mut link_requests, &mut in_flight).await {
         tracing::debug!(node = context.to, "forwarding link ended: {why}");
     }
-    context.breaks.fetch_add(u64::from(context.way == Way::Main), Ordering::AcqRel);
-    link_requests.close();
+    context.close(&mut link_requests);
     #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
     for (_, link_request) in in_flight.link_requests.drain() {
         return_request(link_request, Outcome::Unknown(UnknownCause::Leader));
@@ -416,11 +426,13 @@ async fn run_stream(
     let opened =
         tokio::time::timeout(context.peers.timeout(context.to, CONNECT_TIMEOUT), opened).await;
     let opened = opened.map_err(|_| PeerError::NoConnection)?;
-    let mut responses = opened?.into_inner();
+    let (_, mut responses, extensions) = opened?.into_parts();
+    let mut replaced = pin!(OptionFuture::from(extensions.get().map(PathGuard::replaced)).fuse());
+    let mut takes_requests = true;
     let mut sweep = tokio::time::interval(SWEEP);
     // After this process was stalled, missed ticks would count as silence of the other node.
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
+    while takes_requests || in_flight.awaits_execution() {
         tokio::select! {
             biased;
             response = responses.message() => match response {
@@ -433,8 +445,16 @@ async fn run_stream(
                 Ok(None) => return Ok(()),
                 Err(status) => return Err(status.into()),
             },
-            next = next_link_request(&requests, link_requests, in_flight.is_unresponsive()) => {
-                let Some((room, link_request)) = next else { return Ok(()) };
+            next = next_link_request(&requests, link_requests, in_flight.is_unresponsive()),
+                if takes_requests =>
+            {
+                let Some((room, link_request)) = next else {
+                    if requests.is_closed() {
+                        return Ok(());
+                    }
+                    takes_requests = false;
+                    continue;
+                };
                 let may_send = !in_flight.is_unresponsive() || !link_request.expects_answer();
                 match room {
                     Some(room) if may_send => {
@@ -453,8 +473,10 @@ async fn run_stream(
                 let id = in_flight.given_up.pop().expect("the branch requires one");
                 room.send(end_wait(id, Ending::Gone));
             }
+            Some(()) = &mut replaced => context.close(link_requests),
         }
     }
+    Ok(())
 }
 
 /// The next request, and room for it on the stream. Does not wait for room if the other node is
@@ -587,6 +609,12 @@ impl InFlight {
     /// has not.
     fn is_unresponsive(&self) -> bool {
         self.sends_keepalives && self.is_overdue
+    }
+
+    /// Whether a segment is unanswered, other than one that is blocked at the leader, which may take for ever.
+    fn awaits_execution(&self) -> bool {
+        let mut all = self.link_requests.values();
+        all.any(|it| matches!(it, LinkRequest::Segment { deadline: Some(_), .. }))
     }
 
     fn needs_sweep(&self) -> bool {

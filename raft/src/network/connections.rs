@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -11,6 +12,8 @@ use parking_lot::Mutex;
 use tls::{ExpectedPeer, Path, Wire};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
@@ -39,6 +42,26 @@ pub(super) struct Connections {
 struct Pool {
     channels: [Option<Channel>; 3],
     tasks: Tasks,
+    /// Cancelled when new calls take another path.
+    replaced: CancellationToken,
+    /// Counts the [`PathGuard`]s.
+    guards: TaskTracker,
+}
+
+/// Keeps the connection of a stream open for a while after its path was replaced, so that the requests in flight get
+/// their answers. It is among the extensions of each response from another process.
+#[derive(Clone)]
+pub struct PathGuard {
+    replaced: CancellationToken,
+    _counted: TaskTrackerToken,
+}
+
+impl PathGuard {
+    /// Resolves when new calls take another path. Send no more requests on the stream then, and drop the guard once the
+    /// earlier ones are answered.
+    pub async fn replaced(&self) {
+        self.replaced.cancelled().await;
+    }
 }
 
 struct Detour {
@@ -85,8 +108,9 @@ impl Connections {
         self.was_called.swap(false, Ordering::Relaxed)
     }
 
-    /// Changes the path of all calls. Those under way fail: their streams would stay on the old path for ever.
-    pub(super) fn set_relay(&self, relay: Option<(Neighbor, Process)>) {
+    /// Changes the path of all calls. Those under way fail, since their streams would stay on the old path for ever.
+    /// That waits up to `drain_max` for the old path's [`PathGuard`]s.
+    pub(super) fn set_relay(&self, relay: Option<(Neighbor, Process)>, drain_max: Duration) {
         let next = relay.map(|(relay, to)| Detour {
             relay,
             to,
@@ -94,12 +118,21 @@ impl Connections {
             has_failed: Arc::default(),
         });
         let mut detour = self.detour.lock();
-        let old = match std::mem::replace(&mut *detour, next) {
+        let Pool { tasks, replaced, guards, .. } = match std::mem::replace(&mut *detour, next) {
             Some(old) => old.pool,
             None if detour.is_some() => std::mem::take(&mut *self.direct.lock()),
             None => return,
         };
-        old.tasks.0.cancel();
+        drop(detour);
+        if drain_max.is_zero() {
+            return tasks.0.cancel();
+        }
+        replaced.cancel();
+        guards.close();
+        self.runtime.spawn(async move {
+            let _ = tokio::time::timeout(drain_max, guards.wait()).await;
+            tasks.0.cancel();
+        });
     }
 
     /// Whether the relay has failed to open a tunnel since the last time.
@@ -113,10 +146,14 @@ impl Connections {
 
     /// The connection for a call.
     pub(super) fn of(&self, class: Class) -> Channel {
+        self.guarded(class).0
+    }
+
+    fn guarded(&self, class: Class) -> (Channel, PathGuard) {
         self.was_used.store(true, Ordering::Relaxed);
         self.was_called.store(true, Ordering::Relaxed);
         let Some(Detour { relay, to, pool, has_failed }) = &mut *self.detour.lock() else {
-            return self.direct(class);
+            return self.guarded_direct(class);
         };
         self.connect(pool, class, || {
             let (relay, to, has_failed) = (relay.clone(), to.clone(), Arc::clone(has_failed));
@@ -132,10 +169,19 @@ impl Connections {
 
     /// The connection for probes, which measure the link itself, and for tunnels, which have only one hop.
     pub(super) fn direct(&self, class: Class) -> Channel {
+        self.guarded_direct(class).0
+    }
+
+    fn guarded_direct(&self, class: Class) -> (Channel, PathGuard) {
         self.connect(&mut self.direct.lock(), class, || Path::Direct(limits::CONNECT_TIMEOUT))
     }
 
-    fn connect(&self, pool: &mut Pool, class: Class, path: impl FnOnce() -> Path) -> Channel {
+    fn connect(
+        &self,
+        pool: &mut Pool,
+        class: Class,
+        path: impl FnOnce() -> Path,
+    ) -> (Channel, PathGuard) {
         let index = match (class, &self.whom) {
             (Class::Urgent, _) => 0,
             // Between machines, entries and forwarded requests share a write.
@@ -147,13 +193,16 @@ impl Connections {
             let endpoint = self.endpoint.clone().executor(pool.tasks.clone());
             self.wire.channel(&endpoint, self.whom.clone(), path())
         };
-        pool.channels[index].get_or_insert_with(new).clone()
+        let channel = pool.channels[index].get_or_insert_with(new).clone();
+        (channel, PathGuard { replaced: pool.replaced.clone(), _counted: pool.guards.token() })
     }
 
     pub(super) async fn send(&self, class: Class, request: http::Request<Body>) -> Sent {
-        let mut channel = self.of(class);
+        let (mut channel, guard) = self.guarded(class);
         poll_fn(|context| channel.poll_ready(context)).await?;
-        Ok(channel.call(request).await?)
+        let mut response = channel.call(request).await?;
+        response.extensions_mut().insert(guard);
+        Ok(response)
     }
 }
 

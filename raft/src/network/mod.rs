@@ -49,6 +49,7 @@ mod tunnel;
 pub use channel::Channel;
 pub(crate) use client::Network;
 pub(crate) use commit_piggyback::Piggybacks;
+pub use connections::PathGuard;
 pub(crate) use folders::{
     Formation, LeaderState, ask_acceptance, ask_formation, introduce, last_entry,
 };

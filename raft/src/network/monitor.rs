@@ -83,14 +83,14 @@ struct Watched {
     due: watch::Sender<Vec<pb::ProcessName>>,
     _probing: AbortOnDropHandle<()>,
     periods_left: u32,
-    relay: Option<Neighbor>,
+    relay: Option<(Process, Neighbor)>,
     /// The last state that was logged.
     link: LinkState,
 }
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        self.neighbor.connections().set_relay(None);
+        self.neighbor.connections().set_relay(None, Duration::ZERO);
     }
 }
 
@@ -168,7 +168,7 @@ fn tick(health: &Health, own: OwnSample, watched: &mut BTreeMap<Process, Watched
     }
     for (peer, status) in statuses {
         let relay = status.relay.as_ref().filter(|_| !Flaw::LinkNotBypassed.is_planted());
-        let relay = relay.and_then(|relay| Some(watched.get(relay)?.neighbor.clone()));
+        let relay = relay.and_then(|it| Some((it.clone(), watched.get(it)?.neighbor.clone())));
         let entry = watched.get_mut(&peer).expect("the detector has the same peers");
         if entry.neighbor.connections().take_relay_failure() {
             health.detector().relay_failed(&peer);
@@ -176,7 +176,7 @@ fn tick(health: &Health, own: OwnSample, watched: &mut BTreeMap<Process, Watched
         if due.binary_search(&peer).is_ok() {
             entry.due.send_replace(doubted.clone());
         }
-        entry.follow(peer, &status, relay);
+        entry.follow(health, peer, &status, relay);
     }
 }
 
@@ -193,7 +193,13 @@ impl Watched {
     }
 
     /// Applies and logs a change of the verdicts.
-    fn follow(&mut self, peer: Process, status: &PeerStatus, relay: Option<Neighbor>) {
+    fn follow(
+        &mut self,
+        health: &Health,
+        peer: Process,
+        status: &PeerStatus,
+        relay: Option<(Process, Neighbor)>,
+    ) {
         let (before, link) = (std::mem::replace(&mut self.link, status.link), status.link);
         let to = self.address();
         if discriminant(&before) != discriminant(&link) {
@@ -201,8 +207,8 @@ impl Watched {
         }
         match (&self.relay, &relay) {
             (None, None) => return,
-            (Some(old), Some(new)) if old.is(new) => return,
-            (_, Some(new)) => {
+            (Some((_, old)), Some((_, new))) if old.is(new) => return,
+            (_, Some((_, new))) => {
                 tracing::warn!(
                     "connections to {to} go through {}: {link}",
                     new.connections().address()
@@ -210,7 +216,15 @@ impl Watched {
             }
             (Some(_), None) => tracing::info!("connections to {to} are direct again"),
         }
-        self.neighbor.connections().set_relay(relay.clone().map(|relay| (relay, peer)));
+        let answers = |process: &Process| {
+            let status = health.detector().status(process);
+            status.is_some_and(|it| !matches!(it.link, LinkState::Unreachable(_)))
+        };
+        let old_path_works = answers(&peer) && self.relay.iter().all(|(old, _)| answers(old));
+        let drain_max =
+            if old_path_works { limits::DRAIN_MAX + health.slack() } else { Duration::ZERO };
+        let detour = relay.as_ref().map(|(_, relay)| (relay.clone(), peer));
+        self.neighbor.connections().set_relay(detour, drain_max);
         self.relay = relay;
     }
 }

@@ -6,6 +6,7 @@ mod changes;
 mod disks;
 mod placement;
 mod regions;
+mod routes;
 mod sidekiq;
 mod status;
 mod timeouts;
