@@ -11,18 +11,30 @@ use crate::request::{Ending, Outcome, Request, Segment};
 use crate::shard::Shard;
 use crate::watch::WatchedKey;
 
-/// How often a command queues again behind working batches before the router checks its deadline.
-const CLAIMS_MAX: usize = 5;
+/// The longest wait in a lock's queue on a local network with fast disks. After it the waiter looks for a lost
+/// leadership or a client that left, and may queue again.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// For how long a command queues again behind working batches before the router checks its deadline.
+const QUEUEING_MAX: Duration = Duration::from_secs(5);
 
 /// Delay before a move queues again behind a batch in doubt.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Shard {
+    /// How long a claim keeps its place in the queue. That must be several commits: the locks before it last that long,
+    /// and whoever queues again comes last. A `forward-timeout-ms` that the user has set keeps its effect.
+    pub(crate) fn lock_wait_max(&self) -> Duration {
+        let slack = self.group.peers().health().slack();
+        (WAIT_MAX + slack).min(self.settings.forward_timeout(slack)).max(WAIT_MAX)
+    }
+
     /// Waits until no batch holds what a command needs, and keeps them out; `None`: that takes too long.
     async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
         let since = Instant::now();
-        for _ in 0..CLAIMS_MAX {
-            match self.across.claim((mode, scope.clone()), None, Patience::Waits).await {
+        while since.elapsed() < QUEUEING_MAX {
+            let patience = (Patience::Waits, self.lock_wait_max());
+            match self.across.claim((mode, scope.clone()), None, patience).await {
                 (Err(Refusal::Conflict), _) if self.group.leads() => {}
                 (claim, has_waited) => {
                     if has_waited {

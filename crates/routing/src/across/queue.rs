@@ -54,6 +54,7 @@ pub(super) async fn run(router: Arc<Router>) {
 /// Returns when to look again, if nothing changes before.
 fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
     let now = Instant::now();
+    state.slack = router.peers.health().slack();
     state.return_stalled(now);
     let linger = state.linger.get_or_insert(Linger::new(now));
     state.wanted = linger.wanted(state.waiting.len(), now);

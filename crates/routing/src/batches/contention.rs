@@ -14,23 +14,24 @@ use super::member::Member;
 const REMEMBERED_FOR: Duration = Duration::from_secs(2);
 const KEYS_MAX: usize = 4096;
 
-/// Each key, with its last refusal.
+/// Each key, with the time until which it counts.
 #[derive(Default)]
 pub(super) struct Contention(BTreeMap<KeyId, Instant>);
 
 impl Contention {
-    pub(super) fn note(&mut self, keys: &[KeyId], now: Instant) {
-        self.0.retain(|_, since| now - *since < REMEMBERED_FOR);
+    /// `slack`: what distances and slow disks add to a batch.
+    pub(super) fn note(&mut self, keys: &[KeyId], now: Instant, slack: Duration) {
+        self.0.retain(|_, until| now < *until);
         for key in keys {
             if self.0.len() < KEYS_MAX || self.0.contains_key(key) {
-                self.0.insert(*key, now);
+                self.0.insert(*key, now + REMEMBERED_FOR + slack);
             }
         }
     }
 
     /// Those of a member, ascending; `None`: it is a stranger to them. A script without keys may use any.
     pub(super) fn of(&self, member: &Member, now: Instant) -> Option<Vec<KeyId>> {
-        let is_recent = |since: &Instant| now - *since < REMEMBERED_FOR;
+        let is_recent = |until: &Instant| now < *until;
         let keys = member.reach.keys.iter().copied();
         let keys: Vec<KeyId> = keys.filter(|key| self.0.get(key).is_some_and(is_recent)).collect();
         let may_use_any = member.planned.is_none() && member.reach.keys.is_empty();

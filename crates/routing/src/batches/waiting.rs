@@ -20,7 +20,7 @@ use super::member::{Member, Verdict};
 pub(crate) const SLOW_AFTER: Duration = Duration::from_millis(50);
 
 /// The same for those that share a contended key with it. They would only wait for its locks instead, in many small
-/// batches, each of which makes the others wait longer.
+/// batches, each of which makes the others wait longer. Distances and slow disks add to it.
 const CONTENDED_SLOW_AFTER: Duration = Duration::from_millis(500);
 
 /// Members that need a runner in one batch. They run one after the other, while all their keys are locked.
@@ -65,6 +65,8 @@ pub(crate) struct State {
     /// The keys that several members of a batch wrote across shards, ascending, and when the last such batch began.
     hot: Option<(Vec<KeyId>, Instant)>,
     contention: Contention,
+    /// What distances and slow disks add to a batch.
+    pub(crate) slack: Duration,
 }
 
 /// A batch that runs.
@@ -77,12 +79,12 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    /// Whether a transaction waits for the end of this batch.
+    /// Whether a transaction waits for the end of this batch, which is one of [`State::lanes`].
     fn holds_back(&self, seat: &Seat, now: Instant) -> bool {
         let (age, needs_home) = (now - self.since, || seat.shards.contains(&self.home));
         self.writes == seat.member.writes
             && match (&self.contended, &seat.contended) {
-                (Some(ours), Some(its)) if shares_key(its, ours) => age < CONTENDED_SLOW_AFTER,
+                (Some(ours), Some(its)) if shares_key(its, ours) => true,
                 (Some(_), Some(_)) | (None, None) => age < SLOW_AFTER && needs_home(),
                 (Some(_), None) | (None, Some(_)) => false,
             }
@@ -102,7 +104,8 @@ impl Queue {
 
     /// Notes that a shard has refused these keys.
     pub(crate) fn note_refused(&self, keys: &[KeyId]) {
-        self.state.lock().contention.note(keys, Instant::now());
+        let state = &mut *self.state.lock();
+        state.contention.note(keys, Instant::now(), state.slack);
     }
 
     /// Runs a transaction in the next batch; `None`: the node is stopping. One that comes again goes before those that
@@ -167,7 +170,8 @@ impl State {
 
     /// The batches that may hold anybody back.
     fn lanes(&self, now: Instant) -> impl Iterator<Item = &Lane> {
-        self.running.values().rev().take_while(move |lane| now - lane.since < CONTENDED_SLOW_AFTER)
+        let age_max = CONTENDED_SLOW_AFTER + self.slack;
+        self.running.values().rev().take_while(move |lane| now - lane.since < age_max)
     }
 
     fn choose(

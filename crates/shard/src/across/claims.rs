@@ -11,9 +11,6 @@ use transaction::{BatchId, ClaimId, Mode, Patience, Refusal, Scope};
 
 use super::{Across, Flaw, HELD_BITS};
 
-/// The longest wait. After it the caller looks for a lost leadership or a client that left, and may queue again.
-const WAIT_MAX: Duration = Duration::from_secs(1);
-
 /// The state of the locks before a read.
 #[derive(Clone, Copy)]
 pub(crate) struct Glance(u64);
@@ -62,12 +59,12 @@ impl Across {
         self.look(|state| state.participant.locks.blocks(mode, scope, except))
     }
 
-    /// Waits for a claim, and says whether it had to.
+    /// Waits for a claim, and says whether it had to. After `wait_max` it is refused as a conflict.
     pub(crate) async fn claim(
         self: &Arc<Across>,
         wanted: (Mode, Scope),
         owner: Option<BatchId>,
-        patience: Patience,
+        (patience, wait_max): (Patience, Duration),
     ) -> (Result<Claim, Refusal>, bool) {
         let (waiter, mut decided) = oneshot::channel();
         let id = self.change(|state| {
@@ -80,7 +77,7 @@ impl Across {
             return (decision.map(|()| claim), false);
         }
         self.waiter_arrived.notify_waiters();
-        let decision = timeout(WAIT_MAX, decided).await.ok().and_then(Result::ok);
+        let decision = timeout(wait_max, decided).await.ok().and_then(Result::ok);
         (decision.unwrap_or(Err(Refusal::Conflict)).map(|()| claim), true)
     }
 

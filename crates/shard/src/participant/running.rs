@@ -93,8 +93,10 @@ impl Shard {
             (Some(_), _) => Patience::Extends,
         };
         let since = Instant::now();
-        let (claim, has_waited) =
-            self.across.claim((mode, scope.clone()), Some(step.batch), patience).await;
+        let (claim, has_waited) = self
+            .across
+            .claim((mode, scope.clone()), Some(step.batch), (patience, self.lock_wait_max()))
+            .await;
         if has_waited {
             self.metrics.transactions.lock_waits.record(since.elapsed());
         }
