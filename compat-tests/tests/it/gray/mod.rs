@@ -5,6 +5,7 @@
 mod changes;
 mod disks;
 mod placement;
+mod queues;
 mod regions;
 mod routes;
 mod sidekiq;

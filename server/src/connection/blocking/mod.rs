@@ -1,12 +1,14 @@
 //! Waits for a command that may block (BLPOP), and watches its client meanwhile.
 
+mod patience;
 mod permission;
 
 use std::time::Duration;
 
-use shard::{Blocking, Ending, Hangups, Outcome, Segment, Ticket};
+use shard::{Ending, Hangups, Outcome, Segment, Ticket};
 use tokio::time::{Instant, timeout};
 
+pub(super) use self::patience::Patience;
 use self::permission::Permission;
 use super::Connection;
 use super::stream::End;
@@ -33,6 +35,7 @@ impl Connection {
         let client = self.dispatch.session.client.clone();
         client.set_ticket(Some(ticket.clone()));
         let sent_at = Instant::now();
+        self.patience.blocks_again(sent_at);
         let mut permission = Permission::of(&self.dispatch.node, &self.dispatch.session, &segment);
         let lapses = self.dispatch.node.acl.freshness.lapses();
         let mut segment = self.wait(segment, &ticket, &mut permission).await;
@@ -53,8 +56,11 @@ impl Connection {
         // A client that closes its sending side at once still reads the reply.
         let is_gone = ticket.ending() == Some(Ending::Gone)
             || (sent_at.elapsed() > Hangups::LONG_WAIT && client.has_left());
-        let is_overdue = segment.request.blocking().is_some_and(Blocking::is_overdue);
-        if (is_gone || is_overdue)
+        let overdue = segment.request.blocking().filter(|blocking| blocking.is_overdue());
+        let missed_deadline = overdue.and_then(|blocking| blocking.deadline);
+        let is_too_late =
+            missed_deadline.is_some_and(|at| !self.patience.lasts(at, Instant::now()));
+        if (is_gone || is_too_late)
             && node.mode().is_single_redis()
             && node.router.put_back(*shard, &segment).await
         {
@@ -83,6 +89,12 @@ impl Connection {
         }
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis(super::why_unanswered(segment.response.outcome)).await?;
+        }
+        if let Some(deadline) = missed_deadline
+            && self.input.is_empty()
+            && !self.stream.has_input()
+        {
+            self.patience.replied(deadline, Instant::now());
         }
         self.finished(segment, None);
         Ok(())
