@@ -43,6 +43,14 @@ fn run_through(faults: Vec<Fault>, timeout_s: Option<&str>) {
     let (shard, mut stalled) = (testbed.shard_of("queue:default"), Vec::new());
     let mut lost = BTreeSet::new();
     for fault in faults {
+        // A machine that is given a leader while it is degraded would keep it through the next fault.
+        wait::until_true("the last fault to be over", LIMIT, || {
+            std::thread::sleep(POLL_INTERVAL);
+            let is_finding =
+                |line: &str| line.starts_with("ringfort_health_degraded{") && line.ends_with(" 1");
+            let page = testbed.machines.page(ROLES.victim, "/metrics");
+            page.is_some_and(|page| !page.lines().any(is_finding))
+        });
         // After the first faults, the cluster would give it no leader by itself.
         if testbed.leader_of(shard) != ROLES.victim {
             testbed.transfer_leader(shard, ROLES.victim);
