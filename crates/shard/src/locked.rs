@@ -24,7 +24,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 impl Shard {
     /// How long a claim keeps its place in the queue. That must be several commits: the locks before it last that long,
     /// and whoever queues again comes last. A `forward-timeout-ms` that the user has set keeps its effect.
-    pub(crate) fn lock_wait_max(&self) -> Duration {
+    pub(crate) fn lock_wait_max(&self, patience: Patience) -> Duration {
+        if patience == Patience::Extends {
+            // Its script would keep other keys locked meanwhile. It runs again with this one declared.
+            return WAIT_MAX;
+        }
         let slack = self.group.peers().health().slack();
         (WAIT_MAX + slack).min(self.settings.forward_timeout(slack)).max(WAIT_MAX)
     }
@@ -33,7 +37,7 @@ impl Shard {
     async fn wait_for_locks(&self, mode: Mode, scope: Scope) -> Option<Claim> {
         let since = Instant::now();
         while since.elapsed() < QUEUEING_MAX {
-            let patience = (Patience::Waits, self.lock_wait_max());
+            let patience = (Patience::Waits, self.lock_wait_max(Patience::Waits));
             match self.across.claim((mode, scope.clone()), None, patience).await {
                 (Err(Refusal::Conflict), _) if self.group.leads() => {}
                 (claim, has_waited) => {
@@ -84,7 +88,9 @@ impl Shard {
             state.work.values().filter_map(|work| Some(work.script.as_ref()?.since)).min()
         });
         let threshold = self.settings.busy_reply_threshold();
-        let is_busy = here.into_iter().chain(across).any(|since| since.elapsed() >= threshold);
+        // At a coordinator, a short script also waits for round trips, and for the syncs of earlier writes.
+        let is_busy = here.is_some_and(|since| since.elapsed() >= threshold)
+            || across.is_some_and(|since| since.elapsed() >= self.group.timeout(threshold));
         (is_busy && !threshold.is_zero()).then(|| self.keyspace.busy_error())
     }
 

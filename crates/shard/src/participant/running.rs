@@ -93,10 +93,9 @@ impl Shard {
             (Some(_), _) => Patience::Extends,
         };
         let since = Instant::now();
-        let (claim, has_waited) = self
-            .across
-            .claim((mode, scope.clone()), Some(step.batch), (patience, self.lock_wait_max()))
-            .await;
+        let patience = (patience, self.lock_wait_max(patience));
+        let (claim, has_waited) =
+            self.across.claim((mode, scope.clone()), Some(step.batch), patience).await;
         if has_waited {
             self.metrics.transactions.lock_waits.record(since.elapsed());
         }
