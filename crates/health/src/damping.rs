@@ -70,6 +70,11 @@ impl Damping {
         self.hold_left.max(self.doubt_left)
     }
 
+    /// Whether it is on hold for more than a single outage.
+    pub(crate) fn has_relapsed(&self) -> bool {
+        self.failures >= 2 && !self.hold_left.is_zero()
+    }
+
     fn restart_hold(&mut self) {
         let doublings = self.failures.checked_sub(2);
         self.hold_left = doublings.map_or(FIRST_HOLD, |count| SECOND_HOLD * (1 << count));

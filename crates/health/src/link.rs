@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::damping::Damping;
 use crate::silences::Silences;
 use crate::window::Window;
-use crate::{Finding, Process, Symptom, TICK, Vitals};
+use crate::{Finding, Process, TICK, Vitals};
 
 /// A timeout allows for this many round trips: a new connection with TLS takes as many until its first answer.
 pub(crate) const ROUND_TRIPS: u32 = 4;
@@ -78,11 +78,6 @@ impl PeerStatus {
     /// Whether the peer answers, and is not degraded.
     pub fn is_healthy(&self) -> bool {
         self.is_reachable && self.finding.is_none()
-    }
-
-    /// Whether it is degraded in a way that holds up some of its answers, and not only its disk or all answers alike.
-    pub fn is_erratic(&self) -> bool {
-        self.finding.is_some_and(|it| matches!(it.symptom, Symptom::Stall | Symptom::Jitter))
     }
 
     /// Whether it may be given leaders.

@@ -206,6 +206,16 @@ fn a_flapping_process_is_trusted_at_most_three_times_in_ten_minutes() {
 }
 
 #[test]
+fn a_flapping_process_is_erratic_as_soon_as_it_falls_silent_again() {
+    let mut cluster = Cluster::new();
+    let is_erratic = |cluster: &Cluster| cluster.all[0].is_erratic(&node(2));
+    assert!(!is_erratic(cluster.run(3_000, LOCAL).run(1_500, WITHOUT_2)), "one outage is no flap");
+    cluster.run(6_500, LOCAL).run(1_500, WITHOUT_2);
+    assert!(!is_erratic(cluster.run(6_500, LOCAL)));
+    assert!(is_erratic(cluster.run(600, WITHOUT_2)));
+}
+
+#[test]
 fn planned_restarts_are_no_failures() {
     let mut cluster = Cluster::new();
     cluster.own[2].is_stopping = true;

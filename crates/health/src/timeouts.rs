@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::link::{Link, ROUND_TRIP_MAX, ROUND_TRIPS};
 use crate::vitals::{sorted, upper_median};
-use crate::{Detector, Finding, Process, Symptom};
+use crate::{Detector, Finding, Process, Symptom, TICK};
 
 /// No timeout grows with a sync beyond this: such a disk hangs.
 const SYNC_MAX: Duration = Duration::from_secs(3);
@@ -88,6 +88,17 @@ impl Detector {
             link.delay().is_none()
                 || link.finding().is_some_and(|it| it.symptom != Symptom::Distance)
                 || disk.holds(self.election_timeout, self.election_timeout)
+        })
+    }
+
+    /// Whether a peer is not worth waiting for: it is degraded in a way that holds up some of its answers, and not only
+    /// its disk or all answers alike. Or it keeps failing, and has fallen silent again.
+    pub fn is_erratic(&self, peer: &Process) -> bool {
+        self.links.get(peer).is_some_and(|link| {
+            // Longer than a sudden distance would explain.
+            let is_silent = link.silence() > link.round_trip + TICK * 2;
+            link.finding().is_some_and(|it| matches!(it.symptom, Symptom::Stall | Symptom::Jitter))
+                || (is_silent && link.peer_failures.has_relapsed())
         })
     }
 

@@ -479,8 +479,7 @@ impl Post {
     }
 
     fn is_erratic(&self, peer: &Peer) -> bool {
-        let status = self.health.get().and_then(|it| it.detector().status(&peer.process()));
-        status.is_some_and(|it| it.is_erratic())
+        self.health.get().is_some_and(|it| it.detector().is_erratic(&peer.process()))
     }
 
     pub(super) fn tick(&self) -> Duration {
