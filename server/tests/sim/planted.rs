@@ -86,7 +86,7 @@ pub const ALL: [(&str, Planted, &[&str]); 37] = [
     ("addresses-forgotten", Planted::AddressesForgotten, &["service: no failover"]),
     ("served-below-level", Planted::ServedBelowLevel, &["levels: "]),
     ("token-forgotten", Planted::TokenForgotten, &["was added", "linearizability: "]),
-    ("lock-released-early", Planted::Across(Flaw::LockReleasedEarly), &["transactions: "]),
+    ("lock-released-early", Planted::Across(Flaw::LockReleasedEarly), HALF_SEEN),
     ("read-past-lock", Planted::Across(Flaw::ReadPastLock), &["transactions: "]),
     ("full-for-all", Planted::Across(Flaw::FullForAll), &["maxmemory: "]),
     ("expiry-overlooked", Planted::Across(Flaw::ExpiryOverlooked), &["expiry: lease"]),
@@ -126,6 +126,9 @@ const LOST_ENTRIES: &[&str] = &[
     "linearizability: ",
     "convergence: ",
 ];
+
+/// A client sees a part of a transaction across shards. A pipeline is one too, and its check ends a seed first.
+const HALF_SEEN: &[&str] = &["transactions: ", "was read out of order"];
 
 /// A node answers although another one leads, or another shard has the slot.
 const STALE_READS: &[&str] = &["linearizability: ", "acknowledged writes: ", "one owner: "];
