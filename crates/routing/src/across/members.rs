@@ -138,7 +138,9 @@ impl<'r> Members<'r> {
         let mut waits = self.places.iter().any(|place| place.seat.member.waits)
             || router.batches.pace.lock().locks_in_order();
         if router.locks_through_moves() {
-            self.attempt.lock_through_moves(&reach, std::mem::take(&mut waits)).await?;
+            self.attempt.lock_through_moves(&reach, waits).await?;
+            // A batch without declared keys holds no lock yet. If it did not wait, it would try again without a pause.
+            waits &= self.attempt.sessions.is_empty();
         }
         let open = self.attempt.sessions.keys().copied().chain([self.attempt.home]);
         let mut orders: BTreeMap<u32, Order> =
