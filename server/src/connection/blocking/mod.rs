@@ -1,15 +1,15 @@
 //! Waits for a command that may block (BLPOP), and watches its client meanwhile.
 
-mod patience;
 mod permission;
+mod proven_wait;
 
 use std::time::Duration;
 
 use shard::{Ending, Hangups, Outcome, Segment, Ticket};
 use tokio::time::{Instant, timeout};
 
-pub(super) use self::patience::Patience;
 use self::permission::Permission;
+pub(super) use self::proven_wait::ProvenWait;
 use super::Connection;
 use super::stream::End;
 use crate::dispatch::Dispatch;
@@ -35,7 +35,7 @@ impl Connection {
         let client = self.dispatch.session.client.clone();
         client.set_ticket(Some(ticket.clone()));
         let sent_at = Instant::now();
-        self.patience.blocks_again(sent_at);
+        self.proven_wait.blocks_again(sent_at);
         let mut permission = Permission::of(&self.dispatch.node, &self.dispatch.session, &segment);
         let lapses = self.dispatch.node.acl.freshness.lapses();
         let mut segment = self.wait(segment, &ticket, &mut permission).await;
@@ -59,7 +59,7 @@ impl Connection {
         let overdue = segment.request.blocking().filter(|blocking| blocking.is_overdue());
         let missed_deadline = overdue.and_then(|blocking| blocking.deadline);
         let is_too_late =
-            missed_deadline.is_some_and(|at| !self.patience.lasts(at, Instant::now()));
+            missed_deadline.is_some_and(|at| !self.proven_wait.lasts(at, Instant::now()));
         if (is_gone || is_too_late)
             && node.mode().is_single_redis()
             && node.router.put_back(*shard, &segment).await
@@ -94,7 +94,7 @@ impl Connection {
             && self.input.is_empty()
             && !self.stream.has_input()
         {
-            self.patience.replied(deadline, Instant::now());
+            self.proven_wait.replied(deadline, Instant::now());
         }
         self.finished(segment, None);
         Ok(())

@@ -16,13 +16,13 @@ const RESERVE_ONE_IN: u32 = 10;
 
 /// What one connection has shown.
 #[derive(Default)]
-pub(in crate::connection) struct Patience {
+pub(in crate::connection) struct ProvenWait {
     proven: Duration,
     /// The time of the last late reply, and how long after its command's timeout that was.
     unconfirmed: Option<(Instant, Duration)>,
 }
 
-impl Patience {
+impl ProvenWait {
     /// Notes a late reply to a client that has sent nothing since its command.
     pub(super) fn replied(&mut self, deadline: Instant, now: Instant) {
         self.unconfirmed = Some((now, now - deadline));
@@ -48,11 +48,11 @@ mod tests {
 
     /// After a reply that was ten seconds late, and the next command after `reaction`.
     fn lasts(reaction: Duration, late_by: Duration) -> bool {
-        let (mut patience, deadline) = (Patience::default(), Instant::now());
-        patience.replied(deadline, deadline + 10 * SECOND);
-        patience.blocks_again(deadline + 10 * SECOND + reaction);
+        let (mut proven_wait, deadline) = (ProvenWait::default(), Instant::now());
+        proven_wait.replied(deadline, deadline + 10 * SECOND);
+        proven_wait.blocks_again(deadline + 10 * SECOND + reaction);
         let next_deadline = deadline + 20 * SECOND;
-        patience.lasts(next_deadline, next_deadline + late_by)
+        proven_wait.lasts(next_deadline, next_deadline + late_by)
     }
 
     #[test]
