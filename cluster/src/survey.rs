@@ -121,11 +121,16 @@ impl Survey {
         Some(survey)
     }
 
-    /// Connects to a peer port through nodes that have answered. Those of `shard` come first, since their failure
-    /// detectors watch its replicas. Returns whether [`Survey::connections`] reach that port now.
+    /// Connects to a peer port through nodes that have answered. Those that relay for others already come first, and
+    /// then those of `shard`, whose failure detectors watch its replicas. Returns whether
+    /// [`Survey::connections`] reach that port now.
     pub(crate) async fn bypass(&self, address: &Address, shard: u32) -> bool {
         let mut relays: Vec<_> = self.nodes.iter().filter(|node| node.answer.is_ok()).collect();
-        relays.sort_by_key(|node| node.shard != shard);
+        let reports =
+            self.nodes.iter().filter_map(|node| node.answer.as_ref().ok()?.health.as_ref());
+        let links = reports.flat_map(|health| &health.links).filter(|link| link.is_reachable);
+        let in_use: BTreeSet<_> = links.map(|link| Some(link.relay.as_str())).collect();
+        relays.sort_by_key(|node| (!in_use.contains(&node.process()), node.shard != shard));
         // The nodes of one process have the same links.
         let mut processes = BTreeSet::new();
         relays.retain(|node| node.process().is_some_and(|name| processes.insert(name)));

@@ -51,3 +51,22 @@ fn admin_commands_reach_a_shard_through_the_machines_of_another() {
     });
     testbed.machines.admin(near[0], "digest");
 }
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn admin_commands_find_the_only_machine_that_reaches_another() {
+    const HOSTS: usize = 6;
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS).with_local_admin(LIMIT), HOSTS);
+    testbed.form(2);
+    // The relay is the last one that the topology names.
+    let relay = (0..HOSTS).max_by_key(|host| testbed.node_of(*host, 1)).expect("there are hosts");
+    let of_shard_0 = Vec::from_iter((0..HOSTS).filter(|host| testbed.node_of(*host, 0).is_some()));
+    let (victim, admin) = (of_shard_0[0], of_shard_0[1]);
+    let others = (0..HOSTS).filter(|host| ![victim, relay].contains(host));
+    others.for_each(|host| testbed.machines.network().cut(host, victim));
+    timing::until_true("a status with the links of all machines", LIMIT, || {
+        let (is_ok, status) = testbed.machines.try_admin(admin, "status");
+        is_ok && status.contains("6 of 6 processes and 22 of 30 links are healthy")
+    });
+    testbed.machines.admin(admin, "digest");
+}
