@@ -166,7 +166,9 @@ fn of_level(level: &str) -> Targets {
         // `verbose` has nothing in between, and `notice` is the default.
         _ => LOG_DEFAULT,
     };
-    text.parse().expect("the filters are valid")
+    let filter: Targets = text.parse().expect("the filters are valid");
+    // It reports an error for each append that is in flight when a node stops as planned.
+    filter.with_target("openraft::raft::stream_append", tracing::level_filters::LevelFilter::OFF)
 }
 
 /// Whether a filter sets a level, `off` included, for any of our crates. `Targets` reads a
