@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::link::Link;
 use crate::relay::{SAVING_MIN, best_detour};
-use crate::timeouts::BYPASS_TIMEOUTS;
+use crate::timeouts::bypass_time;
 use crate::vitals::{DEFAULT_ELECTION_TIMEOUT, diagnose, lower_median};
 use crate::window::Window;
 use crate::{
@@ -199,7 +199,7 @@ impl Detector {
             if link.through() != was_through.as_ref()
                 || was_through.is_some_and(|relay| overdue.contains(&relay))
             {
-                link.rerouting_for = self.election_timeout * BYPASS_TIMEOUTS;
+                link.rerouting_for = bypass_time(link, self.election_timeout);
             }
             // Otherwise this process may be the one that is cut off, or loses packets.
             let others_answer = any_heard_ago.is_some_and(|ago| ago + TICK < link.silence());

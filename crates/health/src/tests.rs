@@ -126,6 +126,17 @@ fn one_starved_process_or_slow_disk_is_degraded() {
 }
 
 #[test]
+fn commits_are_slow_only_if_the_majority_is() {
+    let mut cluster = Cluster::new();
+    cluster.own[2].sync = ms(500);
+    assert_eq!(cluster.run(3_000, LOCAL).all[0].commit_time(), ms(1));
+    cluster.run(2_000, |_, _| None).run(300, |_, _| Some(2_000));
+    assert_eq!(cluster.all[0].commit_time(), ms(1), "an outage has held these answers up");
+    cluster.own[1].sync = ms(500);
+    assert_eq!(cluster.run(5_000, |_, _| Some(80)).all[0].commit_time(), ms(580));
+}
+
+#[test]
 fn nobody_is_degraded_when_all_slow_down_or_recover_together() {
     let mut cluster = Cluster::new();
     (cluster.scheduling, cluster.own) =
@@ -156,6 +167,20 @@ fn one_pause_or_a_death_degrades_nobody_and_is_not_relayed() {
     cluster.run(3_000, LOCAL);
     assert!(cluster.view(0, 2).may_lead());
     cluster.run(20_000, LOCAL).expect_no_alarm();
+}
+
+#[test]
+fn subscribers_outwait_the_bypass_of_a_link_between_distant_regions() {
+    let mut cluster = Cluster::new();
+    cluster.run(20_000, |_, _| Some(300));
+    // A connection through the relay takes up to six of its round trips until the first receipt.
+    let (mut silence, mut relayed_for) = (Duration::ZERO, Duration::ZERO);
+    while relayed_for < ms(600) * 6 {
+        cluster.run(150, |link, _| (link != (0, 1)).then_some(300));
+        silence += TICK;
+        relayed_for += if cluster.view(0, 1).relay.is_some() { TICK } else { Duration::ZERO };
+        assert!(cluster.all[0].timeout_across_reroutes(&node(1), ms(900)) > silence, "{silence:?}");
+    }
 }
 
 #[test]

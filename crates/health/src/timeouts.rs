@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::link::{Link, ROUND_TRIP_MAX, ROUND_TRIPS};
-use crate::vitals::{sorted, upper_median};
+use crate::vitals::{lower_median, sorted, upper_median};
 use crate::{Detector, Finding, Process, Symptom, TICK};
 
 /// No timeout grows with a sync beyond this: such a disk hangs.
@@ -18,8 +18,10 @@ const LEADER_WAIT_MAX: u32 = 4;
 /// An election, or a transaction across shards, takes about this many round trips and syncs in a row.
 const STEPS: u32 = 6;
 
-/// From the first evidence that a route is broken, streams use another one within this many election timeouts.
-pub(crate) const BYPASS_TIMEOUTS: u32 = 4;
+/// From the first evidence that a route is broken, streams use another one within this many election timeouts...
+const BYPASS_TIMEOUTS: u32 = 4;
+/// ...and round trips: a detour is twice as long, and has to be proven before a connection is made over it.
+const BYPASS_ROUND_TRIPS: u32 = 4 * ROUND_TRIPS;
 
 impl Detector {
     /// How long to wait for an answer that needs no disk, if `local` suffices on a local network.
@@ -30,13 +32,13 @@ impl Detector {
     /// The same for Pub/Sub, where giving a peer up closes its subscribers. It is longer while the route to the peer
     /// changes. Commands do not wait for that: they are retried, until a deadline that the user may have set.
     pub fn timeout_across_reroutes(&self, peer: &Process, local: Duration) -> Duration {
-        let bypass = self.election_timeout * BYPASS_TIMEOUTS;
-        let is_rerouting = self.links.get(peer).is_some_and(|link| {
+        let bypass = self.links.get(peer).and_then(|link| {
+            let bypass = bypass_time(link, self.election_timeout);
             let is_about_to = !link.detour_for.is_zero() && link.detour_for < bypass;
             let has_begun = !link.rerouting_for.is_zero() && link.delay().is_some();
-            (is_about_to || has_begun) && link.finding().is_none()
+            ((is_about_to || has_begun) && link.finding().is_none()).then_some(bypass)
         });
-        self.timeout(peer, local) + if is_rerouting { bypass } else { Duration::ZERO }
+        self.timeout(peer, local) + bypass.unwrap_or_default()
     }
 
     /// How long a follower waits for the next message of a leader in this peer. Heartbeats of a busy machine come late,
@@ -70,13 +72,18 @@ impl Detector {
     /// an election, in any shard. A degraded minority does not count, since it leads nothing, unless a majority
     /// may need it in place of a partner that is gone.
     pub fn slack(&self) -> Duration {
-        let reachable = || self.links.values().filter(|link| link.delay().is_some());
         let needs_all = self.links.values().any(|link| link.is_partner && link.delay().is_none());
-        let delays = reachable()
+        let delays = self
+            .reachable()
             .filter(|link| needs_all || link.finding().is_none())
             .map(tolerated_round_trip);
-        let sync = upper_median(reachable().map(sync_time).chain([self.own_sync_time()]));
-        (delays.max().unwrap_or_default().min(ROUND_TRIP_MAX) + sync.unwrap_or_default()) * STEPS
+        (delays.max().unwrap_or_default().min(ROUND_TRIP_MAX) + self.majority_sync_time()) * STEPS
+    }
+
+    /// What distance and disks make a commit cost at least, in any shard. Late answers, as after an outage, do not count.
+    pub fn commit_time(&self) -> Duration {
+        let distances = self.reachable().filter_map(|link| link.round_trips.floor());
+        lower_median(distances).unwrap_or_default() + self.majority_sync_time()
     }
 
     /// Whether a peer is unlikely to store soon what it is sent. This does not wait for a verdict on its disk, since
@@ -108,6 +115,15 @@ impl Detector {
             .unwrap_or_default()
     }
 
+    fn reachable(&self) -> impl Iterator<Item = &Link> {
+        self.links.values().filter(|link| link.delay().is_some())
+    }
+
+    fn majority_sync_time(&self) -> Duration {
+        upper_median(self.reachable().map(sync_time).chain([self.own_sync_time()]))
+            .unwrap_or_default()
+    }
+
     fn own_sync_time(&self) -> Duration {
         self.vitals.sync.min(SYNC_MAX)
     }
@@ -120,6 +136,11 @@ impl Detector {
         let figures = sorted(others.iter().filter_map(|peer| figure(self.links.get(peer)?)));
         figures.get(others.len().checked_sub(1)? / 2).copied()
     }
+}
+
+/// How long it takes until the streams to a peer use another route.
+pub(crate) fn bypass_time(link: &Link, election_timeout: Duration) -> Duration {
+    election_timeout * BYPASS_TIMEOUTS + link.distance() * BYPASS_ROUND_TRIPS
 }
 
 /// A degraded peer is allowed its distance, but not its lateness: that would pass its fault on to those who wait.
