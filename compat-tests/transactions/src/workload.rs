@@ -57,6 +57,7 @@ pub struct Workload {
     unexpected: Option<String>,
     counts: Counts,
     is_single_redis: bool,
+    has_slow_pops: bool,
 }
 
 /// An operation in flight.
@@ -123,7 +124,13 @@ impl Workload {
             unexpected: None,
             counts: Counts::default(),
             is_single_redis: false,
+            has_slow_pops: false,
         }
+    }
+
+    /// Says whether commits are so slow that a pop may go on after its late nil, like one without a reply.
+    pub fn set_slow_pops(&mut self, has_slow_pops: bool) {
+        self.has_slow_pops = has_slow_pops;
     }
 
     /// Says whether the cluster is a single Redis. Only that may put back what it has popped too late.
@@ -294,7 +301,11 @@ impl Workload {
                 self.rings[Ring::Popped as usize].pops.push((span, job));
             }
             (Kind::Pop, Some(_)) if self.is_single_redis && attempt.waited >= POP_LATE => {
-                self.rings[Ring::Popped as usize].pops_late.push(span);
+                let ring = &mut self.rings[Ring::Popped as usize];
+                match self.has_slow_pops {
+                    true => ring.pops_unknown.push(span),
+                    false => ring.pops_late.push(span),
+                }
             }
             (Kind::Inspect { ring }, Some(reply)) => {
                 let queues: Option<Vec<_>> = reply.items()?.iter().map(Reply::elements).collect();

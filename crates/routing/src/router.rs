@@ -19,6 +19,7 @@ use crate::leaders::{Leaders, distant_replicas};
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};
 use crate::meta::Meta;
+use crate::slow_pops::SlowPops;
 
 /// Retry interval while no leader is known. A change of leadership ends it early.
 pub(crate) const LEADER_POLL: Duration = Duration::from_millis(20);
@@ -46,6 +47,10 @@ pub struct Router {
     pub(crate) lanes: Lanes,
     pub(crate) last_counts: LastCounts,
     pub(crate) batches: Batches,
+    pub(crate) slow_pops: SlowPops,
+    pub(crate) has_logged_slow_pop: AtomicBool,
+    /// Set by [`Router::abandon_pops`].
+    pub(crate) has_abandoned_pops: AtomicBool,
     /// They own this.
     pub(crate) clients: Weak<dyn LocalClients>,
     /// The last entry with a request of a single Redis' client that the leader has answered.

@@ -25,6 +25,7 @@ use crate::local_clients::LocalClients;
 use crate::meta::{Meta, TOPOLOGY_BYTES_MAX};
 use crate::meta_service::MetaService;
 use crate::router::Router;
+use crate::slow_pops::SlowPops;
 use crate::{
     Siblings, across, databases, limits, moves, recovery, replicas, topology_tasks, upgrade,
 };
@@ -87,6 +88,9 @@ impl Router {
             lanes: Lanes::default(),
             last_counts: LastCounts::default(),
             is_left_behind: AtomicBool::new(false),
+            slow_pops: SlowPops::default(),
+            has_logged_slow_pop: false.into(),
+            has_abandoned_pops: false.into(),
             answered_index: AtomicU64::new(0),
             started_at_ms: uptime_ms(),
         })

@@ -107,7 +107,6 @@ pub struct Connection {
     turn_since: Option<Instant>,
     turn_max: Duration,
     latency: TurnLatency,
-    proven_wait: blocking::ProvenWait,
 }
 
 impl Connection {
@@ -142,7 +141,6 @@ impl Connection {
             parser: Parser::new(),
             turn_since: None,
             latency: TurnLatency::start(),
-            proven_wait: blocking::ProvenWait::default(),
             turn_max: if long_work::is_raft_thread() { SHARED_TURN_MAX } else { TURN_MAX },
             sink: ConnectionReplySink(exchange, index),
             dispatch: Dispatch::new(node, session),

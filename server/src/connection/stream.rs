@@ -199,13 +199,6 @@ impl ClientStream {
         self.closed().await;
     }
 
-    /// Whether the client has sent anything that was not read yet, or has disconnected.
-    pub fn has_input(&mut self) -> bool {
-        let ClientStream { socket, buffered } = self;
-        let has_ended = buffered.is_empty() && buffer_input(socket, buffered).unwrap_or(true);
-        has_ended || !buffered.is_empty()
-    }
-
     /// Closes the stream cleanly, as far as that works without waiting.
     pub fn close(&mut self) {
         self.socket.close();

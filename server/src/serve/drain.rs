@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use base::unix_ms;
 use cluster::admin::proto::admin_client::AdminClient;
+use keyspace::command::Flags;
 use raft::{Group, NodeId};
 use settings::Mode;
 use shard::Ending;
@@ -50,6 +51,10 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for writing the last replies. A write may wait for a slow disk, but clients that keep
 /// sending commands must not delay the shutdown.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time for a failover that holds up the last pops, and the transactions for whose locks they may wait besides.
+const LAST_POPS_TIMEOUT: Duration = Duration::from_secs(2);
+const LAST_POPS_TRANSACTIONS: u32 = 10;
 
 /// How long a shard that was removed stays for a backup, which notices that within a second and needs its last entries.
 const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
@@ -91,6 +96,7 @@ pub async fn run(node: &Arc<Node>) {
     }
     node.drain.refuse_clients();
     close_all_clients(node).await;
+    finish_pops(node).await;
     shut_down(node).await;
 }
 
@@ -103,6 +109,7 @@ fn has_no_successor(node: &Node) -> bool {
 
 /// Stops the node's groups.
 pub async fn shut_down(node: &Node) {
+    node.router.abandon_pops();
     for group in node.router.groups() {
         group.shutdown().await;
     }
@@ -214,4 +221,24 @@ async fn close_all_clients(node: &Node) {
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     clients.iter().for_each(|client| client.kill());
+}
+
+/// Waits for the blocking pops of a single Redis that are still in flight, and for the return of their elements, which
+/// no other node knows.
+async fn finish_pops(node: &Node) {
+    let is_popping = |client: &Arc<Client>| {
+        client.is_in_turn() && client.last_command().is_none_or(|it| it.flags.has(Flags::BLOCKING))
+    };
+    let slack = node.router.peers().health().slack();
+    let deadline = Instant::now() + LAST_POPS_TIMEOUT + slack * LAST_POPS_TRANSACTIONS;
+    while node.mode().is_single_redis()
+        && (node.router.has_slow_pops() || node.clients.all().iter().any(is_popping))
+    {
+        if Instant::now() >= deadline {
+            return tracing::warn!(
+                "blocking commands have not ended in time, so elements that they have popped may be lost"
+            );
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
 }

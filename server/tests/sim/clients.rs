@@ -419,6 +419,10 @@ impl Client<'_> {
                     Ok(Answer::Values(popped)) => popped.is_empty() && is_late,
                     other => matches!(other, Ok(Answer::Unknown) | Err(SendError::Unanswered)),
                 };
+                let is_nil = matches!(&answer, Ok(Answer::Values(popped)) if popped.is_empty());
+                if is_nil && is_late && trace::has_slow_pops() {
+                    return Ok(Answer::Unknown);
+                }
             }
             return answer;
         };

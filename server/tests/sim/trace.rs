@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -18,6 +19,8 @@ const LAST_LINES: usize = 40;
 
 /// Threads for blocking work write here too, while the simulation waits for them.
 static TRACE: Mutex<Option<Trace>> = Mutex::new(None);
+
+static HAS_SLOW_POPS: AtomicBool = AtomicBool::new(false);
 
 struct Trace {
     /// Whether each line is printed.
@@ -79,6 +82,11 @@ pub fn checksum() -> u64 {
     TRACE.lock().as_ref().map_or(0, |trace| trace.checksum.finish())
 }
 
+/// Whether a node has logged that it answers nil for pops that go on, because commits are slow.
+pub fn has_slow_pops() -> bool {
+    HAS_SLOW_POPS.load(Ordering::Relaxed)
+}
+
 /// The last lines.
 pub fn last() -> Vec<String> {
     TRACE.lock().as_ref().map_or_else(Vec::new, |trace| {
@@ -107,7 +115,9 @@ impl MakeWriter<'_> for Lines {
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        note(String::from_utf8_lossy(line).trim());
+        let text = String::from_utf8_lossy(line);
+        HAS_SLOW_POPS.fetch_or(text.contains("pops outlast their timeouts"), Ordering::Relaxed);
+        note(text.trim());
         Ok(line.len())
     }
 

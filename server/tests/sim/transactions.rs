@@ -134,6 +134,7 @@ impl Client {
             let sent_at = Instant::now();
             let replies = self.send(attempt.requests()).await;
             let mut workload = self.all.transactions.borrow_mut();
+            workload.set_slow_pops(trace::has_slow_pops());
             if let Some(outcome) = workload.advance(&mut attempt, replies, sent_at.elapsed()) {
                 break outcome;
             }

@@ -1,4 +1,4 @@
-//! Workers get their jobs although a commit takes longer than a blocking pop's timeout, and longer than a second.
+//! Workers get their jobs, and none is lost, although a commit takes over a second longer than a blocking pop's timeout.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -7,52 +7,147 @@ use compat_tests::client::Client;
 use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, PASSWORD};
 use compat_tests::resp::Value;
-use compat_tests::timing;
+use compat_tests::{timing, wait};
+use rustix::process::Signal;
 
 const SYNC: Duration = Duration::from_millis(1_200);
 const TIMEOUT_S: &str = "0.1";
+/// A reply is due a second after the timeout. A client may discard a later one, and keep its connection.
+const REPLY_TIME_MAX: Duration = Duration::from_millis(1_500);
 const WORKERS: usize = 6;
 const JOBS: usize = 9;
 /// An attempt that meets another one is aborted once, and then keeps its place in a queue. A pop may need two attempts.
 const ABORTS_PER_POP_MAX: u64 = 2;
 
+/// Pops begin at this interval, for longer than it takes to put the first one back. So a fault finds some in each step.
+const POP_INTERVAL: Duration = Duration::from_millis(100);
+const STAGGERED_POPS: usize = 140;
+
+fn log_in(machines: &Machines, host: usize) -> Client {
+    let mut client = Client::connect_within(machines.port(host), LIMIT).expect("it listens");
+    assert_eq!(client.call(&["AUTH", PASSWORD]).text(), "OK");
+    client
+}
+
+/// A cluster that has measured its slow syncs.
+fn on_slow_disks(options: &str) -> Testbed {
+    let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
+    testbed.form_with(3, format!("--single-redis {options}").trim_end());
+    (0..3).for_each(|host| testbed.machines.delay_syncs(host, SYNC));
+    let mut client = log_in(&testbed.machines, 0);
+    (1..=3).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
+    testbed
+}
+
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
-fn patient_workers_get_every_job_once_from_queues_on_slow_disks() {
-    let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
-    testbed.form(3);
+fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
+    let testbed = on_slow_disks("");
     let (machines, queues) = (&testbed.machines, [0, 1, 2].map(|shard| testbed.key_in(shard)));
-    let (mut client, jobs) = (machines.client(0), Vec::from_iter(0..JOBS));
-    (0..3).for_each(|host| machines.delay_syncs(host, SYNC));
+    let (mut client, jobs) = (log_in(machines, 0), Vec::from_iter(0..JOBS));
     for (queue, jobs) in queues.iter().zip(jobs.chunks(JOBS / 3)) {
         let push = ["LPUSH".to_owned(), queue.clone()].into_iter();
         client.call(&Vec::from_iter(push.chain(jobs.iter().map(usize::to_string)))).integer();
     }
-    let pop = ["BRPOP", &queues[0], &queues[1], &queues[2], TIMEOUT_S];
     let (done, began) = (Mutex::new(Vec::new()), Instant::now());
     let work = |host| {
-        let mut worker = Client::connect_within(machines.port(host), LIMIT).expect("it listens");
-        assert_eq!(worker.call(&["AUTH", PASSWORD]).text(), "OK");
-        let mut pops = 0;
+        let mut pop = ["BRPOP", &queues[0], &queues[1], &queues[2], TIMEOUT_S];
+        let mut longest = Duration::ZERO;
         while done.lock().unwrap().len() < JOBS && began.elapsed() < LIMIT {
-            pops += 1;
+            // Neither the connection nor the order of the keys has to be the same.
+            pop[1..4].rotate_left(1);
+            let (mut worker, asked_at) = (log_in(machines, host), Instant::now());
             if let Value::Array(popped) = worker.call(&pop) {
                 done.lock().unwrap().push(popped[1].text().parse::<usize>().unwrap());
             }
+            longest = longest.max(asked_at.elapsed());
         }
-        pops
+        longest
     };
-    let pops: u64 = std::thread::scope(|scope| {
+    let longest = std::thread::scope(|scope| {
         let workers = Vec::from_iter((0..WORKERS).map(|it| scope.spawn(move || work(it % 3))));
-        workers.into_iter().map(|worker| worker.join().expect("it keeps its connection")).sum()
+        workers.into_iter().map(|worker| worker.join().expect("it gets replies")).max()
     });
     let mut done = done.into_inner().unwrap();
     done.sort_unstable();
     let left: i64 = queues.iter().map(|queue| client.call(&["LLEN", queue]).integer()).sum();
-    assert_eq!(done.len() + left as usize, JOBS, "jobs are lost or doubled: {done:?}");
-    timing::expect(done == jobs, &format!("only {done:?} ran, after {pops} pops"));
+    assert_eq!((done, left), (jobs, 0), "jobs are lost, doubled or left");
+    timing::expect(longest < Some(REPLY_TIME_MAX), &format!("a reply took {longest:?}"));
     let aborted = |host| testbed.metric(host, "ringfort_cross_shard_batches_aborted_total");
     let aborted: u64 = (0..3).flat_map(|host| aborted(host).into_values()).sum();
-    println!("{pops} pops and {aborted} aborted batches in {:.0?}", began.elapsed());
+    println!("{aborted} aborted batches in {:.0?}", began.elapsed());
+    // Each worker ends with a pop that finds nothing.
+    let pops = (JOBS + WORKERS) as u64;
     timing::expect(aborted <= pops * ABORTS_PER_POP_MAX, &format!("{aborted} for {pops} pops"));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn late_jobs_are_put_back_before_their_machine_stops() {
+    expect_late_jobs_to_return("--set shutdown-timeout=0", |machines| {
+        let process = machines.process(2);
+        process.signal(Signal::TERM);
+        wait::until_true("the machine to stop", LIMIT, || process.exit_status().is_some());
+    });
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn late_jobs_are_put_back_after_a_partition_that_outlasts_the_forward_timeout() {
+    expect_late_jobs_to_return("--set forward-timeout-ms=5000", |machines| {
+        let clients = [(); 5].map(|()| log_in(machines, 2));
+        // The replies to its pops still arrive, but nothing that it sends.
+        (0..2).for_each(|host| machines.network().cut(2, host));
+        for mut client in clients {
+            client.try_call(&["MSET", "a", "1", "b", "1", "c", "1"]).expect_err("it times out");
+        }
+        machines.network().heal();
+    });
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_job_is_put_back_if_its_client_leaves_during_a_commit_of_less_than_a_second() {
+    let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
+    testbed.form(3);
+    let machines = &testbed.machines;
+    (0..3).for_each(|host| machines.delay_syncs(host, SYNC / 3));
+    for (host, timeout_s) in [(0, 0), (1, 2), (2, 0)] {
+        let (mut worker, queue) = (log_in(machines, host), format!("{{queue}}{host}"));
+        assert_eq!(worker.call(&["LPUSH", &queue, "job"]).integer(), 1);
+        worker.send(format!("BRPOP {queue} {timeout_s}\r\n").as_bytes()).unwrap();
+        std::thread::sleep(POP_INTERVAL);
+        // The node cannot tell this from a closed connection, and the test sees when it is done.
+        worker.close_sending().unwrap();
+        let reply = worker.reply();
+        timing::expect(!matches!(reply, Ok(Value::Array(_))), "the job went to a client that left");
+        assert_eq!(log_in(machines, 0).call(&["LLEN", &queue]).integer(), 1);
+    }
+}
+
+/// Lets a fault strike machine 2 while its pops end too late, and no client asks again.
+fn expect_late_jobs_to_return(options: &str, fault: impl FnOnce(&mut Machines)) {
+    let mut testbed = on_slow_disks(options);
+    let machines = &mut testbed.machines;
+    let queues = Vec::from_iter((0..STAGGERED_POPS).map(|it| format!("queue:{it}")));
+    let pushes = String::from_iter(queues.iter().map(|queue| format!("LPUSH {queue} job\r\n")));
+    let pushed = log_in(machines, 0).pipeline(pushes.as_bytes(), queues.len()).unwrap();
+    assert!(pushed.iter().all(|reply| reply == b":1\r\n"));
+    let workers = Vec::from_iter(queues.iter().map(|queue| {
+        std::thread::sleep(POP_INTERVAL);
+        let mut worker = log_in(machines, 2);
+        worker.send(format!("BRPOP {queue} {TIMEOUT_S}\r\n").as_bytes()).unwrap();
+        worker
+    }));
+    fault(machines);
+    (0..3).for_each(|host| machines.delay_syncs(host, Duration::ZERO));
+    for (queue, mut worker) in queues.iter().zip(workers) {
+        let left = i64::from(!matches!(worker.reply(), Ok(Value::Array(_))));
+        wait::until_true(&format!("{left} job in {queue}"), LIMIT, || {
+            let length = log_in(machines, 0).try_call(&["LLEN", queue]);
+            length.is_ok_and(|length| length.integer() == left)
+        });
+    }
+    let log = machines.started(2).log();
+    assert!(!log.contains("may be lost") && !log.contains("RaftCore stopped"), "{log}");
 }

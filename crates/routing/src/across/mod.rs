@@ -101,10 +101,11 @@ impl Router {
         }
     }
 
-    /// Executes a request although its shards are at `maxmemory`.
-    pub(crate) async fn execute_beyond_memory(&self, segment: Box<Segment>) -> Box<Segment> {
+    /// Executes a request that returns popped elements. Unlike a plain write, a transaction can ignore `maxmemory` and
+    /// the size limit, and learn its outcome after a partition of hours.
+    pub(crate) async fn execute_put_back(&self, segment: Box<Segment>) -> Box<Segment> {
         let mut member = Member::new(segment, &[]);
-        member.needs_memory = false;
+        (member.needs_memory, member.awaits_outcome) = (false, true);
         self.transact(&TaskReplySink, member, &[])
             .await
             .unwrap_or_else(|refused| refused.answer(self))
@@ -159,7 +160,7 @@ impl Router {
             if member.reach.keys.len() > self.settings.transaction_keys_max() {
                 return Ok(Err(member.refused(Outcome::Done, Reply::error(TOO_MANY_KEYS))));
             }
-            if member.bytes() > self.settings.transaction_bytes_max() {
+            if member.bytes() > self.settings.transaction_bytes_max() && !member.awaits_outcome {
                 return Ok(Err(member.refused(Outcome::Done, Reply::error(TOO_MANY_BYTES))));
             }
             if sink.has_hung_up().await {

@@ -32,6 +32,8 @@ pub(super) async fn settle(
 ) {
     let ticket = segment.request.blocking().map(|blocking| blocking.ticket.clone());
     let has_deadline = ticket.is_none() || !router.mode().is_single_redis();
+    let may_put_back =
+        !has_deadline && segment.request.blocking().is_some_and(|it| it.block.put_back.is_some());
     // A blocked command has waited at a working leader until now.
     let mut deadline =
         if ticket.is_some() { Instant::now() + router.forward_timeout() } else { deadline };
@@ -56,7 +58,8 @@ pub(super) async fn settle(
         }
         let ending = ticket.as_ref().and_then(|ticket| ticket.ending());
         if Instant::now() >= deadline
-            || ending == Some(Ending::Stopping)
+            || (ending == Some(Ending::Stopping) && !may_put_back)
+            || router.has_abandoned_pops()
             // What a pop has removed for a client that left may have to be put back.
             || (ticket.is_none() && sink.has_hung_up().await)
         {

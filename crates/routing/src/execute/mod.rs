@@ -7,6 +7,7 @@
 mod forwarding;
 mod in_doubt;
 mod pieces;
+mod pop;
 mod put_back;
 mod split;
 mod spread;

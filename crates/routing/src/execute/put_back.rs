@@ -3,10 +3,11 @@
 //! A pop that is in the log when the quorum is lost runs when the quorum returns. A worker may have timed out by
 //! then, and its job would be lost.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use resp::Value;
-use shard::{Outcome, Segment, TaskReplySink};
+use shard::{Outcome, Segment};
 use tokio::time::{Instant, sleep};
 
 use crate::router::{LEADER_POLL, Router};
@@ -15,28 +16,21 @@ use crate::router::{LEADER_POLL, Router};
 const RETRY_MAX: Duration = Duration::from_secs(24 * 3600);
 
 impl Router {
-    /// Undoes a finished blocking request of `shard`, if it has popped anything. Returns whether it had: then its
-    /// reply must not be sent.
-    pub async fn put_back(&self, shard: u32, popped: &Segment) -> bool {
-        let (deadline, mut is_full) = (Instant::now() + RETRY_MAX, false);
+    /// Undoes a finished blocking request, if it has popped anything. Returns whether it had: then its reply must not
+    /// be sent.
+    pub async fn put_back(&self, popped: &Segment) -> bool {
+        let deadline = Instant::now() + RETRY_MAX;
         let undone = loop {
             let Some(undoing) = undoing(popped) else { return false };
-            // A pop over several shards may have been sent to one that is down.
-            let owner =
-                undoing.request.reach().keys.first().map_or(shard, |key| self.owner(key.slot()));
-            let undone = match is_full {
-                true => Box::pin(self.execute_beyond_memory(undoing)).await.response,
-                false => self.execute(&TaskReplySink, owner, undoing).await.response,
-            };
+            let undone = Box::pin(self.execute_put_back(undoing)).await.response;
             let reply = undone.first_reply();
             let is_error =
                 |code| matches!(&reply, Some(Value::Error(text)) if text.starts_with(code));
             let lacks_room = is_error("OOM ") || is_error("MISCONF ");
-            is_full |= lacks_room;
             // For a moment after a quorum has returned, commands are still refused.
             let is_refused =
                 undone.outcome == Outcome::Unavailable || lacks_room || is_error("BUSY ");
-            if !is_refused || Instant::now() >= deadline || self.shard.is_stopping() {
+            if !is_refused || Instant::now() >= deadline || self.has_abandoned_pops() {
                 break undone;
             }
             sleep(LEADER_POLL).await;
@@ -49,6 +43,20 @@ impl Router {
         tracing::warn!("elements that were popped for a client that gave up may be lost: {why}");
         true
     }
+
+    /// Called last when the node stops: no pop waits for its outcome any longer, and no element for its return.
+    pub fn abandon_pops(&self) {
+        self.has_abandoned_pops.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_abandoned_pops(&self) -> bool {
+        self.has_abandoned_pops.load(Ordering::Relaxed)
+    }
+}
+
+/// Whether a finished pop has removed anything.
+pub(super) fn has_popped(pop: &Segment) -> bool {
+    pop.response.out.starts_with(b"*") && !pop.response.out.starts_with(b"*-1")
 }
 
 fn undoing(popped: &Segment) -> Option<Box<Segment>> {

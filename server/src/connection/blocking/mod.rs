@@ -1,15 +1,14 @@
 //! Waits for a command that may block (BLPOP), and watches its client meanwhile.
 
 mod permission;
-mod proven_wait;
 
 use std::time::Duration;
 
-use shard::{Ending, Hangups, Outcome, Segment, Ticket};
+use futures::future::Either;
+use shard::{Blocking, Ending, Hangups, Outcome, Segment, Ticket};
 use tokio::time::{Instant, timeout};
 
 use self::permission::Permission;
-pub(super) use self::proven_wait::ProvenWait;
 use super::Connection;
 use super::stream::End;
 use crate::dispatch::Dispatch;
@@ -20,6 +19,9 @@ const END_WAIT_RETRY: Duration = Duration::from_secs(1);
 /// How long to wait for a blocked command's reply when messages arrive: the reply is then about to
 /// come, and has to be written first. One millisecond was too short on a loaded machine.
 const REPLY_FIRST_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// A client that closes its sending side this soon after a command may still read the reply, as `nc -N` does.
+const HALF_CLOSE_MAX: Duration = Duration::from_millis(10);
 
 impl Connection {
     /// Finishes the pending segment, which may block, and watches meanwhile whether its client is
@@ -35,34 +37,31 @@ impl Connection {
         let client = self.dispatch.session.client.clone();
         client.set_ticket(Some(ticket.clone()));
         let sent_at = Instant::now();
-        self.proven_wait.blocks_again(sent_at);
         let mut permission = Permission::of(&self.dispatch.node, &self.dispatch.session, &segment);
         let lapses = self.dispatch.node.acl.freshness.lapses();
-        let mut segment = self.wait(segment, &ticket, &mut permission).await;
+        let (mut segment, left_at) = self.wait(segment, &ticket, &mut permission).await;
         if self.was_revoked_unnoticed(&mut permission, lapses).await {
             client.set_ticket(None);
-            self.dispatch.node.router.put_back(self.dispatch.shard, &segment).await;
+            self.dispatch.node.router.put_back(&segment).await;
             return Err(End::Closed);
         }
         permission.finish(&self.dispatch.node, &mut segment);
         client.set_ticket(None);
-        let Dispatch { node, shard, .. } = &self.dispatch;
+        let node = &self.dispatch.node;
         // The router resets the ticket's flag when it looks for a new leader. A command that was never blocked ends
         // within the timeout.
         let timeout = node.router.forward_timeout();
         if ticket.take_was_blocked() || sent_at.elapsed() > timeout {
             self.latency.exclude(sent_at.elapsed());
         }
-        // A client that closes its sending side at once still reads the reply.
-        let is_gone = ticket.ending() == Some(Ending::Gone)
-            || (sent_at.elapsed() > Hangups::LONG_WAIT && client.has_left());
-        let overdue = segment.request.blocking().filter(|blocking| blocking.is_overdue());
-        let missed_deadline = overdue.and_then(|blocking| blocking.deadline);
-        let is_too_late =
-            missed_deadline.is_some_and(|at| !self.proven_wait.lasts(at, Instant::now()));
-        if (is_gone || is_too_late)
+        let left_at = left_at.or_else(|| client.has_left().then(Instant::now));
+        let has_given_up =
+            |at: Instant| at - sent_at > HALF_CLOSE_MAX || sent_at.elapsed() > Hangups::LONG_WAIT;
+        let is_gone = ticket.ending() == Some(Ending::Gone) || left_at.is_some_and(has_given_up);
+        let is_overdue = segment.request.blocking().is_some_and(Blocking::is_overdue);
+        if (is_gone || is_overdue)
             && node.mode().is_single_redis()
-            && node.router.put_back(*shard, &segment).await
+            && node.router.put_back(&segment).await
         {
             segment.end_wait(Ending::TimedOut, &node.metrics.errors);
         }
@@ -90,12 +89,6 @@ impl Connection {
         if segment.response.outcome != Outcome::Done {
             self.close_if_single_redis(super::why_unanswered(segment.response.outcome)).await?;
         }
-        if let Some(deadline) = missed_deadline
-            && self.input.is_empty()
-            && !self.stream.has_input()
-        {
-            self.proven_wait.replied(deadline, Instant::now());
-        }
         self.finished(segment, None);
         Ok(())
     }
@@ -122,18 +115,24 @@ impl Connection {
 
     /// Executes a segment that may block. Its client may disconnect meanwhile. It may also close only
     /// its sending side (`echo ... | nc -N`): then it gets the reply if the command need not wait.
+    /// Also returns when either was seen.
     async fn wait(
         &mut self,
         segment: Box<Segment>,
         ticket: &Ticket,
         permission: &mut Permission,
-    ) -> Box<Segment> {
+    ) -> (Box<Segment>, Option<Instant>) {
         let Connection { stream, sink, dispatch, .. } = self;
         let Dispatch { node, shard, out, session, .. } = dispatch;
         let mailbox = session.mailbox().cloned();
-        let mut executing = std::pin::pin!(node.router.execute(sink, *shard, segment));
-        let mut has_ended = false;
+        let mut executing = std::pin::pin!(match node.router.is_slow_pop(&segment.request) {
+            // Boxed, or every connection's future would have room for it.
+            true => Either::Left(Box::pin(node.router.execute_slow_pop(*shard, segment))),
+            false => Either::Right(node.router.execute(sink, *shard, segment)),
+        });
+        let mut left_at = None;
         loop {
+            let has_ended = left_at.is_some();
             let watching = async {
                 match has_ended {
                     false => stream.disconnected().await,
@@ -148,7 +147,7 @@ impl Connection {
             };
             tokio::select! {
                 biased;
-                segment = &mut executing => return segment,
+                segment = &mut executing => return (segment, left_at),
                 () = permission.may_have_changed(END_WAIT_RETRY) => {
                     if let Some(ending) = permission.check(node, session) {
                         node.router.end_wait(ticket, ending);
@@ -160,16 +159,16 @@ impl Connection {
                     if session.tracks.is_some()
                         && let Ok(segment) = timeout(REPLY_FIRST_TIMEOUT, &mut executing).await
                     {
-                        return segment;
+                        return (segment, left_at);
                     }
                     let mailbox = mailbox.as_ref().expect("a message arrived there");
                     if stream.deliver(mailbox, out, node, session).await.is_err() {
-                        has_ended = true;
+                        left_at.get_or_insert_with(Instant::now);
                         node.router.end_wait(ticket, Ending::Gone);
                     }
                 }
                 () = watching => {
-                    has_ended = true;
+                    left_at.get_or_insert_with(Instant::now);
                     match session.client.is_unreachable() {
                         true => node.router.end_wait(ticket, Ending::Gone),
                         false => node.router.forbid_blocking(ticket),
