@@ -242,7 +242,7 @@ fn shown_rule(rule: &[u8], why: RuleError) -> Option<String> {
 pub fn save(path: &Path, users: &[UserRecord]) -> io::Result<u64> {
     let line = |user: &UserRecord| [b"user ", &user.name[..], b" ", &user.rules, b"\n"].concat();
     let text: Vec<u8> = users.iter().flat_map(line).collect();
-    atomic_file::write(path, &text, Readers::Owner)?;
+    base::long_work::run(|| atomic_file::write(path, &text, Readers::Owner))?;
     Ok(sha256_u64(&text))
 }
 

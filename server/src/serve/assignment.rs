@@ -147,7 +147,10 @@ async fn wait(
     let socket = peers.try_clone().and_then(tokio::net::TcpListener::from_std);
     let socket = socket.map_err(ServeError::system("cannot listen for peers"))?;
     let record = NodeRecord::open(&config.data_dir)?;
-    let volume = volume(&record, &config.data_dir)?;
+    // This thread also accepts the peers of the machine's other nodes.
+    let dir = config.data_dir.clone();
+    let reading = tokio::task::spawn_blocking(move || volume(&record, &dir).map(|it| (it, record)));
+    let (volume, record) = reading.await.expect("a panic ends the process")?;
     let address = peers.local_addr().map_err(ServeError::system("a socket has no address"))?;
     tracing::info!(%address, volume, "waiting for a place in a cluster");
 
@@ -230,7 +233,8 @@ impl Unplaced for Waiting {
         let Some(sender) = assigned.take() else {
             return Err(Status::failed_precondition("this node already has a place"));
         };
-        if let Err(error) = store(&self.record, &assignment) {
+        // On a slow disk this takes seconds, in which the machine's other nodes have to send heartbeats.
+        if let Err(error) = base::long_work::run(|| store(&self.record, &assignment)) {
             *assigned = Some(sender);
             return Err(Status::unavailable(format!("cannot store the place: {error}")));
         }
