@@ -1,6 +1,9 @@
-//! A cluster is changed and backed up while a link is broken, also from a machine at an end of that link.
+//! A cluster is changed and backed up while a link is broken, also from a machine at an end of that link, and
+//! while disks are slow.
 
-use compat_tests::gray::{Fault, Roles, Testbed};
+use std::time::Duration;
+
+use compat_tests::gray::{Fault, POLL_INTERVAL, Roles, Testbed};
 use compat_tests::machines::{LIMIT, Machines};
 use compat_tests::standalone::{Standalone, admin};
 use compat_tests::timing;
@@ -69,4 +72,42 @@ fn admin_commands_find_the_only_machine_that_reaches_another() {
         is_ok && status.contains("6 of 6 processes and 22 of 30 links are healthy")
     });
     testbed.machines.admin(admin, "digest");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_new_replica_on_a_slow_disk_does_not_pause_its_machine() {
+    let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
+    testbed.form(SHARDS);
+    let (machines, leaders) = (&testbed.machines, testbed.leaders());
+    (0..3).for_each(|host| machines.delay_syncs(host, Duration::from_millis(300)));
+    machines.admin(0, &format!("scale --shards {}", SHARDS + 1));
+    timing::until_true("the first replica of the new shard", LIMIT, || {
+        std::thread::sleep(POLL_INTERVAL);
+        (0..3).any(|host| testbed.led_by(host).contains_key(&SHARDS))
+    });
+    let mut now = testbed.leaders();
+    now.iter_mut().for_each(|led| _ = led.remove(&SHARDS));
+    timing::expect(now == leaders, &format!("the leaders were {leaders:?}, and are {now:?}"));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_drained_machine_finishes_its_commands_at_a_leader_that_came_after_it_left() {
+    const HOSTS: usize = 4;
+    let mut testbed = Testbed::new(Machines::create(HOSTS, HOSTS), HOSTS);
+    testbed.form_with(1, "--single-redis --set shutdown-timeout=120");
+    let (machines, leader) = (&testbed.machines, testbed.leader_of(0));
+    let follows = |host: &usize| {
+        *host != leader && testbed.metric(*host, "ringfort_raft_term").contains_key(&0)
+    };
+    let followers = Vec::from_iter((0..HOSTS).filter(follows));
+    let (drained, successor) = (followers[1], followers[0]);
+    // An open transaction keeps the replica running, as a late pop does.
+    let mut client = machines.client(drained);
+    assert_eq!(client.call(&["MULTI"]).text(), "OK");
+    assert_eq!(client.call(&["LPUSH", "queue", "job"]).text(), "QUEUED");
+    machines.admin(leader, &format!("drain {}:{}", machines.ip(drained), machines.port(drained)));
+    testbed.transfer_leader(0, successor);
+    assert_eq!(client.call(&["EXEC"]).to_string(), "[:1]");
 }

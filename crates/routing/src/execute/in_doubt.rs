@@ -79,7 +79,10 @@ impl<'a> Trace<'a> {
         (leader, shard): (NodeId, u32),
         request: &Request,
     ) -> Option<Trace<'a>> {
-        if shard == router.shard.id() {
+        // The log and the term of a replica that was removed stand still.
+        if shard == router.shard.id()
+            && (router.shard.group().hears_leader() || router.is_in_cluster())
+        {
             return router.shard.expect(request).map(Trace::Own);
         }
         let id =

@@ -104,7 +104,14 @@ impl Leaders {
 
     /// The last known leader of any shard; `own` is this node's group.
     pub fn of_any(&self, shard: u32, own: &Group) -> Option<NodeId> {
-        if shard == own.id() { own.leader() } else { self.of(shard) }
+        if shard != own.id() {
+            return self.of(shard);
+        }
+        // A replica that was removed hears of no election, but still finishes its clients' commands.
+        let is_outside = !own.leads()
+            && !own.hears_leader()
+            && !self.0.reports.lock().contains_key(&(shard, own.node()));
+        is_outside.then(|| self.of(shard)).flatten().or_else(|| own.leader())
     }
 
     /// Whether a node is reachable; this one always is.
