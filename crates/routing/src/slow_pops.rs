@@ -22,8 +22,7 @@ pub(crate) struct Signature {
 }
 
 impl Signature {
-    /// The order of the keys does not count: Sidekiq shuffles its weighted queues for each pop, and Celery rotates its
-    /// own. `None`: the command is malformed.
+    /// Leaves the order of the keys to [`Origin`]. `None`: the command is malformed.
     pub(crate) fn of(db: u8, protocol: Protocol, args: &[&[u8]]) -> Option<Signature> {
         let mut keys = Vec::new();
         keyspace::lookup(args)?.spec.key_indexes(args, &mut |index| keys.push(index)).ok()?;
@@ -31,6 +30,24 @@ impl Signature {
         args[0].make_ascii_lowercase();
         args.get_mut(*keys.first()?..=*keys.last()?)?.sort_unstable();
         Some(Signature { db, is_resp3: protocol == Protocol::Resp3, args })
+    }
+}
+
+/// The client that has last waited for a pop, and the arguments in the order in which the pop runs them.
+pub(crate) struct Origin {
+    client: u64,
+    args: Vec<Vec<u8>>,
+}
+
+impl Origin {
+    pub(crate) fn of(client: u64, args: &[&[u8]]) -> Origin {
+        Origin { client, args: args[1..].iter().map(|arg| arg.to_vec()).collect() }
+    }
+
+    /// The order of the keys is a client's priority, unless that client changes it itself: Sidekiq shuffles its weighted
+    /// queues for each pop, and Celery rotates its own.
+    fn suits(&self, other: &Origin) -> bool {
+        self.client == other.client || self.args == other.args
     }
 }
 
@@ -52,6 +69,7 @@ pub(crate) type PopId = (Signature, u64);
 
 struct Pop {
     phase: Phase,
+    origin: Origin,
     client: Option<oneshot::Sender<Box<Segment>>>,
     claimed: Arc<Notify>,
 }
@@ -65,21 +83,30 @@ enum Phase {
 
 impl SlowPops {
     /// Adds a pop, with the claim of the client that sent it. `None`: there are too many.
-    pub(crate) fn add(&self, signature: Signature) -> Option<(PopId, Claim)> {
+    pub(crate) fn add(&self, signature: Signature, origin: Origin) -> Option<(PopId, Claim)> {
         let state = &mut *self.0.lock();
         (state.pops.len() < POPS_MAX).then_some(())?;
         state.last_number += 1;
         let (id, (client, claim)) = ((signature, state.last_number), oneshot::channel());
         let phase = Phase::Running(Instant::now());
-        state.pops.insert(id.clone(), Pop { phase, client: Some(client), claimed: Arc::default() });
+        state.pops.insert(
+            id.clone(),
+            Pop { phase, origin, client: Some(client), claimed: Arc::default() },
+        );
         Some((id, claim))
     }
 
     /// Claims a pop that no client waits for: a finished one, or else the oldest. One that has run for `age_max` is
     /// passed over, since it may wait for a shard that a new pop would not need.
-    pub(crate) fn claim(&self, signature: &Signature, age_max: Duration) -> Option<Claim> {
+    pub(crate) fn claim(
+        &self,
+        signature: &Signature,
+        origin: &Origin,
+        age_max: Duration,
+    ) -> Option<Claim> {
         let is_usable = |pop: &&mut Pop| {
             pop.client.as_ref().is_none_or(oneshot::Sender::is_closed)
+                && pop.origin.suits(origin)
                 && match pop.phase {
                     Phase::Finished => true,
                     Phase::Running(since) => since.elapsed() < age_max,
@@ -90,7 +117,7 @@ impl SlowPops {
         let same = state.pops.range_mut((signature.clone(), 0)..(signature.clone(), u64::MAX));
         let pop = same.map(|(_, pop)| pop).filter(is_usable).min_by_key(|pop| pop.phase)?;
         let (client, claim) = oneshot::channel();
-        pop.client = Some(client);
+        (pop.client, pop.origin.client) = (Some(client), origin.client);
         pop.claimed.notify_one();
         Some(claim)
     }
@@ -127,8 +154,8 @@ impl SlowPops {
         self.0.lock().pops.remove(id);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.lock().pops.is_empty()
+    pub(crate) fn count(&self) -> usize {
+        self.0.lock().pops.len()
     }
 }
 
@@ -141,6 +168,18 @@ mod tests {
     fn signature(command: &str) -> Signature {
         let args = Vec::from_iter(command.split(' ').map(str::as_bytes));
         Signature::of(0, Protocol::Resp2, &args).unwrap()
+    }
+
+    fn origin(client: u64, command: &str) -> Origin {
+        Origin::of(client, &Vec::from_iter(command.split(' ').map(str::as_bytes)))
+    }
+
+    #[test]
+    fn a_client_with_other_priorities_does_not_get_the_element() {
+        let (pops, pop) = (SlowPops::default(), signature("BRPOP a b 1"));
+        drop(pops.add(pop.clone(), origin(1, "BRPOP a b 1")));
+        assert!(pops.claim(&pop, &origin(2, "BRPOP b a 1"), Duration::MAX).is_none());
+        assert!(pops.claim(&pop, &origin(1, "BRPOP b a 1"), Duration::MAX).is_some());
     }
 
     #[test]
@@ -157,14 +196,15 @@ mod tests {
     #[test]
     fn a_pop_has_one_client_at_a_time_and_none_while_it_is_put_back() {
         let (pops, pop) = (SlowPops::default(), signature("BRPOP a 1"));
-        let (id, first) = pops.add(pop.clone()).unwrap();
-        assert!(pops.claim(&pop, Duration::MAX).is_none());
+        let next = origin(2, "BRPOP a 1");
+        let (id, first) = pops.add(pop.clone(), origin(1, "BRPOP a 1")).unwrap();
+        assert!(pops.claim(&pop, &next, Duration::MAX).is_none());
         drop(first);
-        assert!(pops.claim(&signature("BRPOP b 1"), Duration::MAX).is_none());
-        assert!(pops.claim(&pop, Duration::ZERO).is_none());
-        assert!(pops.claim(&pop, Duration::MAX).is_some());
+        assert!(pops.claim(&signature("BRPOP b 1"), &next, Duration::MAX).is_none());
+        assert!(pops.claim(&pop, &next, Duration::ZERO).is_none());
+        assert!(pops.claim(&pop, &next, Duration::MAX).is_some());
         let offered = pops.offer(&id, Box::default(), (Duration::ZERO, || false));
         assert!(offered.now_or_never().unwrap().is_some());
-        assert!(pops.claim(&pop, Duration::MAX).is_none());
+        assert!(pops.claim(&pop, &next, Duration::MAX).is_none());
     }
 }

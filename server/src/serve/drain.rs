@@ -224,19 +224,25 @@ async fn close_all_clients(node: &Node) {
 }
 
 /// Waits for the blocking pops of a single Redis that are still in flight, and for the return of their elements, which
-/// no other node knows.
+/// no other node knows. The limit is on the time without progress, since there may be any number of them.
 async fn finish_pops(node: &Node) {
     let is_popping = |client: &Arc<Client>| {
         client.is_in_turn() && client.last_command().is_none_or(|it| it.flags.has(Flags::BLOCKING))
     };
-    let slack = node.router.peers().health().slack();
-    let deadline = Instant::now() + LAST_POPS_TIMEOUT + slack * LAST_POPS_TRANSACTIONS;
-    while node.mode().is_single_redis()
-        && (node.router.has_slow_pops() || node.clients.all().iter().any(is_popping))
-    {
-        if Instant::now() >= deadline {
+    let slack = node.router.peers().health().slack() * LAST_POPS_TRANSACTIONS;
+    let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
+    while node.mode().is_single_redis() {
+        let slow_pops = node.router.slow_pop_count();
+        let left = slow_pops + node.clients.all().into_iter().filter(is_popping).count();
+        // A slow pop may queue for locks for as long as any command, and its client believes that it has taken nothing.
+        let wait = if slow_pops > 0 { node.router.forward_timeout() } else { Duration::ZERO };
+        if left == 0 {
+            return;
+        } else if left < fewest {
+            (fewest, progress_at) = (left, Instant::now());
+        } else if progress_at.elapsed() >= wait.max(LAST_POPS_TIMEOUT) + slack {
             return tracing::warn!(
-                "blocking commands have not ended in time, so elements that they have popped may be lost"
+                "{left} blocking commands do not end, so elements that they have popped may be lost"
             );
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -30,19 +30,19 @@ fn log_in(machines: &Machines, host: usize) -> Client {
 }
 
 /// A cluster that has measured its slow syncs.
-fn on_slow_disks(options: &str) -> Testbed {
+fn on_slow_disks(sync: Duration, options: &str) -> Testbed {
     let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
     testbed.form_with(3, format!("--single-redis {options}").trim_end());
-    (0..3).for_each(|host| testbed.machines.delay_syncs(host, SYNC));
+    (0..3).for_each(|host| testbed.machines.delay_syncs(host, sync));
     let mut client = log_in(&testbed.machines, 0);
-    (1..=3).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
+    (1..=4).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
     testbed
 }
 
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
-    let testbed = on_slow_disks("");
+    let testbed = on_slow_disks(SYNC, "");
     let (machines, queues) = (&testbed.machines, [0, 1, 2].map(|shard| testbed.key_in(shard)));
     let (mut client, jobs) = (log_in(machines, 0), Vec::from_iter(0..JOBS));
     for (queue, jobs) in queues.iter().zip(jobs.chunks(JOBS / 3)) {
@@ -52,11 +52,14 @@ fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
     let (done, began) = (Mutex::new(Vec::new()), Instant::now());
     let work = |host| {
         let mut pop = ["BRPOP", &queues[0], &queues[1], &queues[2], TIMEOUT_S];
-        let mut longest = Duration::ZERO;
+        let (mut worker, mut longest) = (log_in(machines, host), Duration::ZERO);
         while done.lock().unwrap().len() < JOBS && began.elapsed() < LIMIT {
-            // Neither the connection nor the order of the keys has to be the same.
-            pop[1..4].rotate_left(1);
-            let (mut worker, asked_at) = (log_in(machines, host), Instant::now());
+            // Either the connection or the order of the keys may change.
+            match host {
+                0 => pop[1..4].rotate_left(1),
+                _ => worker = log_in(machines, host),
+            }
+            let asked_at = Instant::now();
             if let Value::Array(popped) = worker.call(&pop) {
                 done.lock().unwrap().push(popped[1].text().parse::<usize>().unwrap());
             }
@@ -125,9 +128,30 @@ fn a_job_is_put_back_if_its_client_leaves_during_a_commit_of_less_than_a_second(
     }
 }
 
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_machine_that_stops_waits_as_long_for_a_late_pop_as_for_any_command() {
+    /// Longer than ten transactions take, and shorter than `forward-timeout-ms`.
+    const CUT_FOR: Duration = Duration::from_secs(15);
+    let mut testbed = on_slow_disks(SYNC / 12, "--set shutdown-timeout=0");
+    let (host, queue) = ((testbed.leader_of(1) + 1) % 3, testbed.key_in(1));
+    let (machines, others) = (&mut testbed.machines, [1, 2].map(|it| (host + it) % 3));
+    let mut worker = log_in(machines, host);
+    assert_eq!(worker.call(&["LPUSH", &queue, "job"]).integer(), 1);
+    others.iter().for_each(|other| machines.network().cut(*other, host));
+    assert_eq!(worker.call(&["BRPOP", &queue, TIMEOUT_S]), Value::Null);
+    let mut client = log_in(machines, others[0]);
+    timing::expect(client.call(&["LLEN", &queue]).integer() == 0, "the pop has not run");
+    machines.started(host).signal(Signal::TERM);
+    wait::within(CUT_FOR, || machines.process(host).exit_status());
+    machines.network().heal();
+    wait::until("the machine to stop", LIMIT, || machines.process(host).exit_status());
+    assert_eq!(client.call(&["LLEN", &queue]).integer(), 1);
+}
+
 /// Lets a fault strike machine 2 while its pops end too late, and no client asks again.
 fn expect_late_jobs_to_return(options: &str, fault: impl FnOnce(&mut Machines)) {
-    let mut testbed = on_slow_disks(options);
+    let mut testbed = on_slow_disks(SYNC, options);
     let machines = &mut testbed.machines;
     let queues = Vec::from_iter((0..STAGGERED_POPS).map(|it| format!("queue:{it}")));
     let pushes = String::from_iter(queues.iter().map(|queue| format!("LPUSH {queue} job\r\n")));

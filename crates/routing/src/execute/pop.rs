@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::put_back::has_popped;
 use crate::router::Router;
-use crate::slow_pops::{Claim, PopId, Signature};
+use crate::slow_pops::{Claim, Origin, PopId, Signature};
 
 /// With faster commits, a pop is overdue only after an outage. Its element is then put back before the reply.
 const SLOW_COMMIT: Duration = Duration::from_millis(50);
@@ -65,9 +65,9 @@ impl Router {
         segment
     }
 
-    /// Whether such a pop may still have to put an element back.
-    pub fn has_slow_pops(&self) -> bool {
-        !self.slow_pops.is_empty()
+    /// How many such pops may still have to put an element back.
+    pub fn slow_pop_count(&self) -> usize {
+        self.slow_pops.count()
     }
 
     /// Also returns whether the pop is new. `None`: its wait has ended, it is malformed, or too many run.
@@ -75,13 +75,14 @@ impl Router {
         self.ending(segment).is_none().then_some(())?;
         let (request, (db, args)) = (&segment.request, segment.request.blocking_command()?);
         let signature = Signature::of(db, request.protocol, &args)?;
-        if let Some(claim) = self.slow_pops.claim(&signature, self.forward_timeout()) {
+        let origin = Origin::of(request.client, &args);
+        if let Some(claim) = self.slow_pops.claim(&signature, &origin, self.forward_timeout()) {
             return Some((claim, false));
         }
         let mut copy = request.empty_piece();
         copy.block(db, &args, false, request.blocking()?.clone());
         (copy.admission, copy.needs_all_slots) = (request.admission, request.needs_all_slots);
-        let (id, claim) = self.slow_pops.add(signature)?;
+        let (id, claim) = self.slow_pops.add(signature, origin)?;
         base::spawn(self.clone().run_slow_pop(id, shard, Segment::of(copy)));
         Some((claim, true))
     }
