@@ -80,7 +80,7 @@ impl Detector {
         (delays.max().unwrap_or_default().min(ROUND_TRIP_MAX) + self.majority_sync_time()) * STEPS
     }
 
-    /// What distance and disks make a commit cost at least, in any shard. Late answers, as after an outage, do not count.
+    /// What distance and disks make a commit cost at least, in any shard. Late answers do not count.
     pub fn commit_time(&self) -> Duration {
         let distances = self.reachable().filter_map(|link| link.round_trips.floor());
         lower_median(distances).unwrap_or_default() + self.majority_sync_time()

@@ -31,7 +31,7 @@
 //! | several nodes in one process | `siblings` share both |
 //! | WATCH | `watch` places keys at the leader, which keeps them with the stream (`forward_service::sessions`) |
 //! | keys of any slots | `any_slots` (decision 0031); blocking commands wait in `across::blocking` |
-//! | pops that end after their timeouts | `execute::put_back` undoes them; with slow commits, `execute::pop` and `slow_pops` pass them on |
+//! | late pops | `execute::put_back` undoes them; with slow commits, `execute::pop` and `slow_pops` pass them on |
 //! | SCAN, DBSIZE, SCRIPT LOAD, FT.SEARCH; INFO | `multi_shard` asks all shards, without a transaction; `key_counts` |
 //! | numbered databases | `databases` keeps their number in line with the nodes' settings (decision 0025) |
 //! | upgrades | `upgrade` raises the feature level once all nodes understand it |

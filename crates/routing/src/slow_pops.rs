@@ -44,8 +44,8 @@ impl Origin {
         Origin { client, args: args[1..].iter().map(|arg| arg.to_vec()).collect() }
     }
 
-    /// The order of the keys is a client's priority, unless that client changes it itself: Sidekiq shuffles its weighted
-    /// queues for each pop, and Celery rotates its own.
+    /// The order of the keys is a client's priority, unless that client changes it itself: Sidekiq shuffles its
+    /// weighted queues for each pop, and Celery rotates its own.
     fn suits(&self, other: &Origin) -> bool {
         self.client == other.client || self.args == other.args
     }

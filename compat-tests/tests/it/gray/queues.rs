@@ -1,4 +1,4 @@
-//! Workers get their jobs, and none is lost, although a commit takes over a second longer than a blocking pop's timeout.
+//! Workers get their jobs, and none is lost, although a commit takes much longer than a blocking pop's timeout.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -155,12 +155,12 @@ fn expect_late_jobs_to_return(options: &str, fault: impl FnOnce(&mut Machines)) 
     let machines = &mut testbed.machines;
     let queues = Vec::from_iter((0..STAGGERED_POPS).map(|it| format!("queue:{it}")));
     let pushes = String::from_iter(queues.iter().map(|queue| format!("LPUSH {queue} job\r\n")));
-    let pushed = log_in(machines, 0).pipeline(pushes.as_bytes(), queues.len()).unwrap();
+    let pushed = log_in(machines, 0).pipeline(pushes.as_bytes(), queues.len()).expect("it answers");
     assert!(pushed.iter().all(|reply| reply == b":1\r\n"));
     let workers = Vec::from_iter(queues.iter().map(|queue| {
         std::thread::sleep(POP_INTERVAL);
         let mut worker = log_in(machines, 2);
-        worker.send(format!("BRPOP {queue} {TIMEOUT_S}\r\n").as_bytes()).unwrap();
+        worker.send(format!("BRPOP {queue} {TIMEOUT_S}\r\n").as_bytes()).expect("it reads");
         worker
     }));
     fault(machines);
