@@ -3,7 +3,8 @@
 //!
 //! The size of a batch's changes is known only after it has run. So memory may exceed the limit by the requests of the
 //! batches in flight, a few megabytes. Commands that store more than their requests are counted by apply, which refuses
-//! them once the room is used up ([`growth_max`]).
+//! them once the room is used up ([`growth_max`]). Search indexes grow after their writes, so the leader also checks
+//! the limit while no client writes ([`must_evict`]).
 
 use base::level;
 use keyspace::entry::EntryWriter;
@@ -40,26 +41,39 @@ pub(crate) struct Evictor<'a> {
     pub now_ms: u64,
     /// The seed for random choices.
     pub seed: u64,
+    /// The sum of [`Evictions::excess_bytes`] of the entries in flight. The data still contain these bytes, and each
+    /// further entry would evict for them again.
+    pub excess_in_flight_bytes: usize,
+}
+
+/// The evictions of one entry.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Evictions {
+    /// The number of their records.
+    pub records: usize,
+    /// What they are meant to free beyond the room for the entry's own writes.
+    pub excess_bytes: usize,
 }
 
 impl Evictor<'_> {
-    /// Writes the deletion of enough keys to `writer` for `coming` more bytes to fit. Returns the
-    /// number of records. `may_evict`: whether a slot's keys can be evicted.
+    /// Writes the deletion of enough keys to `writer` for `coming` more bytes to fit. `may_evict`: whether a slot's
+    /// keys can be evicted.
     pub(crate) fn make_room(
         &self,
         coming: usize,
         may_evict: &dyn Fn(u16) -> bool,
         is_locked: &dyn Fn(&[u8]) -> bool,
         writer: &mut EntryWriter,
-    ) -> usize {
+    ) -> Evictions {
         let limit = self.settings.maxmemory_bytes();
         if limit == 0 {
-            return 0;
+            return Evictions::default();
         }
-        let Some(eviction) = self.settings.eviction() else { return 0 };
-        let wanted = (self.keyspace.data_bytes() + coming) as u64;
+        let Some(eviction) = self.settings.eviction() else { return Evictions::default() };
+        let staying = self.keyspace.data_bytes().saturating_sub(self.excess_in_flight_bytes);
+        let wanted = (staying + coming) as u64;
         if wanted <= limit {
-            return 0;
+            return Evictions::default();
         }
         let bytes = usize::try_from(wanted - limit + limit / EXTRA_ONE_IN).unwrap_or(usize::MAX);
         let most = (coming / BYTES_PER_KEY).clamp(KEYS_MIN, KEYS_MAX);
@@ -81,8 +95,17 @@ impl Evictor<'_> {
             writer.command(keys[0].0, &args);
             records += 1;
         }
-        records
+        let excess_bytes = if records > 0 { bytes.saturating_sub(coming) } else { 0 };
+        Evictions { records, excess_bytes }
     }
+}
+
+/// Whether a shard's data exceed `maxmemory`, and keys may be evicted.
+pub(crate) fn must_evict(settings: &Settings, keyspace: &Keyspace) -> bool {
+    let limit = settings.maxmemory_bytes();
+    limit > 0
+        && keyspace.data_bytes() as u64 > limit
+        && settings.eviction().is_some_and(|eviction| keyspace.can_evict(eviction))
 }
 
 /// Why a shard refuses the writes that add data, if it does.
@@ -147,9 +170,12 @@ mod tests {
         let settings = Settings::default();
         settings.set("maxmemory", &keyspace.memory_bytes().to_string()).unwrap();
         settings.set("maxmemory-policy", policy).unwrap();
-        let evictor = Evictor { keyspace, settings: &settings, now_ms: NOW_MS, seed: 1 };
+        let settings = &settings;
+        let evictor =
+            Evictor { keyspace, settings, now_ms: NOW_MS, seed: 1, excess_in_flight_bytes: 0 };
         let mut writer = EntryWriter::default();
-        assert_eq!(evictor.make_room(coming, &|_| true, &|_| false, &mut writer), writer.records());
+        let evictions = evictor.make_room(coming, &|_| true, &|_| false, &mut writer);
+        assert_eq!(evictions.records, writer.records());
         let (mut records, mut commands) = (writer.reader(), Vec::new());
         while let Some(Record::Command { args, .. }) = records.next_record().unwrap() {
             commands.push((String::from_utf8_lossy(args[0]).into(), args.len() - 1));

@@ -242,13 +242,16 @@ impl Shard {
         self.has_active_expiry.store(is_active, Ordering::Relaxed);
     }
 
-    /// Deletes no expired keys before this time, by [`uptime_ms`], as during CLIENT PAUSE.
+    /// Expires and evicts no keys in the background before this time, by [`uptime_ms`], as during CLIENT PAUSE.
     pub fn pause_expiry(&self, until_ms: u64) {
         self.expiry_paused_until_ms.store(until_ms, Ordering::Relaxed);
     }
 
     pub(crate) fn deletes_expired(&self) -> bool {
-        self.has_active_expiry.load(Ordering::Relaxed)
-            && uptime_ms() >= self.expiry_paused_until_ms.load(Ordering::Relaxed)
+        self.has_active_expiry.load(Ordering::Relaxed) && !self.is_expiry_paused()
+    }
+
+    pub(crate) fn is_expiry_paused(&self) -> bool {
+        uptime_ms() < self.expiry_paused_until_ms.load(Ordering::Relaxed)
     }
 }

@@ -10,6 +10,7 @@ use super::{LIMIT, found, keys, run, say};
 
 const CREATE: &str = "FT.CREATE i PREFIX 1 d: SCHEMA t TEXT g TAG n NUMERIC";
 const NONE: [&str; 0] = [];
+const MAXMEMORY: f64 = 4e6;
 
 fn start() -> (Standalone, Client) {
     let node = Standalone::start(&["fsync=no"]);
@@ -129,22 +130,43 @@ fn an_index_belongs_to_its_database() {
 
 #[test]
 fn indexes_count_for_maxmemory_and_evicted_keys_leave_them() {
-    const MAXMEMORY: f64 = 4e6;
     let (node, mut client) = start();
-    run(&mut client, &format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy allkeys-random"));
-    for key in 0..2000 {
-        let words: Vec<String> = (0..40).map(|word| format!("w{key}x{word}")).collect();
-        run(&mut client, &format!("HSET d:{key} t {}", words.join("\t")));
-    }
-    // The keys alone would fit several times.
-    wait::until_true("eviction", LIMIT, || {
-        let all = found(&mut client, "i", "*").len() as i64;
-        let has_room = metric(&node, "ringfort_memory_used_bytes") <= MAXMEMORY;
-        has_room && (1..1500).contains(&all) && all == say(&mut client, "DBSIZE").integer()
-    });
-    assert!(metric(&node, "ringfort_index_bytes") > 1e6);
+    write_texts_under_maxmemory(&mut client);
+    expect_eviction(&node, &mut client);
     run(&mut client, "FT.DROPINDEX i");
     assert_eq!(metric(&node, "ringfort_index_bytes"), 0.0);
+}
+
+#[test]
+fn an_index_that_grows_after_the_last_write_evicts_keys() {
+    let node = Standalone::start(&["fsync=no"]);
+    let mut client = node.client();
+    write_texts_under_maxmemory(&mut client);
+    assert_eq!(say(&mut client, "DBSIZE").integer(), 2000);
+    run(&mut client, CREATE);
+    expect_eviction(&node, &mut client);
+}
+
+/// The keys alone fit several times, but not with their index.
+fn write_texts_under_maxmemory(client: &mut Client) {
+    run(client, &format!("CONFIG SET maxmemory {MAXMEMORY} maxmemory-policy allkeys-random"));
+    for key in 0..2000 {
+        let words: Vec<String> = (0..40).map(|word| format!("w{key}x{word}")).collect();
+        run(client, &format!("HSET d:{key} t {}", words.join("\t")));
+    }
+}
+
+fn expect_eviction(node: &Standalone, client: &mut Client) {
+    let mut seen = None;
+    wait::until_true("eviction", LIMIT, || {
+        let all = found(client, "i", "*").len() as i64;
+        let used = metric(node, "ringfort_memory_used_bytes");
+        if seen.replace((all, used)) != Some((all, used)) {
+            println!("{all} keys and their index take {used} bytes");
+        }
+        used <= MAXMEMORY && (1..1500).contains(&all) && all == say(client, "DBSIZE").integer()
+    });
+    assert!(metric(node, "ringfort_index_bytes") > 1e6);
 }
 
 #[test]

@@ -14,9 +14,9 @@ use raft::ProposeError;
 
 use super::across::{TakenRecords, entry_time, take_records};
 use super::pipeline::Pipeline;
-use super::{Batcher, InFlight, MOVED_BYTES_MIN, seed};
+use super::{Batcher, InFlight, MOVED_BYTES_MIN, Parts, seed};
 use crate::blocked::Listed;
-use crate::eviction::{Evictor, growth_max};
+use crate::eviction::{Evictions, Evictor, growth_max};
 use crate::long_commands::copying;
 use crate::request::{Receipt, Segment};
 use crate::witness;
@@ -81,11 +81,13 @@ impl Contents {
 pub(crate) struct Closer {
     batcher: Arc<Batcher>,
     pipeline: Pipeline,
+    /// The batches in flight that evict, each with its [`Evictions::excess_bytes`].
+    evicting: Vec<(u64, usize)>,
 }
 
 impl Closer {
     pub(crate) fn new(batcher: Arc<Batcher>) -> Closer {
-        Closer { batcher, pipeline: Pipeline::default() }
+        Closer { batcher, pipeline: Pipeline::default(), evicting: Vec::new() }
     }
 
     /// The entries in flight, if there are `count` and they can be examined.
@@ -96,6 +98,7 @@ impl Closer {
     /// Called when a batch came back. Returns its segments, unless apply has.
     pub(crate) fn completed(&mut self, batch: u64, result: Result<(), ProposeError>) {
         self.pipeline.remove(batch);
+        self.evicting.retain(|(other, _)| *other != batch);
         self.batcher.flights.completed(batch, result);
     }
 
@@ -119,14 +122,12 @@ impl Closer {
         let is_locked = |key: &[u8]| parts.across.blocks_write(key, &records.ending);
         let is_open = |slot| parts.slots.gate().takes_writes(slot, number);
         let seed = seed(parts.boot, number);
-        let evictor =
-            Evictor { keyspace: &parts.keyspace, settings: &parts.settings, now_ms, seed };
         let mut before = EntryWriter::default();
-        let evictions = match preamble {
-            Preamble::None => 0,
+        let Evictions { records: evictions, excess_bytes } = match preamble {
+            Preamble::None => Evictions::default(),
             Preamble::WithRoomFor(more) => {
                 let coming = bytes + more + records.effects_bytes;
-                evictor.make_room(coming, &is_open, &is_locked, &mut before)
+                self.evictor(now_ms, seed).make_room(coming, &is_open, &is_locked, &mut before)
             }
         };
         let sets_time_back =
@@ -167,7 +168,14 @@ impl Closer {
         let moved_into = moves_segment.then(|| payload.clone());
         let in_flight = InFlight::new(contents, (evictions, listed), records.queued, moved_into);
         self.batcher.flights.add(number, in_flight);
+        self.evicting.extend((excess_bytes > 0).then_some((number, excess_bytes)));
         Some(payload)
+    }
+
+    fn evictor(&self, now_ms: u64, seed: u64) -> Evictor<'_> {
+        let Parts { keyspace, settings, .. } = &*self.batcher.parts;
+        let excess_in_flight_bytes = self.evicting.iter().map(|(_, bytes)| bytes).sum();
+        Evictor { keyspace, settings, now_ms, seed, excess_in_flight_bytes }
     }
 
     /// Ends an entry. One with a fence says what it follows, and joins the pipeline.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use keyspace::Expired;
 
+use crate::eviction::must_evict;
 use crate::execute::TaskReplySink;
 use crate::request::{Outcome, Segment};
 use crate::shard::Shard;
@@ -31,8 +32,7 @@ pub(crate) async fn run(shard: Arc<Shard>) {
     // The sender lives as long as the group.
     while leadership.wait_for(|now| now.leader == Some(shard.group.node())).await.is_ok() {
         base::tick(CYCLE).await;
-        if shard.group.leads() && shard.slots.sets_time_back(&shard.keyspace, shard.now_ms()) {
-            // Also without any write, an entry has to do that.
+        if shard.group.leads() && needs_entry(&shard) {
             shard.batcher.wake();
         }
         let mut count_max = COUNT_PER_COMMAND;
@@ -48,6 +48,12 @@ pub(crate) async fn run(shard: Arc<Shard>) {
             tokio::task::yield_now().await;
         }
     }
+}
+
+/// Whether an entry has to set the time back or to evict keys, although no client may write.
+fn needs_entry(shard: &Shard) -> bool {
+    shard.slots.sets_time_back(&shard.keyspace, shard.now_ms())
+        || (must_evict(&shard.settings, &shard.keyspace) && !shard.is_expiry_paused())
 }
 
 /// Deletes up to `count_max` keys or fields of hashes. Returns whether the cycle should go on, since there may be more.
