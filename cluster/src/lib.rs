@@ -22,6 +22,7 @@ pub mod migration;
 pub mod overview;
 pub mod plan;
 pub mod recovery;
+mod relays;
 pub mod ring;
 pub mod survey;
 pub mod topology;

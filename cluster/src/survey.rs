@@ -2,19 +2,16 @@
 //!
 //! A node that does not answer is asked once more through another one, since only the link to it may be broken.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::admin::proto::{self, StatusResponse};
 use crate::admin::{Admin, AdminError};
-use crate::{Address, Connections, plan};
+use crate::{Address, Connections, plan, relays};
 use futures::StreamExt;
 use tls::Wire;
 
 /// Nodes asked at the same time.
 const ASKED_MAX: usize = 64;
-/// The processes that are asked for a tunnel to a node that does not answer: all others of a shard of five.
-const RELAYS_MAX: usize = 4;
 
 /// The answers of all nodes.
 pub struct Survey {
@@ -121,21 +118,12 @@ impl Survey {
         Some(survey)
     }
 
-    /// Connects to a peer port through nodes that have answered. Those that relay for others already come first, and
-    /// then those of `shard`, whose failure detectors watch its replicas. Returns whether
-    /// [`Survey::connections`] reach that port now.
+    /// Connects to a peer port of `shard` through nodes that have answered. Returns whether [`Survey::connections`]
+    /// reach that port now.
     pub(crate) async fn bypass(&self, address: &Address, shard: u32) -> bool {
-        let mut relays: Vec<_> = self.nodes.iter().filter(|node| node.answer.is_ok()).collect();
-        let reports =
-            self.nodes.iter().filter_map(|node| node.answer.as_ref().ok()?.health.as_ref());
-        let links = reports.flat_map(|health| &health.links).filter(|link| link.is_reachable);
-        let in_use: BTreeSet<_> = links.map(|link| Some(link.relay.as_str())).collect();
-        relays.sort_by_key(|node| (!in_use.contains(&node.process()), node.shard != shard));
-        // The nodes of one process have the same links.
-        let mut processes = BTreeSet::new();
-        relays.retain(|node| node.process().is_some_and(|name| processes.insert(name)));
-        let relays: Vec<_> = relays.into_iter().map(|node| &node.peer).take(RELAYS_MAX).collect();
-        self.connections.bypass(address, &self.wire, &relays).await
+        let answered =
+            self.nodes.iter().filter_map(|it| Some((it.peer.clone(), it.answer.as_ref().ok()?)));
+        relays::bypass((address, shard), answered.collect(), &self.connections, &self.wire).await
     }
 
     /// Connects to one of the nodes.
@@ -225,11 +213,6 @@ impl Surveyed {
     /// Whether it answered that it is ready, and that its process is not degraded. Others wait for a degraded one.
     pub fn is_healthy(&self) -> bool {
         self.answer.as_ref().is_ok_and(|answer| answer.ready && !answer.is_degraded)
-    }
-
-    /// The name of its process, if it answered with a version that relays.
-    fn process(&self) -> Option<&str> {
-        Some(&self.answer.as_ref().ok()?.health.as_ref()?.name)
     }
 
     /// Whether it says that it leads.

@@ -11,12 +11,11 @@ use crate::admin::proto::Shard;
 use crate::admin::{AdminError, Greeting};
 use crate::machine::MACHINE_PORT_OFFSET;
 use crate::plan::{Cluster, Occupant, Situation};
+use crate::relays::RELAY_SHARD;
 use crate::survey::Survey;
 
 /// Machines or seats asked at the same time.
 const ASKED_MAX: usize = 64;
-/// Its nodes are the first to relay the calls to machines and empty seats behind a broken link. Every cluster has it.
-const RELAY_SHARD: u32 = 0;
 
 /// A fleet, and what has answered.
 pub struct Observation {

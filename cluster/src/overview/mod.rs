@@ -1,19 +1,28 @@
 //! The cluster as people look at it: what all nodes say about themselves. For the dashboard and `ringfort admin top`.
+//!
+//! A node or machine that does not answer is asked once more through another one, if others still reach it.
 
 pub mod health;
 pub mod in_doubt;
 pub mod keys;
 pub mod progress;
 
+use std::time::Duration;
+
 use crate::admin::AdminError;
 use crate::admin::proto::{Group, MeasurementsResponse, StatusResponse, Topology};
 use crate::fleet::{Fleet, Machine};
+use crate::machine::MACHINE_PORT_OFFSET;
+use crate::relays::{self, RELAY_SHARD};
 use crate::{Address, Connections};
 use futures::StreamExt;
 use tls::Wire;
+use tokio::time::{Instant, timeout_at};
 
 /// Nodes asked at the same time.
 const ASKED_MAX: usize = 64;
+/// No relay is waited for beyond this time from the first question: the dashboard has to answer within five seconds.
+const RELAYS_UNTIL: Duration = Duration::from_millis(3_700);
 
 /// The nodes' answers.
 pub struct ClusterView {
@@ -90,7 +99,7 @@ impl ClusterView {
         own: Option<&(StatusResponse, MeasurementsResponse)>,
         unix_ms: fn() -> u64,
     ) -> ClusterView {
-        let mut replicas = Vec::new();
+        let (mut replicas, until) = (Vec::new(), Instant::now() + RELAYS_UNTIL);
         for shard in &topology.shards {
             replicas.extend(shard.replicas.iter().map(|replica| (shard.id, replica.clone())));
         }
@@ -106,10 +115,11 @@ impl ClusterView {
             };
             SeenNode { shard, node_id, address: replica.client, peer, status, measured }
         });
-        let nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
+        let mut nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
+        ask_through_relays(&mut nodes, connections, wire, until).await;
         let fleet = topology.fleet.as_ref().and_then(|fleet| Fleet::of_message(fleet).ok());
         let machines = futures::stream::iter(fleet.map(|fleet| fleet.machines).unwrap_or_default());
-        let machines = machines.map(|machine| see(machine, &nodes, connections, wire));
+        let machines = machines.map(|machine| see(machine, &nodes, connections, wire, until));
         let machines = machines.buffered(ASKED_MAX).collect().await;
         ClusterView { at_ms: unix_ms(), topology, nodes, machines }
     }
@@ -139,21 +149,65 @@ impl ClusterView {
     }
 }
 
+async fn ask_through_relays(
+    nodes: &mut [SeenNode],
+    connections: &Connections,
+    wire: &Wire,
+    until: Instant,
+) {
+    let direct = &*nodes;
+    let is_silent = |at: &usize| matches!(direct[*at].status, Err(AdminError::Unreachable { .. }));
+    let silent: Vec<usize> = (0..direct.len()).filter(is_silent).collect();
+    let ask_again = move |at: usize| async move {
+        let SeenNode { shard, node_id, peer, .. } = &direct[at];
+        let address: Address = peer.parse().ok()?;
+        bypass((&address, *shard), direct, connections, wire).await?;
+        Some((at, ask(connections, peer, wire, *node_id).await.ok()?))
+    };
+    let asked_again = futures::stream::iter(silent).map(|at| timeout_at(until, ask_again(at)));
+    let relayed: Vec<_> = asked_again.buffered(ASKED_MAX).collect().await;
+    for (at, (status, measured)) in relayed.into_iter().flatten().flatten() {
+        (nodes[at].status, nodes[at].measured) = (Ok(status), measured);
+    }
+}
+
+/// Opens a tunnel to a peer port of a shard. `None`: it seems to be dead.
+async fn bypass(
+    to: (&Address, u32),
+    nodes: &[SeenNode],
+    connections: &Connections,
+    wire: &Wire,
+) -> Option<()> {
+    health::reach_another(nodes.iter().filter_map(|it| it.status.as_ref().ok())).then_some(())?;
+    let answered: Vec<_> = nodes
+        .iter()
+        .filter_map(|it| Some((it.peer.parse().ok()?, it.status.as_ref().ok()?)))
+        .collect();
+    relays::bypass(to, answered, connections, wire).await.then_some(())
+}
+
 async fn see(
     machine: Machine,
     nodes: &[SeenNode],
     connections: &Connections,
     wire: &Wire,
+    until: Instant,
 ) -> SeenMachine {
     let seats: Vec<String> =
         machine.seat_ids().map(|((_, client), _)| client.to_string()).collect();
-    let answers = async || {
+    let answers = || async {
         let described =
             connections.machine(&machine.address, wire).await.ok()?.ask(u64::MAX).await.ok()?;
         Some(described.machine?.id == machine.id)
     };
+    let answers_through_relay = || async {
+        let port = machine.address.higher(MACHINE_PORT_OFFSET);
+        bypass((&port, RELAY_SHARD), nodes, connections, wire).await?;
+        answers().await
+    };
     let is_alive = nodes.iter().any(|node| node.status.is_ok() && seats.contains(&node.address))
-        || answers().await == Some(true);
+        || answers().await == Some(true)
+        || timeout_at(until, answers_through_relay()).await == Ok(Some(true));
     SeenMachine { address: machine.address.to_string(), machine, is_alive }
 }
 

@@ -17,8 +17,7 @@ fn a_distant_machine_is_named_and_leads_nothing() {
         wait_for_status(machines, &format!("{victim} is degraded (distance: a round trip takes 1"));
         wait_for_status(machines, "2 of 3 processes and 6 of 6 links are healthy");
         expect_metric(machines, "ringfort_health_degraded{reason=\"distance\"} 1");
-        let page = machines.page(THIRD, "/status.json").expect("the dashboard answers");
-        let page: Value = serde_json::from_str(&page[page.find('{').unwrap()..]).unwrap();
+        let page = dashboard(machines, THIRD);
         let processes = page["health"]["processes"].as_array().unwrap().iter();
         let degraded: Vec<_> =
             processes.filter(|it| it["state"] == "degraded").map(|it| &it["name"]).collect();
@@ -37,7 +36,9 @@ fn a_distant_machine_is_named_and_leads_nothing() {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn a_cut_link_is_named_and_both_ends_write_through_the_relay() {
-    Fault::Cut.during(&mut Testbed::start(3, 3, &[Fault::Cut]), ROLES, |testbed| {
+    let mut testbed = Testbed::new(Machines::create(3, 3).with_local_admin(LIMIT), 3);
+    testbed.form(3);
+    Fault::Cut.during(&mut testbed, ROLES, |testbed| {
         let machines = &testbed.machines;
         for (host, shard) in (0..3).flat_map(|host| (0..3).map(move |shard| (host, shard))) {
             assert!(testbed.time_to_write(host, shard, LIMIT).is_some(), "shard {shard} at {host}");
@@ -54,6 +55,14 @@ fn a_cut_link_is_named_and_both_ends_write_through_the_relay() {
             machines,
             &format!("ringfort_link_state{{peer=\"{third}\",state=\"healthy\"}} 1"),
         );
+        for host in [ROLES.victim, ROLES.peer] {
+            let page = dashboard(machines, host);
+            let all = |name: &str| page[name].as_array().unwrap().iter();
+            assert!(all("machines").all(|machine| machine["state"] == "up"), "{page}");
+            assert!(all("shards").all(|shard| shard["leader"].is_u64()), "{page}");
+            let (has_ended, top) = machines.try_admin(host, "top --json");
+            assert!(has_ended && top.matches("\"ok\"").count() == 9, "{top}");
+        }
     });
 }
 
@@ -75,6 +84,11 @@ fn a_link_that_drops_full_packets_is_named_and_large_values_go_through_the_relay
 
 fn name(machines: &Machines, host: usize) -> String {
     format!("{}:{}", machines.ip(host), machines.port(host))
+}
+
+fn dashboard(machines: &Machines, host: usize) -> Value {
+    let page = machines.page(host, "/status.json").expect("the dashboard answers");
+    serde_json::from_str(&page[page.find('{').expect("it has a body")..]).expect("it is JSON")
 }
 
 fn wait_for_status(machines: &Machines, text: &str) {

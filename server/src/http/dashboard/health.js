@@ -23,6 +23,7 @@ export function showHealth({ health: { processes, links } }) {
   ];
   const makeRow = () => html("tr", "", ...rows[0].map(() => html("td", "")));
   repeat(byId("health-rows"), rows, makeRow, (row, cells) => {
+    row.dataset.level = cells[1] === "healthy" ? "ok" : "warning";
     cells.forEach((text, index) => setText(row.cells[index], text));
   });
 }

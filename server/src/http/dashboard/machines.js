@@ -20,6 +20,7 @@ export function showMachines(machines) {
   byId("machines").hidden = !machines.length;
   const makeRow = () => html("tr", "", ...COLUMNS.map(() => html("td", "")));
   repeat(byId("machine-rows"), machines, makeRow, (row, machine) => {
+    row.dataset.level = machine.state === "down" ? "warning" : "ok";
     COLUMNS.forEach((text, index) => setText(row.cells[index], text(machine)));
   });
 }
