@@ -109,6 +109,14 @@ fn one_distant_or_lossy_process_is_degraded_within_seven_seconds() {
 }
 
 #[test]
+fn the_jitter_of_a_long_path_is_not_taken_for_loss() {
+    let far: Network = |(_, b), tick| Some(if b == 2 { 240 + tick % 5 * 25 } else { 1 });
+    Cluster::new().run(30_000, far).expect_only_2(Symptom::Distance);
+    let lossy: Network = |(_, b), tick| Some(if b == 2 { 100 + tick % 4 / 3 * 300 } else { 1 });
+    Cluster::new().run(30_000, lossy).expect_only_2(Symptom::Jitter);
+}
+
+#[test]
 fn one_starved_process_or_slow_disk_is_degraded() {
     // A twentieth of a core, and a fifth.
     for scheduling in [(50, 10), (32, 36)] {

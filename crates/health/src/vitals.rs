@@ -6,6 +6,9 @@ use std::time::Duration;
 /// A figure is an outlier if it is this many times the usual one, plus a margin.
 const OUTLIER_FACTOR: u32 = 3;
 
+/// The round trips of a long path vary by up to one part in so many without any loss.
+const PATH_JITTER_ONE_IN: u32 = 4;
+
 /// The margins are for the default election timeout, and grow with a longer one.
 pub(crate) const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
 
@@ -112,12 +115,16 @@ pub(crate) fn diagnose(
     workload: Duration,
     election_timeout: Duration,
 ) -> Option<Finding> {
-    Symptom::ALL.into_iter().find_map(|symptom| {
+    let finding = |symptom: Symptom| {
         let usual = upper_median(partners.iter().map(|it| symptom.of(it)))?;
         let excused = if symptom == Symptom::Stall { Duration::ZERO } else { workload };
         let finding = Finding { symptom, measured: symptom.of(own), usual };
         finding.holds(excused, election_timeout).then_some(finding)
-    })
+    };
+    let first = Symptom::ALL.into_iter().find_map(finding)?;
+    let is_of_a_long_path =
+        first.symptom == Symptom::Jitter && own.jitter < own.distance / PATH_JITTER_ONE_IN;
+    finding(Symptom::Distance).filter(|_| is_of_a_long_path).or(Some(first))
 }
 
 /// The median; of two figures the larger one.
