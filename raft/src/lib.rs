@@ -64,6 +64,7 @@ pub use group::{
     Group, GroupOptions, GroupStatus, Leadership, Member, MemberError, PAYLOAD_BYTES_MAX,
     ProposeError, ReadError, Timing, TransferError, uptime,
 };
+pub use health::Symptom;
 pub use level::{LEVEL_MAX, Level};
 pub use log::{Fsync, LogThreads};
 pub use machine::{Committed, Machine, Pinned, UnitBytes, UnitId, Units, Unreadable};

@@ -55,6 +55,8 @@ const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for a failover that holds up the last pops, and the transactions for whose locks they may wait besides.
 const LAST_POPS_TIMEOUT: Duration = Duration::from_secs(2);
 const LAST_POPS_TRANSACTIONS: u32 = 10;
+/// That wait can take minutes, and must not look like a hang.
+const LAST_POPS_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long a shard that was removed stays for a backup, which notices that within a second and needs its last entries.
 const LAST_ENTRIES_WAIT: Duration = Duration::from_secs(4);
@@ -231,6 +233,7 @@ async fn finish_pops(node: &Node) {
     };
     let slack = node.router.peers().health().slack() * LAST_POPS_TRANSACTIONS;
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
+    let mut log_at = Instant::now() + LAST_POPS_TIMEOUT / 2;
     while node.mode().is_single_redis() {
         let slow_pops = node.router.slow_pop_count();
         let left = slow_pops + node.clients.all().into_iter().filter(is_popping).count();
@@ -244,6 +247,12 @@ async fn finish_pops(node: &Node) {
             return tracing::warn!(
                 "{left} blocking commands do not end, so elements that they have popped may be lost"
             );
+        }
+        if Instant::now() >= log_at {
+            tracing::info!(
+                "the stop waits for {left} blocking commands: a kill now can lose elements that they have popped"
+            );
+            log_at += LAST_POPS_LOG_INTERVAL;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }

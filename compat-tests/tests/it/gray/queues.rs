@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use compat_tests::client::Client;
-use compat_tests::gray::Testbed;
+use compat_tests::gray::{Fault, Roles, Testbed};
 use compat_tests::machines::{LIMIT, Machines, PASSWORD};
 use compat_tests::resp::Value;
 use compat_tests::{timing, wait};
@@ -144,9 +144,44 @@ fn a_machine_that_stops_waits_as_long_for_a_late_pop_as_for_any_command() {
     timing::expect(client.call(&["LLEN", &queue]).integer() == 0, "the pop has not run");
     machines.started(host).signal(Signal::TERM);
     wait::within(CUT_FOR, || machines.process(host).exit_status());
+    let log = machines.started(host).log();
     machines.network().heal();
     wait::until("the machine to stop", LIMIT, || machines.process(host).exit_status());
     assert_eq!(client.call(&["LLEN", &queue]).integer(), 1);
+    assert!(log.contains("the stop waits for 1 blocking commands"), "{log}");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn workers_at_a_distant_machine_leave_the_queues_to_the_healthy_ones() {
+    const WINDOW: Duration = Duration::from_secs(6);
+    let (fault, roles) = (Fault::Distance(15), Roles { victim: 2, peer: 0 });
+    let (alone, beside) = fault.during(&mut Testbed::start(3, 3, &[fault]), roles, |testbed| {
+        wait::until_true("its leaders to move", LIMIT, || testbed.led_by(roles.victim).is_empty());
+        let queues = [0, 1, 2].map(|shard| testbed.key_in(shard));
+        let work = |host, until: Instant| {
+            let (mut worker, mut jobs) = (log_in(&testbed.machines, host), 0);
+            while Instant::now() < until {
+                worker.call(&["LPUSH", &queues[jobs % 3], "job"]).integer();
+                let popped = worker.call(&["BRPOP", &queues[0], &queues[1], &queues[2], "5"]);
+                jobs += usize::from(matches!(popped, Value::Array(_)));
+            }
+            jobs
+        };
+        let jobs_at = |hosts: &[usize]| {
+            std::thread::scope(|scope| {
+                let until = Instant::now() + WINDOW;
+                let workers =
+                    Vec::from_iter(hosts.iter().map(|&it| scope.spawn(move || work(it, until))));
+                Vec::from_iter(workers.into_iter().map(|worker| worker.join().expect("it works")))
+            })
+        };
+        (jobs_at(&[0, 1]), jobs_at(&[0, 1, 2, 2, 2, 2]))
+    });
+    println!("jobs of each worker: {alone:?}, and {beside:?} with those of the distant machine");
+    assert!(beside.iter().all(|jobs| *jobs > 0), "a worker starves: {beside:?}");
+    let [alone, beside] = [alone, beside].map(|jobs| jobs[0] + jobs[1]);
+    timing::expect(beside * 2 > alone, &format!("{beside} jobs instead of {alone}"));
 }
 
 /// Lets a fault strike machine 2 while its pops end too late, and no client asks again.

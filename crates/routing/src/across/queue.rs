@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use keyspace::across::KeyId;
+use raft::Symptom;
 use shard::Linger;
 use tokio::time::{Instant, sleep_until};
 
 use super::batch;
-use crate::batches::{Member, SLOW_AFTER, State};
+use crate::batches::{Member, SLOW_AFTER, Seat, State};
 use crate::router::Router;
 
 /// Batches that run at once. Each may have a thread. Only slow ones add up to so many, since the others need a home
@@ -19,6 +21,8 @@ pub(super) struct Running {
     router: Arc<Router>,
     number: u64,
     members: usize,
+    /// The keys that this process leaves to the others afterwards.
+    backoff_keys: Vec<KeyId>,
 }
 
 impl Drop for Running {
@@ -27,6 +31,7 @@ impl Drop for Running {
         let (mut state, now) = (queue.state.lock(), Instant::now());
         let (lane, waiting) = (state.running.remove(&self.number), state.waiting.len());
         if let Some(lane) = lane {
+            state.backoff.note(&self.backoff_keys, lane.since, now);
             state.linger.get_or_insert(Linger::new(now)).completed(
                 self.members,
                 waiting,
@@ -42,7 +47,8 @@ impl Drop for Running {
 pub(super) async fn run(router: Arc<Router>) {
     let queue = &router.batches.queue;
     loop {
-        let next_check = start_batches(&router, &mut queue.state.lock());
+        let symptom = router.peers.health().detector().finding().map(|it| it.symptom);
+        let next_check = start_batches(&router, symptom, &mut queue.state.lock());
         tokio::select! {
             biased;
             () = queue.changed.notified() => {}
@@ -51,8 +57,12 @@ pub(super) async fn run(router: Arc<Router>) {
     }
 }
 
-/// Returns when to look again, if nothing changes before.
-fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
+/// Returns when to look again, if nothing changes before. `symptom`: why this process is degraded, if it is.
+fn start_batches(
+    router: &Arc<Router>,
+    symptom: Option<Symptom>,
+    state: &mut State,
+) -> Option<Instant> {
     let now = Instant::now();
     state.slack = router.peers.health().slack();
     state.return_stalled(now);
@@ -68,12 +78,29 @@ fn start_batches(router: &Arc<Router>, state: &mut State) -> Option<Instant> {
         state.last_number += 1;
         let home = lane.home;
         state.running.insert(state.last_number, lane);
-        let running =
-            Running { router: router.clone(), number: state.last_number, members: seats.len() };
+        let running = Running {
+            router: router.clone(),
+            number: state.last_number,
+            members: seats.len(),
+            backoff_keys: backoff_keys(router, symptom, &seats),
+        };
         let router = router.clone();
         base::spawn(async move { batch::run(&router, home, seats, running).await });
     }
     (!state.waiting.is_empty()).then_some(now + SLOW_AFTER)
+}
+
+/// Without any while the node stops, since it has elements to put back in a limited time.
+fn backoff_keys(router: &Router, symptom: Option<Symptom>, seats: &[Seat]) -> Vec<KeyId> {
+    match symptom.filter(|_| !router.shard.is_stopping()) {
+        // A coordinator does not wait for its own disk.
+        None | Some(Symptom::Sync) => Vec::new(),
+        // A distant region is there to stay, so its clients wait only if others want their keys.
+        Some(Symptom::Distance) => seats.iter().flat_map(Seat::contended_keys).copied().collect(),
+        Some(Symptom::Stall | Symptom::Jitter) => {
+            seats.iter().flat_map(|seat| &seat.member.reach.keys).copied().collect()
+        }
+    }
 }
 
 /// The shards that a member is known to need: at least one.

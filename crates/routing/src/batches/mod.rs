@@ -1,5 +1,6 @@
 //! What a node keeps for the transactions across shards of its clients. `across` works with it.
 
+mod backoff;
 mod contention;
 mod lines;
 mod member;

@@ -13,6 +13,7 @@ use shard::{Hangups, Linger};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::backoff::Backoff;
 use super::contention::{Contention, shares_key};
 use super::member::{Member, Verdict};
 
@@ -39,6 +40,11 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
+    /// Those of its keys that shards had lately refused when it arrived.
+    pub(crate) fn contended_keys(&self) -> &[KeyId] {
+        self.contended.as_deref().unwrap_or_default()
+    }
+
     pub(crate) fn answer(self, verdict: Verdict) {
         // An error means that the client's task has ended.
         let _ = self.client.send((self.member, verdict));
@@ -65,6 +71,7 @@ pub(crate) struct State {
     /// The keys that several members of a batch wrote across shards, ascending, and when the last such batch began.
     hot: Option<(Vec<KeyId>, Instant)>,
     contention: Contention,
+    pub(crate) backoff: Backoff,
     /// What distances and slow disks add to a batch.
     pub(crate) slack: Duration,
 }
@@ -182,7 +189,10 @@ impl State {
         now: Instant,
     ) -> Option<(Lane, Vec<Seat>)> {
         let lanes: Vec<&Lane> = self.lanes(now).collect();
-        let is_free = |seat: &Seat| !lanes.iter().any(|lane| lane.holds_back(seat, now));
+        let is_free = |seat: &Seat| {
+            !lanes.iter().any(|lane| lane.holds_back(seat, now))
+                && !self.backoff.holds_back(&seat.member.reach.keys, now)
+        };
         let first = waiting.iter().find(|seat| is_free(seat))?;
         let (writes, is_contended) = (first.member.writes, first.contended.is_some());
         let fits = |seat: &Seat, home: u32| {
