@@ -103,6 +103,11 @@ impl Socket {
         }
     }
 
+    /// Whether the last read has probably left input behind.
+    pub fn has_more_input(&self) -> bool {
+        self.tcp.is_full.load(Ordering::Relaxed)
+    }
+
     /// Accepts some of the bytes; `WouldBlock`: none. With TLS they may still be buffered, see
     /// [`Socket::has_unsent_bytes`].
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {

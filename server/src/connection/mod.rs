@@ -1,9 +1,10 @@
 //! One client's connection: reads requests, passes them to `dispatch`, and writes the replies in
 //! order, once per turn.
 //!
-//! A turn processes everything that one read returned. A command that may block (BLPOP) divides it.
+//! A turn processes everything that one read returned, or several if commits are slow. A command that may block (BLPOP)
+//! divides it.
 //!
-//! Memory is bounded: a connection holds what one read returned (or one larger request), at most
+//! Memory is bounded: a connection holds the input of one turn (or one larger request), at most
 //! [`OUTPUT_HIGH_BYTES`] of replies plus the last one, and one segment. Idle connections hold no
 //! buffers.
 
@@ -60,6 +61,11 @@ pub const OUTPUT_HIGH_BYTES: usize = 256 * 1024;
 
 /// A segment beyond this is sent before the next command is added: an entry's worth.
 const SEGMENT_HIGH_BYTES: usize = 1024 * 1024;
+
+/// A turn takes this much input for each millisecond of a commit, which is 16 MB a second...
+const READ_AHEAD_BYTES_PER_MS: usize = 16 * 1024;
+/// ...up to this. One read may double it, and a failover is hidden only with less than 1 MiB in flight.
+const READ_AHEAD_BYTES_MAX: usize = 384 * 1024;
 
 /// Replies of a segment up to this size are copied into the thread's buffer, which is in the CPU
 /// cache. Keeping a buffer for each connection costs more.
@@ -255,6 +261,7 @@ impl Connection {
                     return Err(End::Closed);
                 }
                 Ok(bytes) => {
+                    let bytes = bytes + self.read_ahead()?;
                     count(&self.dispatch.node.metrics.stats.input_bytes, bytes as u64);
                     count(&self.dispatch.node.metrics.stats.reads, 1);
                     return Ok(());
@@ -263,6 +270,19 @@ impl Connection {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// A turn with writes waits for a commit. Where that is slow, a pipeline needs larger turns than one read gives.
+    fn read_ahead(&mut self) -> io::Result<usize> {
+        let Dispatch { node, session, .. } = &self.dispatch;
+        if !(self.stream.has_more_input()
+            && (session.authenticated || node.acl.users().default.is_open()))
+        {
+            return Ok(0);
+        }
+        let commit_ms = node.router.peers().health().detector().commit_time().as_millis() as usize;
+        let bytes_max = (commit_ms * READ_AHEAD_BYTES_PER_MS).min(READ_AHEAD_BYTES_MAX);
+        self.stream.read_ahead(&mut self.input, bytes_max)
     }
 
     /// Writes the messages that arrived before the end of the stream: their publishers have counted

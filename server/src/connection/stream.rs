@@ -88,6 +88,29 @@ impl ClientStream {
         Ok(bytes)
     }
 
+    /// Whether the last read has probably left input behind.
+    pub fn has_more_input(&self) -> bool {
+        !self.buffered.is_empty() || self.socket.has_more_input()
+    }
+
+    /// Appends the input that has arrived, until `input` has about `bytes_max`. Returns how many bytes it has added.
+    /// The next read finds the end of the stream again.
+    pub fn read_ahead(&mut self, input: &mut BytesMut, bytes_max: usize) -> io::Result<usize> {
+        let before = input.len();
+        // TLS records without data must not keep the thread.
+        for _ in 0..bytes_max / READ_BYTES {
+            if input.len() >= bytes_max || !self.has_more_input() {
+                break;
+            }
+            input.reserve(READ_BYTES);
+            match self.try_read_buf(input) {
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(input.len() - before)
+    }
+
     /// Writes all of `out`. Waits for a client that does not read, which is the back-pressure on
     /// it, until the time of its output limit has passed.
     pub async fn write(

@@ -6,7 +6,7 @@ use compat_tests::cluster::{Cluster, Site};
 use compat_tests::disk::Disk;
 use compat_tests::gray::{Fault, POLL_INTERVAL, Roles, SETTLING, Testbed};
 use compat_tests::random::Random;
-use compat_tests::{ports, timing};
+use compat_tests::{ports, resp, timing};
 
 const VALUE_BYTES: usize = 300_000;
 
@@ -93,4 +93,51 @@ fn a_machine_whose_disk_hangs_gives_up_all_its_leaders() {
         assert_eq!(client.call(&["STRLEN", &testbed.key_in(*shard)]).integer(), VALUE_BYTES as i64);
     }
     testbed.machines.admin(peer, "digest");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn entries_in_flight_do_not_evict_for_the_same_bytes() {
+    /// Long enough for the most entries that can be in flight.
+    const SYNC: Duration = Duration::from_millis(400);
+    const KEYS: i64 = 2_000;
+    let testbed = Testbed::start(3, 1, &[Fault::SlowDisk(0)]);
+    let leader = testbed.leader_of(0);
+    let (mut client, value) = (testbed.machines.client(leader), "v".repeat(1_000));
+    let pairs = (0..KEYS).flat_map(|key| [key.to_string(), value.clone()]);
+    client.call(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs)));
+    (0..3).for_each(|host| testbed.machines.delay_syncs(host, SYNC));
+    let used = || testbed.metric(leader, "ringfort_memory_used_bytes")[&0];
+    let limit = used() * 9 / 10;
+    let set = format!("CONFIG SET maxmemory-policy allkeys-random maxmemory {limit}");
+    assert_eq!(client.call(&Vec::from_iter(set.split(' '))).text(), "OK");
+    timing::until_true("keys to be evicted", SETTLING, || used() <= limit);
+    // It follows all evictions that were in flight.
+    assert_eq!(client.call(&["SET", "last", "1"]).text(), "OK");
+    let left = client.call(&["DBSIZE"]).integer();
+    assert!((KEYS * 8 / 10..=KEYS * 19 / 20).contains(&left), "{left} of {KEYS} keys are left");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_pipeline_of_large_values_needs_few_slow_commits() {
+    const SYNC: Duration = Duration::from_millis(100);
+    const WRITES: usize = 100;
+    /// With one entry for each read of 66 KiB, there would be thirty. Over TLS, there would be one for each write.
+    const ENTRIES_MAX: u64 = 20;
+    let testbed = Testbed::start(3, 1, &[Fault::SlowDisk(0)]);
+    (0..3).for_each(|host| testbed.machines.delay_syncs(host, SYNC));
+    let (leader, value) = (testbed.leader_of(0), "v".repeat(20_000));
+    let mut client = testbed.machines.client(leader);
+    // The machines measure their syncs.
+    (1..=20).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
+    let mut requests = Vec::new();
+    (0..WRITES).for_each(|key| resp::request(&["SET", &key.to_string(), &value], &mut requests));
+    let applied = || testbed.metric(leader, "ringfort_raft_applied_index")[&0];
+    let before = applied();
+    let replies = client.pipeline(&requests, WRITES).expect("every write is answered");
+    assert!(replies.iter().all(|reply| reply == b"+OK\r\n"));
+    assert_eq!(client.call(&["DBSIZE"]).integer(), WRITES as i64 + 1);
+    let entries = applied() - before;
+    timing::expect(entries <= ENTRIES_MAX, &format!("{entries} entries for {WRITES} writes"));
 }
