@@ -10,32 +10,42 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{PATIENCE, SINGLE_REDIS, ask, meanwhile, patient, pipeline, send, tags, total};
 
-/// Clients at all nodes in turn, once all of them are blocked.
+fn worker(cluster: &Cluster, node: usize, keys: &str) -> Client {
+    let mut client = patient(cluster, node);
+    send(&mut client, &format!("BRPOP {keys} 0"));
+    client
+}
+
+/// The only blocked clients, at all nodes in turn, once all of them are blocked.
 pub(super) fn idle(cluster: &Cluster, count: usize, keys: &str) -> Vec<Client> {
-    let waiting = total(cluster, "blocked_clients") + count as u64;
-    let block = |worker: usize| {
-        let mut client = patient(cluster, worker % cluster.nodes.len());
-        send(&mut client, &format!("BRPOP {keys} 0"));
-        client
-    };
-    let workers = (0..count).map(block).collect();
-    until_blocked(cluster, waiting);
+    let workers = (0..count).map(|it| worker(cluster, it % cluster.nodes.len(), keys)).collect();
+    until_blocked(cluster, count as u64);
     workers
 }
 
-/// After a slow attempt the next worker is woken too, and is not in line until it has found nothing.
+/// The only blocked clients, at the first node, each of which was blocked before the next one came.
+fn in_line(cluster: &Cluster, count: u64, keys: &str) -> Vec<Client> {
+    let line_up = |place| {
+        let worker = worker(cluster, 0, keys);
+        until_blocked(cluster, place);
+        worker
+    };
+    (1..=count).map(line_up).collect()
+}
+
+/// A worker does not count while it attempts its pop again, which it may do without an element: after another one's
+/// slow attempt, or when a shard has become usable. So a single reading proves nothing.
 fn until_blocked(cluster: &Cluster, count: u64) {
-    wait::until_true("the workers to be idle", PATIENCE, || {
-        total(cluster, "blocked_clients") == count
-    });
+    let blocked = || total(cluster, "blocked_clients");
+    let has_count = wait::within(PATIENCE, || (blocked() == count).then_some(())).is_some();
+    assert!(has_count, "{} workers are blocked instead of {count}", blocked());
 }
 
 #[test]
 fn the_workers_of_a_node_get_elements_in_the_order_in_which_they_came() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let tags = tags(&cluster);
-    let mut workers: Vec<Client> =
-        (0..9).flat_map(|_| idle(&cluster, 1, &tags.join(" "))).collect();
+    let mut workers = in_line(&cluster, 9, &tags.join(" "));
     let mut producer = cluster.client(1);
     for (job, worker) in workers.iter_mut().enumerate() {
         ask(&mut producer, &format!("LPUSH {} {job}", tags[job % 3]));
@@ -76,8 +86,7 @@ fn workers_take_turns_while_one_job_follows_the_other() {
 fn a_client_behind_busy_workers_still_gets_what_it_would_get_alone() {
     let cluster = Cluster::start(3, 1, SINGLE_REDIS);
     let [queue, own, text] = &tags(&cluster)[..] else { panic!("three shards") };
-    let mut workers: Vec<Client> =
-        (0..7).flat_map(|_| idle(&cluster, 1, &format!("{queue} {own}empty"))).collect();
+    let mut workers = in_line(&cluster, 7, &format!("{queue} {own}empty"));
     let mut client = patient(&cluster, 0);
     pipeline(&mut client, &[format!("RPUSH {own} 2 1"), format!("SET {text} 1")]);
     let cases = [
@@ -141,7 +150,8 @@ fn a_client_behind_busy_workers_is_served_while_a_shard_of_its_later_keys_is_dow
 
 /// The only blocked client. The one before it has just got a job, so a newcomer at the first node does not try.
 fn behind_a_served_worker(cluster: &Cluster, queue: &str, keys: &str) -> Client {
-    let [mut served, waiting] = [(); 2].map(|()| idle(cluster, 1, keys).remove(0));
+    let mut workers = in_line(cluster, 2, keys);
+    let (mut served, waiting) = (workers.remove(0), workers.remove(0));
     ask(&mut patient(cluster, 0), &format!("LPUSH {queue} job"));
     assert_eq!(served.reply().expect("a job").items()[1].text(), "job");
     until_blocked(cluster, 1);
