@@ -29,10 +29,15 @@ fn log_in(machines: &Machines, host: usize) -> Client {
     client
 }
 
-/// A cluster that has measured its slow syncs.
-fn on_slow_disks(sync: Duration, options: &str) -> Testbed {
+fn on_fast_disks(options: &str) -> Testbed {
     let mut testbed = Testbed::new(Machines::create(3, 3).with_intercepted_syncs(), 3);
     testbed.form_with(3, format!("--single-redis {options}").trim_end());
+    testbed
+}
+
+/// A cluster that has measured its slow syncs.
+fn on_slow_disks(sync: Duration, options: &str) -> Testbed {
+    let testbed = on_fast_disks(options);
     (0..3).for_each(|host| testbed.machines.delay_syncs(host, sync));
     let mut client = log_in(&testbed.machines, 0);
     (1..=4).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
@@ -42,18 +47,30 @@ fn on_slow_disks(sync: Duration, options: &str) -> Testbed {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
-    let testbed = on_slow_disks(SYNC, "");
+    expect_every_job_once(&on_slow_disks(SYNC, ""));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn workers_get_every_reply_in_time_when_disks_become_slow() {
+    // The first pops cause the syncs by which the nodes notice it.
+    expect_every_job_once(&on_fast_disks(""));
+}
+
+/// Fills three queues, makes all disks slow, and lets workers at all machines empty the queues.
+fn expect_every_job_once(testbed: &Testbed) {
     let (machines, queues) = (&testbed.machines, [0, 1, 2].map(|shard| testbed.key_in(shard)));
     let (mut client, jobs) = (log_in(machines, 0), Vec::from_iter(0..JOBS));
     for (queue, jobs) in queues.iter().zip(jobs.chunks(JOBS / 3)) {
         let push = ["LPUSH".to_owned(), queue.clone()].into_iter();
         client.call(&Vec::from_iter(push.chain(jobs.iter().map(usize::to_string)))).integer();
     }
+    (0..3).for_each(|host| machines.delay_syncs(host, SYNC));
     let (done, began) = (Mutex::new(Vec::new()), Instant::now());
     let work = |host| {
         let mut pop = ["BRPOP", &queues[0], &queues[1], &queues[2], TIMEOUT_S];
         let (mut worker, mut longest) = (log_in(machines, host), Duration::ZERO);
-        while done.lock().unwrap().len() < JOBS && began.elapsed() < LIMIT {
+        while done.lock().expect("no worker panics").len() < JOBS && began.elapsed() < LIMIT {
             // Either the connection or the order of the keys may change.
             match host {
                 0 => pop[1..4].rotate_left(1),
@@ -61,7 +78,9 @@ fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
             }
             let asked_at = Instant::now();
             if let Value::Array(popped) = worker.call(&pop) {
-                done.lock().unwrap().push(popped[1].text().parse::<usize>().unwrap());
+                done.lock()
+                    .expect("no worker panics")
+                    .push(popped[1].text().parse::<usize>().expect("a job"));
             }
             longest = longest.max(asked_at.elapsed());
         }
@@ -71,14 +90,14 @@ fn workers_get_every_job_once_and_every_reply_in_time_on_slow_disks() {
         let workers = Vec::from_iter((0..WORKERS).map(|it| scope.spawn(move || work(it % 3))));
         workers.into_iter().map(|worker| worker.join().expect("it gets replies")).max()
     });
-    let mut done = done.into_inner().unwrap();
+    let mut done = done.into_inner().expect("no worker panics");
     done.sort_unstable();
     let left: i64 = queues.iter().map(|queue| client.call(&["LLEN", queue]).integer()).sum();
     assert_eq!((done, left), (jobs, 0), "jobs are lost, doubled or left");
     timing::expect(longest < Some(REPLY_TIME_MAX), &format!("a reply took {longest:?}"));
     let aborted = |host| testbed.metric(host, "ringfort_cross_shard_batches_aborted_total");
     let aborted: u64 = (0..3).flat_map(|host| aborted(host).into_values()).sum();
-    println!("{aborted} aborted batches in {:.0?}", began.elapsed());
+    println!("{aborted} aborted batches in {:.0?}, replies within {longest:.1?}", began.elapsed());
     // Each worker ends with a pop that finds nothing.
     let pops = (JOBS + WORKERS) as u64;
     timing::expect(aborted <= pops * ABORTS_PER_POP_MAX, &format!("{aborted} for {pops} pops"));

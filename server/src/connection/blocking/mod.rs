@@ -1,6 +1,7 @@
 //! Waits for a command that may block (BLPOP), and watches its client meanwhile.
 
 mod permission;
+mod pop;
 
 use std::time::Duration;
 
@@ -125,9 +126,12 @@ impl Connection {
         let Connection { stream, sink, dispatch, .. } = self;
         let Dispatch { node, shard, out, session, .. } = dispatch;
         let mailbox = session.mailbox().cloned();
-        let mut executing = std::pin::pin!(match node.router.is_slow_pop(&segment.request) {
-            // Boxed, or every connection's future would have room for it.
-            true => Either::Left(Box::pin(node.router.execute_slow_pop(*shard, segment))),
+        let mut executing = std::pin::pin!(match node.router.is_timed_pop(&segment.request) {
+            true => {
+                let client = session.client.clone();
+                // Boxed, or every connection's future would have room for it.
+                Either::Left(Box::pin(pop::execute(&node.router, sink, client, *shard, segment)))
+            }
             false => Either::Right(node.router.execute(sink, *shard, segment)),
         });
         let mut left_at = None;
