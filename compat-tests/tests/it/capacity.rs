@@ -42,6 +42,16 @@ fn metric(port: u16, name: &str) -> f64 {
     lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
+/// Until a checkpoint has all entries, the log that it replaces may be what fills a disk.
+fn wait_for_checkpoints(ports: &[u16]) {
+    for port in ports {
+        let applied = metric(*port, "ringfort_raft_applied_index");
+        wait::until_true("checkpoints", LIMIT, || {
+            metric(*port, "ringfort_raft_checkpoint_index") >= applied
+        });
+    }
+}
+
 fn on_small_disks() -> (Fleet, Vec<Disk>) {
     let mut disks = Vec::new();
     let dir = tempfile::tempdir().expect("a temporary folder");
@@ -90,7 +100,9 @@ fn data_that_outgrow_their_disks_raise_an_alert_and_then_stop_growing() {
         if set(&mut clients[number % 3], number) {
             stored.push(number);
             last = number;
-        } else if number > last + 300 {
+        } else if number == last + 100 {
+            wait_for_checkpoints(&ports);
+        } else if number > last + 400 {
             break;
         } else {
             std::thread::sleep(Duration::from_millis(10));
