@@ -124,21 +124,18 @@ enum LinkRequest {
         has_disconnected: bool,
     },
     /// Ends the wait of the segment with this ticket, if it was sent on this link.
-    EndWait {
-        ticket: u64,
-        ending: Ending,
-    },
+    EndWait { ticket: u64, ending: Ending },
     /// A request without commands, which its sender may give up: a WATCH, a revocation, an inquiry, or a step.
     Question {
         request: ExecuteRequest,
-        shard: u32,
+        /// The shard that the other node has to lead, if any.
+        leading: Option<u32>,
         /// `None`: the other node has not done it.
         answer: oneshot::Sender<Option<Answer>>,
         deadline: Instant,
     },
-    Unwatch {
-        request: ExecuteRequest,
-    },
+    /// A request whose answer nobody waits for: the end of a watch, or released replies.
+    Notice { request: ExecuteRequest },
 }
 
 impl Links {
@@ -237,6 +234,14 @@ impl Links {
         self.ask((to, Way::Main), request, deadline).await.map(|answer| answer.encoded)
     }
 
+    /// Lets a replica of another shard drop the replies to these requests. If the message is lost, it does so later.
+    pub(crate) fn release(&self, to: NodeId, shard: u32, released: Vec<proto::Receipt>) {
+        let inquiry = Some(proto::Inquiry { released, ..proto::Inquiry::default() });
+        let request = ExecuteRequest { inquiry, ..self.request(shard, Instant::now()) };
+        // The node may be down, and each main link that ends has this node's watches renewed.
+        self.enqueue((to, Way::Urgent), LinkRequest::Notice { request });
+    }
+
     /// Sends an encoded step of a transaction across shards. `None`: it may or may not have arrived.
     pub(crate) async fn step(
         &self,
@@ -256,8 +261,9 @@ impl Links {
         request: ExecuteRequest,
         deadline: Instant,
     ) -> Option<Answer> {
-        let ((answer, answered), shard) = (oneshot::channel(), request.shard);
-        self.enqueue(to, LinkRequest::Question { request, shard, answer, deadline });
+        let (answer, answered) = oneshot::channel();
+        let leading = request.inquiry.is_none().then_some(request.shard);
+        self.enqueue(to, LinkRequest::Question { request, leading, answer, deadline });
         answered.await.ok().flatten()
     }
 
@@ -271,7 +277,7 @@ impl Links {
     pub(crate) fn unwatch(&self, to: NodeId, shard: u32, session: u64) {
         let request =
             ExecuteRequest { session, unwatch: true, ..self.request(shard, Instant::now()) };
-        self.enqueue((to, Way::Main), LinkRequest::Unwatch { request });
+        self.enqueue((to, Way::Main), LinkRequest::Notice { request });
     }
 
     fn request(&self, shard: u32, deadline: Instant) -> ExecuteRequest {
@@ -334,7 +340,7 @@ fn return_request(link_request: LinkRequest, outcome: Outcome) {
         LinkRequest::Question { answer, .. } => {
             let _ = answer.send(None);
         }
-        LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. } => {}
+        LinkRequest::Notice { .. } | LinkRequest::EndWait { .. } => {}
     }
 }
 
@@ -518,7 +524,7 @@ impl InFlight {
         let request = match &mut link_request {
             LinkRequest::Segment { request, .. }
             | LinkRequest::Question { request, .. }
-            | LinkRequest::Unwatch { request } => std::mem::take(request),
+            | LinkRequest::Notice { request } => std::mem::take(request),
             LinkRequest::EndWait { ticket, ending } => {
                 return self.tickets.get(ticket).map(|id| end_wait(*id, *ending));
             }
@@ -536,7 +542,7 @@ impl InFlight {
                 self.tickets.insert(ticket.id, request.id);
             }
         }
-        if !matches!(link_request, LinkRequest::Unwatch { .. }) {
+        if !matches!(link_request, LinkRequest::Notice { .. }) {
             self.was_heard |= self.link_requests.is_empty();
             self.link_requests.insert(request.id, link_request);
         }
@@ -601,7 +607,7 @@ impl InFlight {
                 // An error means that the connection is gone. It also sends an unwatch.
                 let _ = answer.send((outcome == proto::Outcome::Done).then_some(done));
             }
-            Some(LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. }) | None => {}
+            Some(LinkRequest::Notice { .. } | LinkRequest::EndWait { .. }) | None => {}
         }
     }
 
@@ -684,10 +690,11 @@ impl InFlight {
                     is_unresponsive && *deadline <= now
                 }
                 LinkRequest::Segment { sent_at, .. } => now - *sent_at >= NO_KEEPALIVE_TIMEOUT,
-                LinkRequest::Question { shard, deadline, .. } => {
-                    *deadline <= now || is_unresponsive || context.is_led_elsewhere(*shard)
+                LinkRequest::Question { leading, deadline, .. } => {
+                    let is_deposed = leading.is_some_and(|shard| context.is_led_elsewhere(shard));
+                    *deadline <= now || is_unresponsive || is_deposed
                 }
-                LinkRequest::Unwatch { .. } | LinkRequest::EndWait { .. } => true,
+                LinkRequest::Notice { .. } | LinkRequest::EndWait { .. } => true,
             };
             has_expired.then_some((*id, UnknownCause::Leader))
         });

@@ -120,6 +120,7 @@ impl Router {
         tasks: &Supervisor,
     ) {
         across::start(self, tasks);
+        tasks.spawn(crate::execute::send_releases(self.clone()));
         tasks.spawn(topology_tasks::share(self.clone()));
         tasks.spawn(topology_tasks::follow(self.clone(), contacts.clone()));
         if self.is_gateway() {

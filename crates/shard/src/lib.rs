@@ -131,6 +131,7 @@ pub use self::request::{
 pub use self::watch::{
     ExecWatch, Home, Placement, Shadow, Watch, WatchEpoch, WatchFlag, WatchVerdict, WatchedKey,
 };
+pub use self::witness::UNRELEASED_BYTES_MAX;
 
 // Transactions across shards.
 pub use self::across::{Flaw, StepKind, each_key};

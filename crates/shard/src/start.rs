@@ -129,6 +129,7 @@ impl Shard {
         self.batcher.start(group, tasks);
         tasks.spawn(blocked.clone().follow_leadership(group.clone(), group.node()));
         tasks.spawn(blocked.clone().run_timeouts());
+        tasks.spawn(self.witness.clone().run_aging());
         let batcher = self.batcher.clone();
         let wake = move || batcher.wake();
         tasks.spawn(blocked.clone().run_due_checks(keyspace.clone(), group.clone(), wake));

@@ -1,13 +1,17 @@
 //! Keeps the replies to requests from nodes of other shards, which cannot look into this log if the leader fails before
 //! it answers (decision 0032).
 //!
-//! A sender has at most one request in each of its *lanes*, so a follower keeps only the last request of each.
+//! A sender has at most one request in each of its *lanes*, so a follower keeps only the last request of each. It
+//! keeps long replies only until the sender has them: they may be all that is left of a popped element.
 //!
 //! Invariant: a request is said never to have run only if this process has applied every entry that could have run it,
 //! and has forgotten nothing of them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use keyspace::entry::RequestId;
 use parking_lot::Mutex;
 use prost::Message;
@@ -20,8 +24,17 @@ use crate::request::{Outcome, Receipt, Request, Response};
 /// The reads and known replies of a request that go into the log with it. With more, it has no lane.
 pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
 
-/// Kept replies. Beyond this the older ones are dropped, and their requests' outcomes are unknown.
-const BYTES_MAX: usize = 16 << 20;
+/// The sender releases longer replies when it has them. Shorter ones stay until their lane is used again.
+pub const UNRELEASED_BYTES_MAX: usize = 1024;
+
+/// Kept replies. The outcomes of further requests are unknown if their leader fails.
+const BYTES_MAX: usize = 768 << 20;
+
+/// A sender that has stopped releases nothing. So beyond this many bytes, long replies are kept for only so many
+/// periods, which is longer than any election.
+const LASTING_BYTES_MAX: usize = 16 << 20;
+const AGE_MAX: u8 = 10;
+const PERIOD: Duration = Duration::from_secs(60);
 
 /// Lanes of all senders, those that have stopped included. Beyond this all are forgotten.
 const LANES_MAX: usize = 65_536;
@@ -50,8 +63,10 @@ struct Memory {
 
 struct Executed {
     number: u64,
-    /// With the ends of a transaction's replies; `None`: they are lost.
-    replies: Option<(Vec<u8>, Vec<u32>)>,
+    /// With the ends of a transaction's replies; `None`: they are lost or released.
+    replies: Option<(Bytes, Vec<u32>)>,
+    /// In periods.
+    age: u8,
 }
 
 impl Executed {
@@ -67,30 +82,45 @@ pub(crate) fn outline(request: &Request) -> Vec<u8> {
 
 impl Witness {
     /// Notes that the entry at `index` has executed a request. `response` is `None` if its replies are lost.
-    pub(crate) fn note(
-        &self,
-        Subject { id, lane }: Subject,
-        response: Option<&Response>,
-        index: u64,
-    ) {
+    pub(crate) fn note(&self, subject: Subject, response: Option<Response>, index: u64) {
         let mut memory = self.0.lock();
-        // The sender has given this one up, and used its lane again.
-        if memory.last.get(&(id.boot, lane)).is_some_and(|last| last.number > id.number) {
+        // The sender has released this one, or has given it up and used its lane again.
+        if memory.number_in_lane(subject) >= Some(subject.id.number) {
             return;
         }
         if memory.last.len() >= LANES_MAX {
             *memory = Memory::blind_through(index);
         }
-        let response = response.filter(|response| response.out.len() <= BYTES_MAX / 2);
-        let replies = response.map(|response| (response.out.to_vec(), response.ends()));
-        let executed = Executed { number: id.number, replies };
-        if memory.bytes + executed.bytes() > BYTES_MAX {
-            memory.last.values_mut().for_each(|last| last.replies = None);
-            memory.bytes = 0;
+        let replies = response.map(|response| {
+            let ends = response.ends();
+            (Vec::from(response.out).into_boxed_slice().into(), ends)
+        });
+        memory.keep(subject, replies, BYTES_MAX);
+    }
+
+    /// Drops the replies to requests after which their sender will not ask. They may not be applied here yet.
+    pub(crate) fn release(&self, receipts: impl IntoIterator<Item = Receipt>) {
+        let mut memory = self.0.lock();
+        for Receipt { id, lane, .. } in receipts {
+            let Some(subject) = lane.map(|lane| Subject { id, lane }) else { continue };
+            let last = memory.number_in_lane(subject);
+            if last.map_or(memory.last.len() < LANES_MAX, |last| last <= id.number) {
+                memory.keep(subject, None, BYTES_MAX);
+            }
         }
-        memory.bytes += executed.bytes();
-        let replaced = memory.last.insert((id.boot, lane), executed);
-        memory.bytes -= replaced.map_or(0, |replaced| replaced.bytes());
+    }
+
+    /// The bytes of the kept replies.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.lock().bytes
+    }
+
+    /// Drops the replies that nobody has released, for as long as the node lives.
+    pub(crate) async fn run_aging(self: Arc<Witness>) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            self.0.lock().end_period();
+        }
     }
 
     /// Called when a snapshot replaces the entries up to `index`; with `u64::MAX` before it does.
@@ -117,9 +147,7 @@ impl Witness {
             memory.last.get(&(id.boot, lane)).filter(|last| last.number >= id.number)
         {
             return match last.replies.clone().filter(|_| last.number == id.number) {
-                Some((replies, ends)) => {
-                    Testimony { replies: replies.into(), ends, ..only(Finding::Executed) }
-                }
+                Some((replies, ends)) => Testimony { replies, ends, ..only(Finding::Executed) },
                 None => only(Finding::Lost),
             };
         }
@@ -137,6 +165,39 @@ impl Witness {
 impl Memory {
     fn blind_through(index: u64) -> Memory {
         Memory { unseen_index: index, unseen_term: Some(u64::MAX), ..Memory::default() }
+    }
+
+    fn number_in_lane(&self, Subject { id, lane }: Subject) -> Option<u64> {
+        self.last.get(&(id.boot, lane)).map(|last| last.number)
+    }
+
+    /// Replaces the last request of a lane. Keeps its replies if they fit, at the cost of those of earlier periods.
+    fn keep(&mut self, subject: Subject, replies: Option<(Bytes, Vec<u32>)>, bytes_max: usize) {
+        let mut executed = Executed { number: subject.id.number, replies, age: 0 };
+        if self.bytes + executed.bytes() > bytes_max {
+            self.drop_long_replies(2);
+        }
+        if self.bytes + executed.bytes() > bytes_max {
+            executed.replies = None;
+        }
+        self.bytes += executed.bytes();
+        let replaced = self.last.insert((subject.id.boot, subject.lane), executed);
+        self.bytes -= replaced.map_or(0, |replaced| replaced.bytes());
+    }
+
+    fn end_period(&mut self) {
+        self.last.values_mut().for_each(|last| last.age = last.age.saturating_add(1));
+        if self.bytes > LASTING_BYTES_MAX {
+            self.drop_long_replies(AGE_MAX + 1);
+        }
+    }
+
+    fn drop_long_replies(&mut self, age_min: u8) {
+        let all = self.last.values_mut();
+        for last in all.filter(|last| last.age >= age_min && last.bytes() > UNRELEASED_BYTES_MAX) {
+            self.bytes -= last.bytes();
+            last.replies = None;
+        }
     }
 }
 
@@ -163,6 +224,7 @@ mod tests {
     use super::*;
 
     const TERM: u64 = 5;
+    const LONG: usize = LASTING_BYTES_MAX + 1;
     /// A replica that has applied an entry of the next term.
     const LATER: (u64, u64) = (100, TERM + 1);
 
@@ -172,31 +234,63 @@ mod tests {
 
     fn inquiry(lane: u32, number: u64) -> Inquiry {
         let receipt = Receipt { id: subject(lane, number).id, term: TERM, lane: Some(lane) };
-        Inquiry { receipt: Some(receipt.into()), sent_after: 10, last_possible: None }
+        Inquiry { receipt: Some(receipt.into()), sent_after: 10, ..Inquiry::default() }
     }
 
     fn replies(bytes: usize) -> Response {
         Response::done(vec![b'x'; bytes][..].into())
     }
 
+    /// Of the first request in each of three lanes.
+    fn findings(witness: &Witness) -> [Finding; 3] {
+        [0, 1, 2].map(|lane| witness.testify(&inquiry(lane, 1), LATER).finding())
+    }
+
+    #[test]
+    fn long_replies_are_kept_until_they_are_released_even_if_that_comes_first() {
+        let witness = Witness::default();
+        let receipt = |lane, number| inquiry(lane, number).receipt.map(Receipt::from);
+        witness.release(receipt(0, 1));
+        (0..3).for_each(|lane| witness.note(subject(lane, 1), Some(replies(LONG)), 11));
+        assert_eq!(findings(&witness), [Finding::Lost, Finding::Executed, Finding::Executed]);
+        witness.release([receipt(1, 0), receipt(2, 1)].into_iter().flatten());
+        assert_eq!(findings(&witness), [Finding::Lost, Finding::Executed, Finding::Lost]);
+        assert_eq!(witness.bytes(), LONG);
+    }
+
+    #[test]
+    fn replies_that_nobody_releases_are_dropped_in_the_end_unless_they_are_few() {
+        let witness = Witness::default();
+        let pass = |periods| (0..periods).for_each(|_| witness.0.lock().end_period());
+        witness.note(subject(0, 1), Some(replies(UNRELEASED_BYTES_MAX)), 11);
+        witness.note(subject(1, 1), Some(replies(UNRELEASED_BYTES_MAX + 1)), 11);
+        pass(u8::MAX);
+        assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Never]);
+        witness.note(subject(2, 1), Some(replies(LONG)), 12);
+        pass(AGE_MAX);
+        assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Executed]);
+        pass(1);
+        assert_eq!(witness.bytes(), UNRELEASED_BYTES_MAX);
+    }
+
     #[test]
     fn a_request_has_not_run_only_once_no_entry_can_run_it() {
         let witness = Witness::default();
-        witness.note(subject(0, 1), Some(&replies(3)), 11);
+        witness.note(subject(0, 1), Some(replies(3)), 11);
         let finding = |inquiry, applied| witness.testify(&inquiry, applied).finding();
         assert_eq!(&witness.testify(&inquiry(0, 1), (11, TERM)).replies[..], b"xxx");
         assert_eq!(finding(inquiry(0, 2), (50, TERM)), Finding::Pending);
         assert_eq!(finding(inquiry(0, 2), LATER), Finding::Never);
         let revoked = Inquiry { last_possible: Some(50), ..inquiry(0, 2) };
-        assert_eq!(finding(revoked, (49, TERM)), Finding::Pending);
+        assert_eq!(finding(revoked.clone(), (49, TERM)), Finding::Pending);
         assert_eq!(finding(revoked, (50, TERM)), Finding::Never);
     }
 
     #[test]
     fn a_request_that_runs_after_it_was_given_up_does_not_hide_the_next_one() {
         let witness = Witness::default();
-        witness.note(subject(0, 2), Some(&replies(2)), 11);
-        witness.note(subject(0, 1), Some(&replies(1)), 12);
+        witness.note(subject(0, 2), Some(replies(2)), 11);
+        witness.note(subject(0, 1), Some(replies(1)), 12);
         assert_eq!(&witness.testify(&inquiry(0, 2), LATER).replies[..], b"xx");
     }
 
@@ -216,9 +310,15 @@ mod tests {
     #[test]
     fn what_is_forgotten_for_lack_of_room_is_lost_rather_than_not_executed() {
         let witness = Witness::default();
-        (0..3).for_each(|lane| witness.note(subject(lane, 1), Some(&replies(BYTES_MAX / 2)), 11));
-        assert_eq!(witness.testify(&inquiry(0, 1), LATER).finding(), Finding::Lost);
-        assert_eq!(witness.testify(&inquiry(2, 1), LATER).finding(), Finding::Executed);
+        let keep = |lane| {
+            let replies = Some((vec![0; LONG].into(), Vec::new()));
+            witness.0.lock().keep(subject(lane, 1), replies, LONG);
+        };
+        (0..2).for_each(keep);
+        assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Never]);
+        (0..2).for_each(|_| witness.0.lock().end_period());
+        keep(2);
+        assert_eq!(findings(&witness), [Finding::Lost, Finding::Lost, Finding::Executed]);
         (3..=LANES_MAX as u32).for_each(|lane| witness.note(subject(lane, 1), None, 12));
         assert_eq!(witness.0.lock().last.len(), 1);
         assert_eq!(witness.testify(&inquiry(2, 1), LATER).finding(), Finding::Lost);

@@ -208,6 +208,11 @@ fn gauges(node: &Node) -> Vec<Metric> {
             "Bytes of the replies that ONCE keeps.",
             keyspace.kept_replies_bytes() as u64,
         ),
+        gauge(
+            "ringfort_standby_replies_bytes",
+            "Bytes of the replies that this follower keeps in case its leader fails to deliver them.",
+            node.shard.witnessed_bytes() as u64,
+        ),
         index_bytes,
         unlinked_vectors,
         gauge("ringfort_raft_term", "The current term.", group.term),

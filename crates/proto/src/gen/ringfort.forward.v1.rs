@@ -166,7 +166,7 @@ pub struct Outline {
     #[prost(bool, tag = "5")]
     pub may_block: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Inquiry {
     #[prost(message, optional, tag = "1")]
     pub receipt: ::core::option::Option<Receipt>,
@@ -176,6 +176,10 @@ pub struct Inquiry {
     /// The last entry that may have executed it, if its leader has revoked it.
     #[prost(uint64, optional, tag = "3")]
     pub last_possible: ::core::option::Option<u64>,
+    /// Requests after which the sender will not ask any more, so that their replies can be dropped. An inquiry may have
+    /// only these. Since 0.5.0.
+    #[prost(message, repeated, tag = "4")]
+    pub released: ::prost::alloc::vec::Vec<Receipt>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Testimony {

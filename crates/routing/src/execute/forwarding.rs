@@ -11,7 +11,9 @@ use super::in_doubt::{self, Trace};
 use crate::router::Router;
 use metrics::report::Report;
 use metrics::stats::count;
-use shard::{Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, lost_segment};
+use shard::{
+    Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, UNRELEASED_BYTES_MAX, lost_segment,
+};
 
 /// One attempt at the leader of a shard.
 pub(super) async fn forward(
@@ -44,9 +46,16 @@ pub(super) async fn forward(
             await_messages(router, shard).await;
         }
     }
-    if let (Outcome::Done, Some(Trace::Witnessed(_, lane))) = (segment.response.outcome, &mut trace)
-    {
-        lane.committed = segment.response.index;
+    if let Some(Trace::Witnessed(receipt, lane)) = &mut trace {
+        let response = &segment.response;
+        if response.outcome == Outcome::Done {
+            lane.committed = response.index;
+        }
+        if response.out.len() > UNRELEASED_BYTES_MAX
+            || matches!(response.outcome, Outcome::Unknown(_))
+        {
+            lane.release(*receipt);
+        }
     }
     if let (Some(report), Some(server)) = (segment.response.report.take(), server) {
         report.add_to(&router.metrics);

@@ -1,9 +1,11 @@
 //! Finds out what became of a forwarded segment that its leader did not answer: from this node's own log
 //! (`crates/shard/src/receipts.rs`), or from the followers of another shard (`crates/shard/src/witness.rs`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use proto::forward::Inquiry;
 use raft::NodeId;
 use tokio::time::Instant;
@@ -14,6 +16,9 @@ use shard::{Ending, Expectation, Outcome, Receipt, ReplySink, Request, Segment, 
 
 /// A leader whose last heartbeat is older may be gone, and is not asked: four heartbeats.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(300);
+
+/// Released replies are collected for this long, so that they cost few messages.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a forwarded request can be found.
 pub(super) enum Trace<'a> {
@@ -119,6 +124,7 @@ impl<'a> Trace<'a> {
                     receipt: Some((*receipt).into()),
                     sent_after: lane.committed,
                     last_possible,
+                    released: Vec::new(),
                 };
                 ask_followers(router, lane.reign, inquiry, deadline).await
             }
@@ -162,15 +168,32 @@ async fn ask_followers(
     };
     let followers =
         shard.replicas.iter().map(|replica| replica.node_id).filter(|node| *node != reign.leader);
-    let testimonies =
-        join_all(followers.map(|node| router.links.inquire(node, shard.id, inquiry, deadline)))
-            .await;
-    let verdicts = testimonies.into_iter().flatten().map(|encoded| Verdict::of_testimony(&encoded));
-    let worth = |verdict: &Option<Verdict>| match verdict {
-        Some(Verdict::Lost) => 0,
-        None => 1,
-        Some(Verdict::Never) => 2,
-        Some(Verdict::Executed(_)) => 3,
-    };
-    verdicts.max_by_key(worth)?
+    let ask = |node| router.links.inquire(node, shard.id, inquiry.clone(), deadline);
+    let mut testimonies: FuturesUnordered<_> = followers.map(ask).collect();
+    let (mut is_lost, mut is_pending) = (false, false);
+    while let Some(testimony) = testimonies.next().await {
+        match testimony.map(|encoded| Verdict::of_testimony(&encoded)) {
+            Some(Some(Verdict::Lost)) => is_lost = true,
+            Some(Some(certain)) => return Some(certain),
+            Some(None) => is_pending = true,
+            None => {}
+        }
+    }
+    (is_lost && !is_pending).then_some(Verdict::Lost)
+}
+
+/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives. A leader may
+/// have followed when it applied the request.
+pub(crate) async fn send_releases(router: Arc<Router>) {
+    loop {
+        let released = router.lanes.take_released().await;
+        for shard in router.topology().shards() {
+            let Some(by_lane) = released.get(&shard.id) else { continue };
+            for replica in &shard.replicas {
+                let receipts = by_lane.values().map(|receipt| (*receipt).into());
+                router.links.release(replica.node_id, shard.id, receipts.collect());
+            }
+        }
+        tokio::time::sleep(RELEASE_INTERVAL).await;
+    }
 }

@@ -1,0 +1,72 @@
+//! Popped jobs reach their workers although the leader changes while many large replies are on their way.
+
+use compat_tests::client::Client;
+use compat_tests::gray::Testbed;
+use compat_tests::machines::{LIMIT, Machines, PASSWORD};
+use compat_tests::resp::Value;
+use compat_tests::wait;
+
+/// Not the shard whose replicas accept the connections, so that they have to ask its followers.
+const SHARD: usize = 1;
+const WORKERS: usize = 24;
+/// The replies need five seconds.
+const RATE: &str = "56mbit";
+const KEPT_BYTES: &str = "ringfort_standby_replies_bytes";
+
+fn log_in(machines: &Machines, host: usize) -> Client {
+    let mut client = Client::connect_within(machines.port(host), LIMIT).expect("it listens");
+    assert_eq!(client.call(&["AUTH", PASSWORD]).text(), "OK");
+    client
+}
+
+fn job(number: usize) -> Vec<u8> {
+    vec![number as u8; if number == WORKERS - 1 { 10 << 20 } else { 1 << 20 }]
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn large_jobs_reach_their_workers_when_the_leader_hands_over() {
+    expect_every_job(|testbed, _, next| testbed.transfer_leader(SHARD, next));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn large_jobs_reach_their_workers_when_the_leader_is_killed() {
+    expect_every_job(|testbed, leader, _| testbed.machines.kill(leader));
+}
+
+/// Calls `change` with the leader's machine and the one without workers, once all jobs are popped.
+fn expect_every_job(change: impl FnOnce(&mut Testbed, usize, usize)) {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.form_with(3, "--single-redis");
+    let (leader, queue) = (testbed.leader_of(SHARD), testbed.key_in(SHARD));
+    let followers @ [host, other] = [1, 2].map(|it| (leader + it) % 3);
+    let mut producer = log_in(&testbed.machines, other);
+    for number in 0..WORKERS {
+        producer.call(&[b"LPUSH", queue.as_bytes(), &job(number)]).integer();
+    }
+    let applied = |host| testbed.metric(host, "ringfort_raft_applied_index")[&SHARD];
+    let pushed = applied(leader);
+    wait::until_true("the jobs to be replicated", LIMIT, || applied(host) >= pushed);
+    let mut workers = Vec::from_iter((0..WORKERS).map(|_| log_in(&testbed.machines, host)));
+    testbed.machines.network().throttle(host as u16, RATE);
+    for (worker, pop) in workers.iter_mut().zip(["BRPOP {} 0\r\n", "RPOP {}\r\n"].iter().cycle()) {
+        worker.send(pop.replace("{}", &queue).as_bytes()).expect("it reads");
+    }
+    wait::until_true("the pops", LIMIT, || producer.call(&["LLEN", &queue]).integer() == 0);
+    change(&mut testbed, leader, other);
+
+    let mut jobs = Vec::from_iter(workers.iter_mut().map(|worker| {
+        match worker.reply().expect("the worker gets its job") {
+            Value::Array(mut popped) => popped.remove(1),
+            job => job,
+        }
+    }));
+    for number in 0..WORKERS {
+        let job = Value::Bulk(job(number));
+        jobs.swap_remove(jobs.iter().position(|it| *it == job).expect("each job is delivered"));
+    }
+    wait::until_true("the followers to drop the replies", LIMIT, || {
+        followers.iter().all(|host| testbed.metric(*host, KEPT_BYTES)[&SHARD] < 1 << 20)
+    });
+}
