@@ -16,6 +16,10 @@ use crate::router::Router;
 /// each.
 const RUNNING_MAX: usize = 128;
 
+/// The bytes of a batch while a stopping node has slow pops. It may have many large elements to put back before it is
+/// killed, but it gives up if no batch ends within the forward timeout.
+const STOPPING_BATCH_BYTES: usize = 16 << 20;
+
 /// A batch's place among those that run, until this is dropped.
 pub(super) struct Running {
     router: Arc<Router>,
@@ -71,9 +75,11 @@ fn start_batches(
     if state.wanted > 0 {
         return Some(linger.until);
     }
+    let is_hurried = router.shard.is_stopping() && router.slow_pop_count() > 0;
+    let bytes_min = if is_hurried { STOPPING_BATCH_BYTES } else { 0 };
+    let bytes_max = router.settings.batch_bytes_max().max(bytes_min);
     while state.running.len() < RUNNING_MAX
-        && let Some((lane, seats)) =
-            state.take_batch(&|shard| router.leads(shard), router.settings.batch_bytes_max(), now)
+        && let Some((lane, seats)) = state.take_batch(&|shard| router.leads(shard), bytes_max, now)
     {
         state.last_number += 1;
         let home = lane.home;
