@@ -140,6 +140,10 @@ fn commits_are_slow_only_if_the_majority_is() {
     assert_eq!(cluster.run(3_000, LOCAL).all[0].commit_time(), ms(1));
     cluster.run(2_000, |_, _| None).run(300, |_, _| Some(2_000));
     assert_eq!(cluster.all[0].commit_time(), ms(1), "an outage has held these answers up");
+    assert_eq!(cluster.all[0].longest_commit_time(), ms(1));
+    cluster.run(5_000, |(from, to), _| Some(if from == 2 || to == 2 { 80 } else { 1 }));
+    let detector = &cluster.all[0];
+    assert_eq!((detector.commit_time(), detector.longest_commit_time()), (ms(1), ms(80)));
     cluster.own[1].sync = ms(500);
     assert_eq!(cluster.run(5_000, |_, _| Some(80)).all[0].commit_time(), ms(580));
 }

@@ -86,6 +86,12 @@ impl Detector {
         lower_median(distances).unwrap_or_default() + self.majority_sync_time()
     }
 
+    /// The same for a commit that involves the most distant process.
+    pub fn longest_commit_time(&self) -> Duration {
+        let distances = self.reachable().filter_map(|link| link.round_trips.floor());
+        distances.max().unwrap_or_default() + self.majority_sync_time()
+    }
+
     /// Whether a peer is unlikely to store soon what it is sent. This does not wait for a verdict on its disk, since
     /// what is kept for it can fill another one within seconds. Distance alone holds nothing up.
     pub fn is_stuck(&self, peer: &Process) -> bool {

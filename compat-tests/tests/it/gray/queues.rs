@@ -105,6 +105,69 @@ fn expect_every_job_once(testbed: &Testbed) {
 
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
+fn replies_do_not_wait_for_the_return_of_late_jobs_when_links_become_slow() {
+    expect_nil_once_measured(&[[0, 1], [0, 2], [1, 2]], Duration::from_millis(75));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn replies_do_not_wait_for_late_jobs_when_one_machine_becomes_distant() {
+    expect_nil_once_measured(&[[0, 2], [1, 2]], Duration::from_millis(150));
+}
+
+/// Makes links slow, and sends pops across shards that have to wait for each other.
+fn expect_nil_once_measured(links: &[[usize; 2]], one_way: Duration) {
+    /// The nodes measure a distance within four seconds.
+    const MEASURED_WITHIN: Duration = Duration::from_secs(5);
+    const POPS: usize = 90;
+    let testbed = on_fast_disks("");
+    let (machines, queues) = (&testbed.machines, [0, 1, 2].map(|shard| testbed.key_in(shard)));
+    let mut client = log_in(machines, 0);
+    (0..POPS).for_each(|job| _ = client.call(&["LPUSH", &queues[job % 3], "job"]).integer());
+    let mut workers = Vec::from_iter((0..POPS).map(|it| log_in(machines, it % 3)));
+    let delay = |hosts: &[usize; 2]| machines.network().delay(*hosts, one_way, Duration::ZERO);
+    let slow_links = Vec::from_iter(links.iter().map(delay));
+    let (pop, began) = (format!("BRPOP {} {TIMEOUT_S}\r\n", queues.join(" ")), Instant::now());
+    for worker in &mut workers {
+        worker.send(pop.as_bytes()).expect("it reads");
+        std::thread::sleep(POP_INTERVAL / 5);
+    }
+    let replies = workers.iter_mut().map(|worker| worker.reply().expect("it answers"));
+    let (left, took) = (replies.filter(|reply| *reply == Value::Null).count(), began.elapsed());
+    println!("{left} of {POPS} pops got nil, the last after {took:.1?}");
+    drop(slow_links);
+    wait::until_true("the late jobs to return", LIMIT, || {
+        queues.iter().map(|it| client.call(&["LLEN", it]).integer()).sum::<i64>() == left as i64
+    });
+    timing::expect(left > 0 && took < MEASURED_WITHIN, &format!("{left} nils in {took:?}"));
+}
+
+#[test]
+#[ignore = "cargo xtask long: root"]
+fn large_late_jobs_are_put_back_within_the_time_that_a_pod_has_to_stop() {
+    const GRACE: Duration = Duration::from_secs(30);
+    const POPS: usize = 40;
+    let mut testbed = on_fast_disks("--set shutdown-timeout=0");
+    let (queue, machines) = (testbed.key_in(1), &mut testbed.machines);
+    let (mut client, job) = (log_in(machines, 0), "j".repeat(1 << 20));
+    (0..POPS).for_each(|_| _ = client.call(&["LPUSH", &queue, &job]).integer());
+    let mut workers = Vec::from_iter((0..POPS).map(|_| log_in(machines, 2)));
+    (0..3).for_each(|host| machines.delay_syncs(host, SYNC));
+    (1..=4).for_each(|count| assert_eq!(client.call(&["INCR", "syncs"]).integer(), count));
+    let pop = format!("BRPOP {queue} {TIMEOUT_S}\r\n");
+    workers.iter_mut().for_each(|worker| worker.send(pop.as_bytes()).unwrap());
+    workers.iter_mut().for_each(|worker| assert_eq!(worker.reply().unwrap(), Value::Null));
+    let (process, began) = (machines.process(2), Instant::now());
+    process.signal(Signal::TERM);
+    wait::until("the machine to stop", LIMIT, || process.exit_status());
+    let took = began.elapsed();
+    println!("the stop took {took:.1?}");
+    assert_eq!(client.call(&["LLEN", &queue]).integer(), POPS as i64);
+    timing::expect(took < GRACE, &format!("the stop took {took:?}"));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
 fn late_jobs_are_put_back_before_their_machine_stops() {
     expect_late_jobs_to_return("--set shutdown-timeout=0", |machines| {
         let process = machines.process(2);

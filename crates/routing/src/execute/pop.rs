@@ -66,12 +66,27 @@ impl Router {
         copy
     }
 
-    /// Counts a pop among the slow ones as soon as it is overdue, commits are slow and there is room.
+    /// Puts back what an overdue pop has removed, and answers nil: afterwards, or as soon as commits are slow.
+    pub async fn undo_overdue_pop(self: &Arc<Router>, pop: Box<Segment>) -> Box<Segment> {
+        if !has_popped(&pop) {
+            return pop;
+        }
+        let router = self.clone();
+        let undo = |mut pop: Box<Segment>| async move {
+            router.put_back(&pop).await;
+            pop.end_wait(Ending::TimedOut, &router.metrics.errors);
+            pop
+        };
+        self.watch_pop(pop, |pop| undo(pop).boxed(), std::convert::identity).await
+    }
+
+    /// Counts a pop among the slow ones as soon as it is overdue, commits may be slow and there is room. One distant
+    /// machine suffices, since it may lead a shard or hold the pop's keys.
     async fn add_when_late(&self, request: &Request) -> PopId {
         let overdue_at = request.blocking().and_then(Blocking::overdue_at);
         sleep_until(overdue_at.expect("it is a timed pop")).await;
         loop {
-            if self.has_slow_commits()
+            if self.peers.health().detector().longest_commit_time() >= SLOW_COMMIT
                 && let Some((signature, origin)) = identify(request)
                 && let Some((id, _unused_claim)) = self.slow_pops.add(signature, origin)
             {

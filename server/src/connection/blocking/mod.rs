@@ -60,10 +60,10 @@ impl Connection {
             |at: Instant| at - sent_at > HALF_CLOSE_MAX || sent_at.elapsed() > Hangups::LONG_WAIT;
         let is_gone = ticket.ending() == Some(Ending::Gone) || left_at.is_some_and(has_given_up);
         let is_overdue = segment.request.blocking().is_some_and(Blocking::is_overdue);
-        if (is_gone || is_overdue)
-            && node.mode().is_single_redis()
-            && node.router.put_back(&segment).await
-        {
+        if is_overdue && node.router.is_timed_pop(&segment.request) {
+            // Boxed, or every connection's future would have room for it.
+            segment = Box::pin(node.router.undo_overdue_pop(segment)).await;
+        } else if is_gone && node.mode().is_single_redis() && node.router.put_back(&segment).await {
             segment.end_wait(Ending::TimedOut, &node.metrics.errors);
         }
         let is_unanswered = segment.response.outcome == Outcome::Done
