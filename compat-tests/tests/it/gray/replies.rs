@@ -11,6 +11,8 @@ const SHARD: usize = 1;
 const WORKERS: usize = 24;
 /// The replies need five seconds.
 const RATE: &str = "56mbit";
+const POPS: [&str; 3] =
+    ["BRPOP {} 0\r\n", "RPOP {}\r\n", "EVAL \"return redis.call('RPOP', KEYS[1])\" 1 {}\r\n"];
 const KEPT_BYTES: &str = "ringfort_standby_replies_bytes";
 
 fn log_in(machines: &Machines, host: usize) -> Client {
@@ -24,13 +26,13 @@ fn job(number: usize) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "cargo xtask test: root"]
+#[ignore = "cargo xtask test: root, alone"]
 fn large_jobs_reach_their_workers_when_the_leader_hands_over() {
     expect_every_job(|testbed, _, next| testbed.transfer_leader(SHARD, next));
 }
 
 #[test]
-#[ignore = "cargo xtask test: root"]
+#[ignore = "cargo xtask test: root, alone"]
 fn large_jobs_reach_their_workers_when_the_leader_is_killed() {
     expect_every_job(|testbed, leader, _| testbed.machines.kill(leader));
 }
@@ -50,7 +52,7 @@ fn expect_every_job(change: impl FnOnce(&mut Testbed, usize, usize)) {
     wait::until_true("the jobs to be replicated", LIMIT, || applied(host) >= pushed);
     let mut workers = Vec::from_iter((0..WORKERS).map(|_| log_in(&testbed.machines, host)));
     testbed.machines.network().throttle(host as u16, RATE);
-    for (worker, pop) in workers.iter_mut().zip(["BRPOP {} 0\r\n", "RPOP {}\r\n"].iter().cycle()) {
+    for (worker, pop) in workers.iter_mut().zip(POPS.iter().cycle()) {
         worker.send(pop.replace("{}", &queue).as_bytes()).expect("it reads");
     }
     wait::until_true("the pops", LIMIT, || producer.call(&["LLEN", &queue]).integer() == 0);

@@ -21,9 +21,10 @@ use crate::long_commands::copying;
 use crate::request::{Receipt, Segment};
 use crate::witness;
 
-/// Longest replies of a forwarded segment with scripts that go into the log: enough for a job with its arguments.
-/// Longer ones are lost with their leader.
-const SCRIPT_REPLIES_BYTES_MAX: usize = 16 * 1024;
+/// Longest replies of a forwarded segment with scripts that go into the log. Longer ones are lost with their leader.
+const SCRIPT_REPLIES_BYTES_MAX: usize = 64 << 20;
+/// The same for one that has changed nothing, and for all while the log needs the rest of a full disk.
+const SHORT_REPLIES_BYTES_MAX: usize = 16 << 10;
 
 /// Identifies a batch.
 #[derive(Clone, Copy, Debug)]
@@ -143,7 +144,8 @@ impl Closer {
         if !is_needed && listed.is_empty() {
             return None;
         }
-        let receipts = Table::of(&listed, before.records(), &contents);
+        let receipts =
+            Table::of(&listed, before.records(), &contents, parts.keyspace.is_disk_full());
         let mut writer = EntryWriter::default();
         let has_prefix = before.records() + records.queued.len() > 0 || receipts.term.is_some();
         let moves = !has_prefix && bytes >= MOVED_BYTES_MIN;
@@ -208,15 +210,21 @@ impl Table {
     const FENCE_BYTES_MAX: usize = 20;
 
     /// `first`: the index of the first record after the preamble.
-    fn of(listed: &Listed, mut first: usize, contents: &Contents) -> Table {
+    fn of(listed: &Listed, mut first: usize, contents: &Contents, is_disk_full: bool) -> Table {
         let mut table = Table::default();
         for (waiter, receipt, outline) in &listed.receipts {
             table.push(*receipt, outline, &Execution::Waiter(*waiter));
         }
         let is_alone = contents.drafted.len() == 1;
-        for Segment { request, response, .. } in contents.drafted.iter().map(Box::as_ref) {
+        for Segment { request, response, has_effects, .. } in
+            contents.drafted.iter().map(Box::as_ref)
+        {
             let Some(receipt) = request.receipt else { continue };
-            let replies = (response.out.len() <= SCRIPT_REPLIES_BYTES_MAX)
+            let bytes_max = match *has_effects && !is_disk_full {
+                true => SCRIPT_REPLIES_BYTES_MAX,
+                false => SHORT_REPLIES_BYTES_MAX,
+            };
+            let replies = (response.out.len() <= bytes_max)
                 .then(|| ScriptReplies { encoded: &response.out, ends: response.ends() });
             table.push(receipt, &[], &Execution::Scripts { is_alone, replies });
         }

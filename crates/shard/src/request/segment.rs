@@ -23,6 +23,8 @@ pub struct Segment {
     pub(crate) claim: Option<Box<Claim>>,
     /// What its scripts have found locked, beyond the keys that they declare.
     pub(crate) met: Option<Box<Reach>>,
+    /// Its last run on a draft had effects.
+    pub(crate) has_effects: bool,
 }
 
 impl Segment {

@@ -23,6 +23,9 @@ pub(super) const KILLED: Reply<'static> = Reply::error(
 /// add several times as much, and an entry with all of them could be refused as too large.
 const EFFECTS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// The same for the replies of forwarded segments with effects, which go into the entry too.
+const REPLIES_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// A script on the draft was killed or has to wait, so the draft cannot be used.
 struct DraftKilled;
 
@@ -40,13 +43,19 @@ pub(super) fn run(
     // After an interruption, the later segments run without the earlier ones, only to find further interruptions.
     // Beginning again after each would take time by the square of their number.
     let (mut interrupted, mut lacks_earlier) = (Vec::new(), false);
+    let mut replies_bytes = 0;
     engine.begin_after(clock, &before);
     loop {
+        if ran == 0 {
+            replies_bytes = 0;
+        }
         if ran < segments.len() && ran.is_multiple_of(PREFETCH_KEYS_MAX / 2) {
             engine.prefetch(segments[ran..].iter().map(|segment| &segment.request.writes));
         }
+        let effects_bytes = engine.effects_bytes();
         let is_end = ran == segments.len()
-            || engine.effects_bytes() > EFFECTS_BYTES_MAX
+            || effects_bytes > EFFECTS_BYTES_MAX
+            || replies_bytes > REPLIES_BYTES_MAX
             || engine.would_wait(&segments[ran].request.writes);
         if is_end && std::mem::take(&mut lacks_earlier) {
             ran = 0;
@@ -54,6 +63,11 @@ pub(super) fn run(
         } else if is_end {
             break;
         } else if run_request(engine, &mut segments[ran], term, host, &mut meter) {
+            let segment = &mut segments[ran];
+            segment.has_effects = engine.effects_bytes() > effects_bytes;
+            if segment.has_effects && segment.request.receipt.is_some() {
+                replies_bytes += segment.response.out.len();
+            }
             ran += 1;
         } else if let Some((outcome, met)) = host.take_interruption() {
             let mut segment = segments.remove(ran);
@@ -156,12 +170,13 @@ impl<'a> Store<'a> for Draft<'a> {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use keyspace::entry::RequestId;
     use keyspace::script::ScriptHost;
     use keyspace::{Args, Clock, Keyspace};
     use resp::Protocol;
 
     use super::*;
-    use crate::request::Transaction;
+    use crate::request::{Receipt, Transaction};
 
     /// Kills the script that calls PING.
     struct Killer(Arc<Keyspace>);
@@ -211,6 +226,21 @@ mod tests {
         let answers: Vec<&BytesMut> =
             drafted.killed.iter().map(|segment| &segment.response.out).collect();
         assert_eq!(answers, [&expected, &expected]);
+    }
+
+    #[test]
+    fn scripts_behind_large_replies_for_the_log_wait_for_the_next_entry() {
+        let forwarded = |text: &[u8]| {
+            let (mut segment, reply) = (Segment::default(), vec![b'x'; REPLIES_BYTES_MAX]);
+            segment.request.script(0, &[b"eval", text, b"1", b"k", &reply], false, RunAs(None));
+            let id = RequestId { boot: 1, number: 1 };
+            segment.request.receipt = Some(Receipt { id, term: 1, lane: None });
+            segment
+        };
+        let text = b"redis.call('incr', KEYS[1]) return ARGV[1]";
+        let drafted = run_all(vec![forwarded(text), forwarded(text)]);
+        assert_eq!([drafted.segments.len(), drafted.deferred.len()], [1, 1]);
+        assert!(drafted.segments[0].has_effects);
     }
 
     #[test]
