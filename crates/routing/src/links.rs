@@ -502,7 +502,7 @@ async fn next_link_request<'a>(
 }
 
 /// Whether only the node that a segment was sent to can be relied on to tell its replies. The log has those of scripts
-/// only if they are short.
+/// only up to a limit.
 fn needs_answer(segment: &Segment) -> bool {
     !segment.request.is_repeatable()
         && (segment.request.receipt.is_none() || segment.request.scripts().is_some())

@@ -182,8 +182,8 @@ async fn ask_followers(
     (is_lost && !is_pending).then_some(Verdict::Lost)
 }
 
-/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives. A leader may
-/// have followed when it applied the request.
+/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives. The leader
+/// is told too, since it may have been a follower when it applied the request.
 pub(crate) async fn send_releases(router: Arc<Router>) {
     loop {
         let released = router.lanes.take_released().await;
