@@ -101,9 +101,12 @@ impl Disk {
         let file = File::options().create(true).append(true).open(self.filler());
         let mut file = file.expect("a file on the disk");
         let block = vec![0; 64 << 10];
-        while file.write_all(&block).is_ok() {}
-        // Fill the rest that is smaller than a block.
-        while file.write_all(&[0]).is_ok() {}
+        // Down to the last byte, and up again if a node frees its reserve meanwhile.
+        let mut bytes = block.len();
+        while bytes > 0 {
+            let fits = file.write_all(&block[..bytes]).is_ok();
+            bytes = if fits { block.len().min(bytes * 2) } else { bytes / 2 };
+        }
     }
 
     /// Takes what is free now at once. Unlike [`Disk::fill`], it leaves what others free meanwhile.
