@@ -1,15 +1,14 @@
 //! Finds out what became of a forwarded segment that its leader did not answer: from this node's own log
-//! (`crates/shard/src/receipts.rs`), or from the followers of another shard (`crates/shard/src/witness.rs`).
+//! (`crates/shard/src/receipts.rs`), or from the followers of another shard (`witnesses`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use proto::forward::Inquiry;
 use raft::NodeId;
 use tokio::time::Instant;
 
+use super::witnesses::Witnesses;
 use crate::lanes::{Lane, Reign};
 use crate::router::{LEADER_POLL, Router};
 use shard::{Ending, Expectation, Outcome, Receipt, ReplySink, Request, Segment, Verdict};
@@ -44,8 +43,9 @@ pub(super) async fn settle(
         if ticket.is_some() { Instant::now() + router.forward_timeout() } else { deadline };
     // The last entry that may execute the request, once its leader has revoked it.
     let mut last_possible = None;
+    let mut witnesses = Witnesses::new(router, may_put_back);
     loop {
-        match trace.verdict(router, last_possible, deadline).await {
+        match trace.verdict(router, &mut witnesses, last_possible, deadline).await {
             Some(Verdict::Executed(executed)) => {
                 // The leader has counted the commands, so there is nothing to report or to log.
                 segment.response = executed;
@@ -108,6 +108,7 @@ impl<'a> Trace<'a> {
     async fn verdict(
         &self,
         router: &Router,
+        witnesses: &mut Witnesses,
         last_possible: Option<u64>,
         deadline: Instant,
     ) -> Option<Verdict> {
@@ -126,7 +127,7 @@ impl<'a> Trace<'a> {
                     last_possible,
                     released: Vec::new(),
                 };
-                ask_followers(router, lane.reign, inquiry, deadline).await
+                witnesses.ask(router, lane.reign.leader, inquiry, deadline).await
             }
         }
     }
@@ -151,35 +152,6 @@ impl<'a> Trace<'a> {
         }
         router.links.revoke(leader, shard, receipt, deadline).await.map(|answer| answer.as_of)
     }
-}
-
-/// The leader is not asked: it keeps no replies of its own entries.
-async fn ask_followers(
-    router: &Router,
-    reign: Reign,
-    inquiry: Inquiry,
-    deadline: Instant,
-) -> Option<Verdict> {
-    let topology = router.topology();
-    // Another shard may have got the number, and would know nothing of the request.
-    let shard = topology.replica(reign.leader).map(|(shard, _)| shard);
-    let Some(shard) = shard.filter(|shard| shard.replicas.len() > 1) else {
-        return Some(Verdict::Lost);
-    };
-    let followers =
-        shard.replicas.iter().map(|replica| replica.node_id).filter(|node| *node != reign.leader);
-    let ask = |node| router.links.inquire(node, shard.id, inquiry.clone(), deadline);
-    let mut testimonies: FuturesUnordered<_> = followers.map(ask).collect();
-    let (mut is_lost, mut is_pending) = (false, false);
-    while let Some(testimony) = testimonies.next().await {
-        match testimony.map(|encoded| Verdict::of_testimony(&encoded)) {
-            Some(Some(Verdict::Lost)) => is_lost = true,
-            Some(Some(certain)) => return Some(certain),
-            Some(None) => is_pending = true,
-            None => {}
-        }
-    }
-    (is_lost && !is_pending).then_some(Verdict::Lost)
 }
 
 /// Tells the replicas of other shards which replies they need not keep, for as long as the node lives. The leader

@@ -11,6 +11,7 @@ mod pop;
 mod put_back;
 mod split;
 mod spread;
+mod witnesses;
 
 use std::time::Duration;
 
