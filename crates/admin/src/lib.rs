@@ -40,6 +40,7 @@ mod screen;
 mod status;
 mod table;
 mod top;
+mod transfer;
 mod upgrade;
 
 use cluster::Address;
@@ -105,7 +106,7 @@ async fn execute(args: &AdminArgs) -> Result<()> {
             recover::run(args, shard, lose_writes).await
         }
         AdminCommand::Top { seconds } => top::run(args, seconds).await,
-        AdminCommand::TransferLeader { shard, to } => transfer_leader(args, shard, to).await,
+        AdminCommand::TransferLeader { shard, to } => transfer::run(args, shard, to).await,
         AdminCommand::Scale { shards, by_load: _, cancel, dry_run, wait } => {
             let action = match shards {
                 _ if cancel => scale::Action::Cancel,
@@ -213,34 +214,6 @@ async fn status(args: &AdminArgs) -> Result<()> {
         ))),
         None => Ok(()),
     }
-}
-
-async fn transfer_leader(args: &AdminArgs, shard: u32, to: Option<u64>) -> Result<()> {
-    let survey = survey(args).await?;
-    let replicas =
-        survey.shard(shard).ok_or_else(|| Error::Usage(format!("there is no shard {shard}")))?;
-    if let Some(to) = to
-        && !replicas.iter().any(|replica| replica.node_id == to)
-    {
-        let ids: Vec<String> = replicas.iter().map(|r| r.node_id.to_string()).collect();
-        let ids = ids.join(", ");
-        return Err(Error::Usage(format!(
-            "node {to} is not a replica of shard {shard}, but these nodes are: {ids}"
-        )));
-    }
-    let leader = survey
-        .leader(shard)
-        .ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader to ask")))?;
-    let mut admin = survey.connect(leader).await?;
-    let new = admin.pin_leader(shard, to).await?;
-    if args.json {
-        print_json(&serde_json::json!({ "shard": shard, "before": leader.node_id, "leader": new }));
-    } else if new == leader.node_id {
-        println!("node {new} leads shard {shard} already");
-    } else {
-        println!("node {new} leads shard {shard} in place of node {}", leader.node_id);
-    }
-    Ok(())
 }
 
 async fn accept_data(args: &AdminArgs, id: u64, lose_writes: bool) -> Result<()> {

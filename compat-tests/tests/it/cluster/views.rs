@@ -9,6 +9,7 @@ use compat_tests::cluster::Cluster;
 use compat_tests::cluster_client::slot;
 use compat_tests::resp::Value;
 use compat_tests::{timing, wait};
+use rustix::process::Signal;
 
 #[test]
 fn all_nodes_describe_the_same_cluster() {
@@ -178,6 +179,27 @@ fn leadership_is_transferred_on_request() {
         cluster.leader_now(0) == Some(next)
     });
     assert_eq!(cluster.client(before).call(&["SET", "k", "v"]).to_string(), "+OK");
+}
+
+#[test]
+fn a_transfer_follows_a_lead_that_moves_at_the_same_time() {
+    let cluster = Cluster::start(1, 3, &[]);
+    let first = cluster.leader(0);
+    let paused = if first == 2 { 1 } else { 2 };
+    // Each command waits for this node's status, and so what it knows of the others becomes old.
+    cluster.signal(paused, Signal::STOP);
+    std::thread::scope(|scope| {
+        for to in [3 - first - paused, first] {
+            let cluster = &cluster;
+            scope.spawn(move || {
+                let (done, output) =
+                    cluster.admin(&["transfer-leader", "0", &(to + 1).to_string()]);
+                assert!(done, "{output}");
+            });
+            std::thread::sleep(Duration::from_millis(1500));
+        }
+    });
+    cluster.signal(paused, Signal::CONT);
 }
 
 #[test]
