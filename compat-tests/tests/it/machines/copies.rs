@@ -3,8 +3,10 @@
 use std::fs::rename;
 
 use compat_tests::client::Client;
+use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::wait;
+use rustix::process::Signal;
 
 use super::{counts, folders};
 
@@ -149,6 +151,27 @@ fn a_replica_whose_record_is_destroyed_can_be_replaced() {
     assert_eq!(machines.client(1).call(&["GET", "key"]).text(), "kept");
     machines.admin(1, "replace 1");
     assert_eq!(machines.client(0).call(&["GET", "key"]).text(), "kept");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn a_second_replacement_does_not_leave_a_shard_with_one_voter() {
+    let testbed = Testbed::start(3, 1, &[]);
+    let (machines, leader) = (&testbed.machines, testbed.leader_of(0));
+    let [paused, other] = [1, 2].map(|it| (leader + it) % 3);
+    let [first, second] = [paused, other].map(|host| testbed.node_of(host, 0).unwrap());
+    machines.started(paused).signal(Signal::STOP);
+    let (is_ok, said) = std::thread::scope(|scope| {
+        scope.spawn(|| machines.admin(leader, &format!("replace {first}")));
+        wait::until_true("the first to leave", LIMIT, || {
+            [leader, other].iter().any(|host| machines.started(*host).log().contains("RemoveNodes"))
+        });
+        let tried = machines.try_admin(leader, &format!("replace {second}"));
+        machines.started(paused).signal(Signal::CONT);
+        tried
+    });
+    assert!(!is_ok && said.contains("has only 2 of 3 replicas"), "{said}");
+    machines.admin(leader, &format!("replace {second}"));
 }
 
 #[test]

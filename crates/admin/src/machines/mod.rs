@@ -68,6 +68,7 @@ pub(crate) async fn set_replicas(args: &AdminArgs, survey: Survey, replicas: u32
 /// `ringfort admin replace`: the node leaves, and its seat gets an empty one.
 pub(crate) async fn replace(args: &AdminArgs, survey: Survey, old: u64) -> Result<()> {
     survey.node(old).ok_or_else(|| Error::no_node(old))?;
+    expect_majority_without(&observe(&survey).await?, old)?;
     survey.carry_out(&Change::Remove(old)).await?;
     let has_left = |seen: &Observation| {
         seen.situation
@@ -79,6 +80,21 @@ pub(crate) async fn replace(args: &AdminArgs, survey: Survey, old: u64) -> Resul
     };
     wait(args, survey, |seen| has_left(seen) && is_as_wanted(seen)).await?;
     done(args, &format!("node {old} was replaced"));
+    Ok(())
+}
+
+/// Refuses to take another voter from a shard whose writes would then be on too few disks.
+fn expect_majority_without(seen: &Observation, old: u64) -> Result<()> {
+    let wanted = seen.situation.replicas as usize;
+    for (number, shard) in seen.situation.cluster.shards.iter().enumerate() {
+        let voters = shard.voters.len();
+        if shard.voters.contains(&old) && voters < wanted && voters - 1 <= wanted / 2 {
+            return Err(Error::Refused(format!(
+                "shard {number} has only {voters} of {wanted} replicas, so its writes would be on too few disks \
+                 without node {old}: replace that node when the shard is complete again"
+            )));
+        }
+    }
     Ok(())
 }
 
