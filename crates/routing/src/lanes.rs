@@ -1,4 +1,4 @@
-//! The lanes of this node's writes to other shards. A shard's followers keep the replies to the last request in each
+//! The lanes of this node's writes to other shards. A shard's replicas keep the replies to the last request in each
 //! lane, so their memory is bounded by the requests in flight (`crates/shard/src/witness.rs`).
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(crate) struct Lanes {
     has_released: Notify,
 }
 
-/// By shard and lane: the last request whose replies the followers need not keep.
+/// By shard and lane: the last request whose replies the replicas need not keep.
 type Released = BTreeMap<u32, BTreeMap<u32, Receipt>>;
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct State {
     free: Vec<u32>,
     /// By shard: the last entry that its leader has named.
     committed: BTreeMap<u32, (Reign, u64)>,
-    /// What the followers have not been told yet.
+    /// What the replicas have not been told yet.
     released: Released,
 }
 

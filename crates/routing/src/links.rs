@@ -222,7 +222,8 @@ impl Links {
         .await
     }
 
-    /// Asks a follower of another shard what became of a request. Returns its encoded testimony.
+    /// Asks a replica of another shard what became of a request. Returns its encoded testimony. It is also sent to a
+    /// node that seems unresponsive, and awaited there: large replies may only be slow.
     pub(crate) async fn inquire(
         &self,
         to: NodeId,
@@ -319,9 +320,9 @@ impl Links {
 }
 
 impl LinkRequest {
-    /// Whether the sender waits for an answer.
-    fn expects_answer(&self) -> bool {
-        matches!(self, LinkRequest::Segment { .. } | LinkRequest::Question { .. })
+    /// Whether it is for a shard's leader, which may be another node if this one does not answer.
+    fn is_for_leader(&self) -> bool {
+        matches!(self, LinkRequest::Segment { .. } | LinkRequest::Question { leading: Some(_), .. })
     }
 }
 
@@ -461,7 +462,7 @@ async fn run_stream(
                     takes_requests = false;
                     continue;
                 };
-                let may_send = !in_flight.is_unresponsive() || !link_request.expects_answer();
+                let may_send = !in_flight.is_unresponsive() || !link_request.is_for_leader();
                 match room {
                     Some(room) if may_send => {
                         if let Some(request) = in_flight.register(link_request) {
@@ -691,8 +692,8 @@ impl InFlight {
                 }
                 LinkRequest::Segment { sent_at, .. } => now - *sent_at >= NO_KEEPALIVE_TIMEOUT,
                 LinkRequest::Question { leading, deadline, .. } => {
-                    let is_deposed = leading.is_some_and(|shard| context.is_led_elsewhere(shard));
-                    *deadline <= now || is_unresponsive || is_deposed
+                    let has_failed = |shard| is_unresponsive || context.is_led_elsewhere(shard);
+                    *deadline <= now || leading.is_some_and(has_failed)
                 }
                 LinkRequest::Notice { .. } | LinkRequest::EndWait { .. } => true,
             };

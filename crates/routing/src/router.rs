@@ -15,7 +15,7 @@ use crate::any_slots::AnySlots;
 use crate::batches::Batches;
 use crate::lanes::Lanes;
 use crate::last_counts::LastCounts;
-use crate::leaders::{Leaders, distant_replicas};
+use crate::leaders::{Leaders, Presence, distant_replicas};
 use crate::links::Links;
 use crate::local_clients::{LocalClients, RequestGrouping};
 use crate::meta::Meta;
@@ -225,6 +225,13 @@ impl Router {
     /// [`Group::timeout`].
     pub fn timeout(&self, local: Duration) -> Duration {
         self.shard.group().timeout(local)
+    }
+
+    /// Whether a node answers this one, as far as is known.
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
+        // The failure detector is quicker, but does not see a replica stop in a process that lives.
+        self.peers.status(node).is_none_or(|status| status.is_reachable)
+            && self.leaders.presence(node) == Presence::Reachable
     }
 
     /// Waits until this shard's leader changes, at most for `wait_max`.

@@ -347,13 +347,13 @@ impl Shard {
         !request.is_repeatable() && request.writes.bytes() < MOVED_BYTES_MIN
     }
 
-    /// On a follower: what became of a request from another shard. Drops the replies that its sender has released.
+    /// What became of a request from another shard. Drops the replies that its sender has released.
     pub fn testify(&self, inquiry: &Inquiry) -> Testimony {
         self.witness.release(inquiry.released.iter().copied().map(Receipt::from));
         self.witness.testify(inquiry, (self.group.applied(), self.group.applied_term()))
     }
 
-    /// On a follower: the bytes of the replies that it keeps for such inquiries.
+    /// The bytes of the replies that are kept for such inquiries.
     pub fn witnessed_bytes(&self) -> usize {
         self.witness.bytes()
     }

@@ -41,7 +41,7 @@
 //! - **A blocking command** that finds nothing waits on the leader (`blocked`). Each later entry lists the waiters that
 //!   it may serve, so that all replicas serve the same.
 //! - **A forwarded request** is checked like a client's (`admit`). It carries a receipt, by which its sender finds
-//!   it in its own log if the leader fails (`receipts`), or asks the followers (`witness`).
+//!   it in its own log if the leader fails (`receipts`), or asks the replicas (`witness`).
 //! - **A transaction across shards** has a session here, with locks and a draft (`participant`, `across`). Other
 //!   requests wait for its keys before the batcher (`locked`). Any replica can predict its replies (`mirror`).
 //! - **Slots** move between shards by steps in both logs (`slots`, `moving`). The gate says which are served here.

@@ -1,7 +1,7 @@
 //! Keeps the replies to requests from nodes of other shards, which cannot look into this log if the leader fails before
 //! it answers (decision 0032).
 //!
-//! A sender has at most one request in each of its *lanes*, so a follower keeps only the last request of each. It
+//! A sender has at most one request in each of its *lanes*, so a replica keeps only the last request of each. It
 //! keeps long replies only until the sender has them: they may be all that is left of a popped element.
 //!
 //! Invariant: a request is said never to have run only if this process has applied every entry that could have run it,
@@ -19,7 +19,7 @@ use proto::forward::testimony::Finding;
 use proto::forward::{Inquiry, Testimony};
 
 use crate::receipts::Verdict;
-use crate::request::{Outcome, Receipt, Request, Response};
+use crate::request::{Outcome, Receipt, Request, Response, Segment};
 
 /// The reads and known replies of a request that go into the log with it. With more, it has no lane.
 pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
@@ -96,6 +96,16 @@ impl Witness {
             (Vec::from(response.out).into_boxed_slice().into(), ends)
         });
         memory.keep(subject, replies, BYTES_MAX);
+    }
+
+    /// The same on the leader, which has executed the request itself. Its answer may be lost, and all followers may
+    /// restart before they are asked.
+    #[inline]
+    pub(crate) fn note_own(&self, Segment { request, response, .. }: &Segment, index: u64) {
+        let Some(Receipt { id, lane: Some(lane), .. }) = request.receipt else { return };
+        let mut copy = Response::default();
+        copy.set_encoded(&response.out, response.ends());
+        self.note(Subject { id, lane }, Some(copy), index);
     }
 
     /// Drops the replies to requests after which their sender will not ask. They may not be applied here yet.

@@ -210,7 +210,7 @@ fn gauges(node: &Node) -> Vec<Metric> {
         ),
         gauge(
             "ringfort_standby_replies_bytes",
-            "Bytes of the replies that this follower keeps in case its leader fails to deliver them.",
+            "Bytes of the replies that this replica keeps in case they do not reach the client's node.",
             node.shard.witnessed_bytes() as u64,
         ),
         index_bytes,

@@ -1,5 +1,5 @@
 //! Finds out what became of a forwarded segment that its leader did not answer: from this node's own log
-//! (`crates/shard/src/receipts.rs`), or from the followers of another shard (`witnesses`).
+//! (`crates/shard/src/receipts.rs`), or from the replicas of another shard (`witnesses`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +16,10 @@ use shard::{Ending, Expectation, Outcome, Receipt, ReplySink, Request, Segment, 
 /// A leader whose last heartbeat is older may be gone, and is not asked: four heartbeats.
 const HEARTBEAT_AGE_MAX: Duration = Duration::from_millis(300);
 
+/// The longest wait for a replica that is slow, or that alone may have a popped element. By default, a dead one is
+/// replaced in half of this time.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
+
 /// Released replies are collected for this long, so that they cost few messages.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -26,7 +30,8 @@ pub(super) enum Trace<'a> {
 }
 
 /// Replaces a segment's unknown outcome by the true one, unless the log does not tell it before the deadline. The
-/// blocking command of a single Redis has no deadline, since what it has popped may have to be put back.
+/// blocking command of a single Redis has no deadline, since what it has popped may have to be put back. For its other
+/// commands, time does not count while the shard works and the outcome is on its way.
 pub(super) async fn settle(
     router: &Router,
     sink: &impl ReplySink,
@@ -44,8 +49,9 @@ pub(super) async fn settle(
     // The last entry that may execute the request, once its leader has revoked it.
     let mut last_possible = None;
     let mut witnesses = Witnesses::new(router, may_put_back);
+    let begun = Instant::now();
     loop {
-        match trace.verdict(router, &mut witnesses, last_possible, deadline).await {
+        match trace.verdict(router, &mut witnesses, last_possible).await {
             Some(Verdict::Executed(executed)) => {
                 // The leader has counted the commands, so there is nothing to report or to log.
                 segment.response = executed;
@@ -58,7 +64,10 @@ pub(super) async fn settle(
             }
             None => {}
         }
-        if !has_deadline {
+        let is_under_way = router.mode().is_single_redis()
+            && begun.elapsed() < WAIT_MAX
+            && trace.is_under_way(router, &witnesses);
+        if !has_deadline || is_under_way {
             deadline = Instant::now() + router.forward_timeout();
         }
         let ending = ticket.as_ref().and_then(|ticket| ticket.ending());
@@ -108,9 +117,8 @@ impl<'a> Trace<'a> {
     async fn verdict(
         &self,
         router: &Router,
-        witnesses: &mut Witnesses,
+        witnesses: &mut Witnesses<'_>,
         last_possible: Option<u64>,
-        deadline: Instant,
     ) -> Option<Verdict> {
         match self {
             Trace::Own(expectation) => {
@@ -127,9 +135,18 @@ impl<'a> Trace<'a> {
                     last_possible,
                     released: Vec::new(),
                 };
-                witnesses.ask(router, lane.reign.leader, inquiry, deadline).await
+                witnesses.ask(lane.reign.leader, &inquiry).await
             }
         }
+    }
+
+    /// Whether the shard has a reachable leader, and the verdict is only late.
+    fn is_under_way(&self, router: &Router, witnesses: &Witnesses<'_>) -> bool {
+        let (shard, may_tell) = match self {
+            Trace::Own(_) => (router.shard.id(), router.shard.group().lag() > 0),
+            Trace::Witnessed(_, lane) => (lane.reign.shard, witnesses.may_tell()),
+        };
+        may_tell && router.leader_of(shard).is_some_and(|leader| router.reaches(leader))
     }
 
     /// If only the stream to a working leader broke, no later term begins. Then that leader is asked never to execute
@@ -154,8 +171,7 @@ impl<'a> Trace<'a> {
     }
 }
 
-/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives. The leader
-/// is told too, since it may have been a follower when it applied the request.
+/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives.
 pub(crate) async fn send_releases(router: Arc<Router>) {
     loop {
         let released = router.lanes.take_released().await;

@@ -51,6 +51,7 @@ pub(super) struct Applying<'a> {
     pub(super) machine: &'a ShardMachine,
     pub(super) clock: Clock,
     pub(super) term: u64,
+    pub(super) index: u64,
     records: RecordReader<'a>,
     pub(super) changes: Changes<'a>,
     /// This process proposed the entry, so its segments and the waiters that it lists are here.
@@ -82,7 +83,7 @@ impl<'a> Applying<'a> {
     pub(super) fn new(
         machine: &'a ShardMachine,
         reader: &EntryReader<'a>,
-        term: u64,
+        (term, index): (u64, u64),
         is_own: bool,
     ) -> Applying<'a> {
         let entry_lock = machine.keyspace.lock_entry();
@@ -91,6 +92,7 @@ impl<'a> Applying<'a> {
             machine,
             clock: reader.clock(),
             term,
+            index,
             records: reader.records(),
             changes,
             is_own,

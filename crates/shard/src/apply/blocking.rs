@@ -136,6 +136,7 @@ impl<'a> Applying<'a> {
             }
             segment.response.out = out;
             segment.response.outcome = Outcome::Done;
+            machine.witness.note_own(&segment, self.index);
             self.deliveries.deliver(segment);
         }
         Ok(true)

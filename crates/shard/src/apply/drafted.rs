@@ -15,11 +15,7 @@ const PREFETCHED_CHUNKS_MAX: usize = 16;
 
 impl<'a> Applying<'a> {
     /// Applies the effects of segments that ran on a draft, and delivers them: they already have their replies.
-    pub(super) fn apply_drafted(
-        &mut self,
-        drafted: Vec<Box<Segment>>,
-        index: u64,
-    ) -> Result<(), Unreadable> {
+    pub(super) fn apply_drafted(&mut self, drafted: Vec<Box<Segment>>) -> Result<(), Unreadable> {
         let Record::Effects { after, commands } = self.record()? else {
             return Err("the effects of scripts are missing".into());
         };
@@ -34,7 +30,10 @@ impl<'a> Applying<'a> {
         // If not, the data had changed since the scripts ran, and they run again.
         let outcome = if ran { Outcome::Done } else { Outcome::NotLeader };
         for mut segment in drafted {
-            (segment.response.index, segment.response.outcome) = (index, outcome);
+            (segment.response.index, segment.response.outcome) = (self.index, outcome);
+            if ran {
+                self.machine.witness.note_own(&segment, self.index);
+            }
             self.deliveries.deliver(segment);
         }
         Ok(())
@@ -136,8 +135,8 @@ mod tests {
         writer.append(&contents.effects);
         let payload = writer.finish(Origin { boot: 99, batch: 0 }, CLOCK);
         let reader = EntryReader::new(&payload).unwrap();
-        let mut applying = Applying::new(machine, &reader, 1, true);
-        applying.apply_drafted(contents.drafted, 7).unwrap();
+        let mut applying = Applying::new(machine, &reader, (1, 7), true);
+        applying.apply_drafted(contents.drafted).unwrap();
         applying.deliveries.flush();
     }
 

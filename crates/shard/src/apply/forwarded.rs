@@ -24,11 +24,10 @@ pub(super) enum Forwarded<'a> {
 }
 
 impl<'a> Applying<'a> {
-    /// Runs every record of the entry at `index`, and settles the requests among its receipts.
+    /// Runs every record of the entry, and settles the requests among its receipts.
     pub(super) fn run_forwarded(
         &mut self,
         mut table: ReceiptReader<'a>,
-        index: u64,
         meter: &mut Meter,
     ) -> Result<(), Unreadable> {
         let receipts = &self.machine.receipts;
@@ -54,12 +53,12 @@ impl<'a> Applying<'a> {
         meter.switch_off();
         for (request, first) in plain {
             self.run_until(first)?;
-            self.run_with_replies(request, index, meter)?;
+            self.run_with_replies(request, meter)?;
             self.changes.writer = 0;
         }
         self.run_all()?;
         for (request, out) in std::mem::take(&mut self.forwarded_served) {
-            self.settle(request, Some(Response::done(out)), index);
+            self.settle(request, Some(Response::done(out)));
         }
         // If the effects were dropped, the scripts have not run.
         for (request, replies) in scripts.into_iter().filter(|_| self.has_applied_effects) {
@@ -68,7 +67,7 @@ impl<'a> Applying<'a> {
                 response.set_encoded(encoded, ends);
                 response
             });
-            self.settle(request, response, index);
+            self.settle(request, response);
         }
         Ok(())
     }
@@ -77,7 +76,6 @@ impl<'a> Applying<'a> {
     fn run_with_replies(
         &mut self,
         request: Forwarded<'a>,
-        index: u64,
         meter: &mut Meter,
     ) -> Result<(), Unreadable> {
         match request {
@@ -85,13 +83,13 @@ impl<'a> Applying<'a> {
                 let receipts = &self.machine.receipts;
                 let Some(mut segment) = receipts.take(number) else { return Ok(()) };
                 match self.run_segment(&mut segment, meter)? {
-                    Disposition::Deliver => self.settle(request, Some(segment.response), index),
+                    Disposition::Deliver => self.settle(request, Some(segment.response)),
                     Disposition::Block { .. } => receipts.reopen(number, segment),
                 }
             }
             Forwarded::Witnessed(_, outline) => {
                 let Some((outlined, may_block)) = Request::of_outline(outline) else {
-                    self.settle(request, None, index);
+                    self.settle(request, None);
                     return Ok(());
                 };
                 let mut segment = Segment { request: outlined, ..Segment::default() };
@@ -102,7 +100,7 @@ impl<'a> Applying<'a> {
                     false => self.run_segment(&mut segment, meter)?,
                 };
                 if let Disposition::Deliver = disposition {
-                    self.settle(request, Some(segment.response), index);
+                    self.settle(request, Some(segment.response));
                 }
             }
         }
@@ -120,8 +118,9 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Notes that the entry at `index` has executed a request. `response` is `None` if its replies are lost.
-    fn settle(&self, request: Forwarded<'a>, response: Option<Response>, index: u64) {
+    /// Notes that this entry has executed a request. `response` is `None` if its replies are lost.
+    fn settle(&self, request: Forwarded<'a>, response: Option<Response>) {
+        let index = self.index;
         match request {
             Forwarded::Own(number) => {
                 let seen = Seen::Through(Reverse(index.saturating_sub(1)));

@@ -230,7 +230,8 @@ impl ShardMachine {
         let records =
             flight.as_mut().map(|flight| std::mem::take(&mut flight.records)).unwrap_or_default();
         let is_ours = flight.is_some();
-        let mut applying = Applying::new(self, &reader, entry.term, flight.is_some());
+        let mut applying =
+            Applying::new(self, &reader, (entry.term, entry.index), flight.is_some());
         applying.begin(reader.growth_max());
         if !reader.across().is_empty() {
             applying.apply_across(entry.payload.slice_ref(reader.across()))?;
@@ -238,7 +239,7 @@ impl ShardMachine {
         let (mut meter, mut published) = (Meter::new(self.metrics.clone()), Vec::new());
         let listed = match flight {
             None if !reader.receipts().is_empty() => {
-                applying.run_forwarded(reader.receipts(), entry.index, &mut meter)?;
+                applying.run_forwarded(reader.receipts(), &mut meter)?;
                 None
             }
             None => {
@@ -248,7 +249,7 @@ impl ShardMachine {
             Some(InFlight { evictions, drafted, plain, listed, messages, .. }) => {
                 applying.run_preamble(evictions)?;
                 if !drafted.is_empty() {
-                    applying.apply_drafted(drafted, entry.index)?;
+                    applying.apply_drafted(drafted)?;
                     match applying.has_applied_effects {
                         true => published = messages,
                         // Later scripts would be dropped too, for as long as entries follow each other.
@@ -297,7 +298,10 @@ impl ShardMachine {
         segment.response.index = entry.index;
         segment.response.outcome = Outcome::Done;
         let blocked = match disposition {
-            Disposition::Deliver => Err(segment),
+            Disposition::Deliver => {
+                self.witness.note_own(&segment, entry.index);
+                Err(segment)
+            }
             Disposition::Block { is_other } => {
                 // It is logged when the command is served.
                 segment.response.logged.clear();

@@ -43,7 +43,7 @@ fn follow(machine: &ShardMachine, term: u64, writes: &EntryWriter) {
 fn lead(machine: &ShardMachine, segment: &mut Segment) -> String {
     let payload = payload(&segment.request.writes);
     let reader = EntryReader::new(&payload).unwrap();
-    let mut applying = Applying::new(machine, &reader, TERM, true);
+    let mut applying = Applying::new(machine, &reader, (TERM, 1), true);
     let mut meter = Meter::new(machine.metrics.clone());
     assert_eq!(applying.run_segment(segment, &mut meter), Ok(Disposition::Deliver));
     String::from_utf8(segment.response.out.to_vec()).unwrap()
