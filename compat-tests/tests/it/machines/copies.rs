@@ -162,7 +162,8 @@ fn a_second_replacement_does_not_leave_a_shard_with_one_voter() {
     let [first, second] = [paused, other].map(|host| testbed.node_of(host, 0).unwrap());
     machines.started(paused).signal(Signal::STOP);
     let (is_ok, said) = std::thread::scope(|scope| {
-        scope.spawn(|| machines.admin(leader, &format!("replace {first}")));
+        // It gives up waiting after a minute, and the change goes on.
+        scope.spawn(|| machines.try_admin(leader, &format!("replace {first}")));
         wait::until_true("the first to leave", LIMIT, || {
             [leader, other].iter().any(|host| machines.started(*host).log().contains("RemoveNodes"))
         });
@@ -171,6 +172,7 @@ fn a_second_replacement_does_not_leave_a_shard_with_one_voter() {
         tried
     });
     assert!(!is_ok && said.contains("has only 2 of 3 replicas"), "{said}");
+    machines.wait_until(leader, "the first is replaced", |all| counts(all, "shards") == [1, 1, 1]);
     machines.admin(leader, &format!("replace {second}"));
 }
 
