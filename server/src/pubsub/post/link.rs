@@ -239,6 +239,12 @@ impl Link {
 }
 
 impl State {
+    /// Decides whether it is expendable, before a tick. Probes may be answered long before a stream that has stalled.
+    pub(super) fn rate(&mut self, is_erratic: bool, is_needed: bool) {
+        let is_still_silent = self.is_expendable && self.silent_ticks > 0;
+        self.is_expendable = !is_needed && (is_erratic || is_still_silent);
+    }
+
     pub(super) fn has_lease(&self, now: Duration) -> bool {
         self.reach == Reach::Up && now < self.lease_until
     }
@@ -443,6 +449,21 @@ mod tests {
         link.received(&Receipt { offset, ..Receipt::default() }, NOW * 2);
         assert_eq!(send(&link, "other", "c", NOW * 2), (0, Some(0)));
         assert_eq!(link.gap(&link.state.lock()).unwrap().dropped, 1);
+    }
+
+    #[test]
+    fn a_process_that_was_erratic_is_awaited_again_once_its_stream_answers() {
+        let link = Link::new(Peer::Node(2));
+        let is_expendable = |is_erratic, is_needed| {
+            link.state.lock().rate(is_erratic, is_needed);
+            link.tick(true, false, SILENT_TICKS_MAX);
+            link.state.lock().is_expendable
+        };
+        link.received(&greeting(0), NOW);
+        assert!(is_expendable(true, false) && is_expendable(false, false));
+        link.received(&Receipt::default(), NOW);
+        assert!(!is_expendable(false, false) && !is_expendable(false, false));
+        assert!(is_expendable(true, false) && !is_expendable(false, true));
     }
 
     #[test]

@@ -135,7 +135,8 @@ impl Post {
         let needs_all = links.majority_needs(|peer| self.is_erratic(peer));
         for link in &links.all {
             self.health.get().inspect(|it| it.detector().attend_to(&link.peer.process()));
-            link.state.lock().is_expendable = !needs_all && self.is_erratic(&link.peer);
+            let is_erratic = self.is_erratic(&link.peer);
+            link.state.lock().rate(is_erratic, needs_all);
             let ticks_max =
                 self.timeout(&link.peer, self.silence_max()).div_duration_f64(self.tick());
             link.tick(wants_reports, self.has_listeners(), ticks_max as u32);
