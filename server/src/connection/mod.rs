@@ -427,7 +427,7 @@ impl Connection {
                         continue;
                     }
                 }
-                Action::Reply(answer) => self.answer(answer).await,
+                Action::Reply(answer) => self.answer(answer).await?,
                 Action::ReplyLater(answer) => self.answer_later(answer).await?,
                 Action::Search(answer) => self.answer_search(answer).await?,
                 Action::Watch(keys) => {
@@ -478,11 +478,13 @@ impl Connection {
         }
     }
 
-    async fn answer(&mut self, answer: BoxFuture<'static, Reply<'static>>) {
+    async fn answer(&mut self, answer: BoxFuture<'static, Reply<'static>>) -> Result<(), End> {
         self.dispatch.pause_meter();
         let reply = answer.await;
+        self.close_if_unanswered(&reply).await?;
         self.dispatch.reply(&reply);
         self.dispatch.check_lease();
+        Ok(())
     }
 
     /// The same for an answer that may take long.
@@ -493,7 +495,7 @@ impl Connection {
         // Earlier replies must not wait for it.
         self.write().await?;
         let asked_at = Instant::now();
-        self.answer(answer).await;
+        self.answer(answer).await?;
         if self.dispatch.last.is_some_and(|spec| spec.flags.has(Flags::BLOCKING)) {
             self.latency.exclude(asked_at.elapsed());
         }
@@ -507,6 +509,7 @@ impl Connection {
     ) -> Result<(), End> {
         self.write().await?;
         let (reply, bytes) = answer.await;
+        self.close_if_unanswered(&reply).await?;
         shard::copying(bytes, || {
             self.dispatch.reply(&reply);
             drop(reply);
@@ -570,6 +573,18 @@ impl Connection {
         // The replies to earlier commands are certain.
         self.write().await?;
         Err(self.close_unanswered(why))
+    }
+
+    /// The same for the result of a command that has asked shards or nodes itself.
+    async fn close_if_unanswered(&mut self, reply: &Reply<'_>) -> Result<(), End> {
+        match reply {
+            Reply::Error(text)
+                if ["CLUSTERDOWN ", "UNKNOWN "].iter().any(|it| text.starts_with(it)) =>
+            {
+                self.close_if_single_redis(text).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The client sees only a closed connection, so the log has to say why.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use compat_tests::client::is_closed;
 use compat_tests::cluster::Cluster;
 use compat_tests::resp::Value;
 use compat_tests::{http, timing, wait};
@@ -124,6 +125,21 @@ fn a_dead_shard_holds_up_only_commands_on_its_keys() {
         reply.is_ok_and(|reply| reply == Value::Integer(1))
     });
     timing::expect(waited < Duration::from_secs(2), &format!("BRPOP took {waited:?}"));
+}
+
+#[test]
+fn commands_that_ask_a_dead_shard_end_as_if_redis_restarted() {
+    let mut cluster = Cluster::start(3, 1, &[SINGLE_REDIS, &["forward-timeout-ms=500"]].concat());
+    assert_eq!(ask(&mut cluster.client(1), "FT.CREATE index SCHEMA field TAG").text(), "OK");
+    let dead = &tags(&cluster)[0];
+    cluster.kill_node(0);
+    let read = format!("GET {dead}");
+    for line in
+        [&read, "DBSIZE", "RANDOMKEY", "SCAN 0 COUNT 20000", "FT.SEARCH index *", "ACL SETUSER a"]
+    {
+        let reply = patient(&cluster, 1).try_call(&line.split(' ').collect::<Vec<_>>());
+        assert!(reply.as_ref().is_err_and(is_closed), "{line}: {reply:?}");
+    }
 }
 
 #[test]
