@@ -323,8 +323,14 @@ impl Admin {
     }
 
     /// Removes a replica from its Raft groups and from the topology.
-    pub async fn remove_replica(&mut self, node_id: u64) -> Result<(), AdminError> {
-        let request = with_timeout(proto::RemoveReplicaRequest { node_id }, MEMBER_TIMEOUT);
+    /// It is refused if fewer than `voters_min` voters would remain, by leaders from 0.5.0 on.
+    pub async fn remove_replica(
+        &mut self,
+        node_id: u64,
+        voters_min: u32,
+    ) -> Result<(), AdminError> {
+        let request =
+            with_timeout(proto::RemoveReplicaRequest { node_id, voters_min }, MEMBER_TIMEOUT);
         let asked = self.client.remove_replica(request).await;
         self.answer(asked).map(|_| ())
     }
@@ -367,7 +373,7 @@ impl Admin {
     pub async fn carry_out(&mut self, change: &plan::Change) -> Result<(), AdminError> {
         match change.clone() {
             plan::Change::Add(id) => self.add_replica(id).await,
-            plan::Change::Remove(id) => self.remove_replica(id).await,
+            plan::Change::Remove(id) => self.remove_replica(id, 0).await,
             plan::Change::Scale { shards, weights, epoch } => {
                 self.scale(proto::ScaleRequest { shards, epoch, weights }).await.map(drop)
             }

@@ -108,7 +108,7 @@ impl StepExecutor<'_> {
             }
             Step::RemoveReplica(id) => {
                 let (id, snapshot) = (*id, self.snapshot);
-                let remove = |mut node: Admin| async move { node.remove_replica(id).await };
+                let remove = |mut node: Admin| async move { node.remove_replica(id, 0).await };
                 ignore_timeout(snapshot.ask_others(id, remove)).await
             }
             Step::ResetPod(pod_id) => {

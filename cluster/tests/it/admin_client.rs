@@ -275,7 +275,7 @@ async fn answers_and_refusals_are_returned() {
     assert_eq!(admin.scale(to(4)).await, Ok(11));
     let replica = Replica { node_id: 7, ..Replica::default() };
     assert_eq!(admin.reserve_replica(3, replica).await, Ok(10));
-    assert_eq!(admin.remove_replica(3).await, Ok(()));
+    assert_eq!(admin.remove_replica(3, 0).await, Ok(()));
     let refused = admin.add_replica(9).await.unwrap_err().to_string();
     assert!(refused.ends_with("node 9 is a replica of no shard"), "{refused}");
     let none = admin.scale(to(0)).await.unwrap_err().to_string();

@@ -153,7 +153,7 @@ pub(super) async fn remove(args: &AdminArgs, old: u64) -> Result<()> {
     let other =
         others.next_back().ok_or_else(|| Error::Unavailable("no other node answers".into()))?;
     let mut admin = survey.connect(other).await?;
-    admin.remove_replica(old).await?;
+    admin.remove_replica(old, 0).await?;
     println!("node {old} has left: stop its process, and never use its id and data again");
     Ok(())
 }

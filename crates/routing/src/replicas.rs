@@ -94,7 +94,7 @@ pub async fn remove_strays(router: Arc<Router>) {
             let mut members = group.members().into_iter().map(|member| member.node);
             // The next check repeats a failed attempt.
             if let Some(stray) = members.find(|node| topology.has_removed(*node))
-                && group.remove(stray).await.is_ok()
+                && group.remove(stray, 0).await.is_ok()
             {
                 tracing::warn!("removed node {stray} from its group: it had left the cluster");
             }
@@ -144,8 +144,8 @@ pub async fn add(router: &Router, node_id: u64) -> Result<(), ReplicaError> {
     Ok(())
 }
 
-/// Removes a replica from its groups and from the topology.
-pub async fn remove(router: &Router, node_id: u64) -> Result<(), ReplicaError> {
+/// Removes a replica from its groups and from the topology, unless fewer than `voters_min` voters would remain.
+pub async fn remove(router: &Router, node_id: u64, voters_min: u32) -> Result<(), ReplicaError> {
     let topology = router.topology();
     if node_id >= topology.next_node_id() {
         return Err(ReplicaError::Refused(format!("there has never been a node {node_id}")));
@@ -154,7 +154,7 @@ pub async fn remove(router: &Router, node_id: u64) -> Result<(), ReplicaError> {
     let (shard, peer) = (shard.id, replica.peer.to_string());
     for group in groups_of(shard) {
         let request = request(group, node_id, &peer, MemberChange::Remove);
-        change_on_leader(router, shard, request).await?;
+        change_on_leader(router, shard, ChangeMemberRequest { voters_min, ..request }).await?;
     }
     let mut last = ChangeError::Unavailable;
     for _ in 0..ATTEMPTS_MAX {
@@ -196,7 +196,7 @@ pub async fn change_member(
     let changed = match request.change() {
         MemberChange::Add => group.add_learner(request.node_id, &request.peer).await,
         MemberChange::Promote => group.promote(request.node_id).await,
-        MemberChange::Remove => group.remove(request.node_id).await,
+        MemberChange::Remove => group.remove(request.node_id, request.voters_min as usize).await,
         MemberChange::None => {
             return Err(ReplicaError::Refused("the request names no change".into()));
         }
@@ -223,7 +223,13 @@ pub async fn change_member(
 }
 
 fn request(group: GroupId, node_id: u64, peer: &str, change: MemberChange) -> ChangeMemberRequest {
-    ChangeMemberRequest { group, node_id, peer: peer.to_owned(), change: change.into() }
+    ChangeMemberRequest {
+        group,
+        node_id,
+        peer: peer.to_owned(),
+        change: change.into(),
+        voters_min: 0,
+    }
 }
 
 /// The groups that a replica of a shard is a member of. The meta group comes first, so that a failure there

@@ -116,6 +116,11 @@ pub enum MemberError {
     /// A group without voters can do nothing.
     #[error("node {0} is the only voter")]
     LastVoter(NodeId),
+    /// Fewer voters would remain than the caller has asked for.
+    #[error(
+        "without node {0}, its shard's writes would be on too few disks: try again when the shard is complete"
+    )]
+    TooFewVoters(NodeId),
     /// The remaining voters could not commit.
     #[error("without node {node} only {heard} of {voters} voters answer, which is not a majority")]
     NoMajority {
@@ -179,9 +184,13 @@ impl Group {
     /// Removes a replica; waits until that is committed, and briefly until the replica knows of it.
     ///
     /// A leader that is to remove itself transfers leadership and answers [`MemberError::NotLeader`]:
-    /// repeat the request at its successor.
-    pub fn remove(&self, node: NodeId) -> BoxFuture<'_, Result<(), MemberError>> {
-        self.change(move |inner| async move { remove(&inner, node).await })
+    /// repeat the request at its successor. A voter stays if fewer than `voters_min` would remain.
+    pub fn remove(
+        &self,
+        node: NodeId,
+        voters_min: usize,
+    ) -> BoxFuture<'_, Result<(), MemberError>> {
+        self.change(move |inner| async move { remove(&inner, node, voters_min).await })
     }
 
     /// For tests: commits the two sets of voters with which release 0.4 begins to remove a voter.
@@ -255,7 +264,7 @@ async fn promote(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
     commit(inner, ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await
 }
 
-async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
+async fn remove(inner: &Inner, node: NodeId, voters_min: usize) -> Result<(), MemberError> {
     let votes = {
         let metrics = leader_metrics(inner)?;
         if membership(&metrics).get_node(&node).is_none() {
@@ -264,7 +273,7 @@ async fn remove(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
         is_voter(&metrics, node)
     };
     if votes {
-        check_majority(inner, node).await?;
+        check_majority(inner, node, voters_min).await?;
     }
     if node == inner.options.node {
         return Err(transfer_away(inner).await);
@@ -464,7 +473,7 @@ async fn await_removal_notice(inner: &Inner, node: NodeId) {
 }
 
 /// Refuses to remove a voter unless a majority of the remaining voters answers a fresh heartbeat.
-async fn check_majority(inner: &Inner, node: NodeId) -> Result<(), MemberError> {
+async fn check_majority(inner: &Inner, node: NodeId, voters_min: usize) -> Result<(), MemberError> {
     let begun = Instant::now();
     let deadline = begun
         + Duration::from_millis(inner.options.timing.heartbeat_ms) * UNANSWERED_HEARTBEATS_MAX;
@@ -475,6 +484,8 @@ async fn check_majority(inner: &Inner, node: NodeId) -> Result<(), MemberError> 
         let stay: Vec<NodeId> = voters.filter(|voter| *voter != node).collect();
         if stay.is_empty() {
             return Err(MemberError::LastVoter(node));
+        } else if stay.len() < voters_min {
+            return Err(MemberError::TooFewVoters(node));
         }
         let answers = |voter: &&NodeId| {
             **voter == inner.options.node || answered_since(&metrics, **voter, begun)

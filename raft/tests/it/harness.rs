@@ -263,7 +263,7 @@ impl TestCluster {
     /// Removes a node.
     pub(crate) async fn leave(&self, index: usize) -> Result<(), MemberError> {
         let id = TestCluster::id(index);
-        self.change(|group| async move { group.remove(id).await }).await
+        self.change(|group| async move { group.remove(id, 0).await }).await
     }
 
     /// Waits until all running nodes hold the same, and returns it.

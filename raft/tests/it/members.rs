@@ -122,7 +122,7 @@ async fn every_step_can_be_repeated_and_invalid_ones_are_refused() {
     let group = cluster.group(leader).clone();
     let address = cluster.address(3).to_string();
     assert_eq!(group.promote(4).await, Err(MemberError::NotMember(4)));
-    assert_eq!(group.remove(4).await, Ok(()), "who is not in has left");
+    assert_eq!(group.remove(4, 0).await, Ok(()), "who is not in has left");
     assert!(matches!(group.add_learner(4, "no address").await, Err(MemberError::BadAddress(_))));
     for _ in 0..2 {
         cluster
@@ -140,7 +140,7 @@ async fn every_step_can_be_repeated_and_invalid_ones_are_refused() {
         cluster.join(3).await.unwrap();
     }
     let follower = (leader + 1) % 3;
-    let refused = cluster.group(follower).remove(4).await;
+    let refused = cluster.group(follower).remove(4, 0).await;
     assert!(matches!(refused, Err(MemberError::NotLeader { .. })), "{refused:?}");
     for _ in 0..2 {
         cluster.leave(3).await.unwrap();
@@ -151,13 +151,28 @@ async fn every_step_can_be_repeated_and_invalid_ones_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn of_two_removals_at_once_the_one_that_leaves_too_few_voters_is_refused() {
+    let cluster = TestCluster::start(3).await;
+    let leader = cluster.leader().await;
+    let remove = |step| {
+        cluster.change(move |group| async move {
+            group.remove(TestCluster::id((leader + step) % 3), 2).await
+        })
+    };
+    let both = tokio::join!(remove(1), remove(2));
+    let refused = both.0.clone().err().xor(both.1.clone().err());
+    assert!(matches!(refused, Some(MemberError::TooFewVoters(_))), "{both:?}");
+    assert_eq!(voters(&cluster, cluster.leader().await).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_is_needed_for_a_majority_stays() {
     let mut cluster = TestCluster::start(3).await;
     cluster.put("k", "v").await;
     let leader = cluster.leader().await;
     let (dead, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(dead).await;
-    let refused = within(cluster.group(leader).remove(TestCluster::id(other))).await;
+    let refused = within(cluster.group(leader).remove(TestCluster::id(other), 0)).await;
     assert!(
         matches!(refused, Err(MemberError::NoMajority { heard: 1, voters: 2, .. })),
         "{refused:?}"
@@ -252,7 +267,7 @@ async fn leaders_that_die_between_the_steps_leave_nothing_half_done() {
                 group.add_learner(4, &address).await?;
                 group.promote(4).await
             } else {
-                group.remove(4).await
+                group.remove(4, 0).await
             }
         });
         // Some rounds before the first step, some within, some after the last.

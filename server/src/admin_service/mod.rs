@@ -179,7 +179,8 @@ impl Admin for AdminService {
         request: Request<proto::RemoveReplicaRequest>,
     ) -> Result<Response<proto::RemoveReplicaResponse>, Status> {
         let node = self.clustered()?;
-        let removed = replicas::remove(&node.router, request.into_inner().node_id).await;
+        let proto::RemoveReplicaRequest { node_id, voters_min } = request.into_inner();
+        let removed = replicas::remove(&node.router, node_id, voters_min).await;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::RemoveReplicaResponse {}))
     }

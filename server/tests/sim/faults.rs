@@ -530,7 +530,7 @@ fn leave(world: &mut World, host: Host, random: &mut Random) -> bool {
     let (group, leaves) = (server.shard.group().clone(), *random.pick(&voters));
     world.nodes[host].machine.spawn(world.now_ns, async move {
         // Refused if the remaining voters could not commit.
-        let _ = group.remove(leaves).await;
+        let _ = group.remove(leaves, 0).await;
     });
     true
 }

@@ -66,7 +66,8 @@ async fn a_group_drops_a_member_that_has_left_the_cluster_and_does_not_take_it_b
     let first = ports::free_block(3);
     let [client, peer, http] = [0, 1, 2].map(|at| format!("127.0.0.1:{}", first + at));
     let change = MemberChange::Add.into();
-    let adding = ChangeMemberRequest { group: 1, node_id: 3, peer: peer.clone(), change };
+    let adding =
+        ChangeMemberRequest { group: 1, node_id: 3, peer: peer.clone(), change, voters_min: 0 };
     assert!(admin.change_member(adding.clone()).await.unwrap().into_inner().made);
     // As a replica of the other shard, it leaves the topology but not this group.
     let replica = Some(Replica { node_id: 3, client, peer, http });

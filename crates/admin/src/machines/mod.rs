@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use cluster::admin::AdminError;
 use cluster::fleet::{Breakdown, Fleet, Health, Machine, Observation};
-use cluster::plan::{Change, Occupant};
+use cluster::plan::Occupant;
 use cluster::survey::Survey;
 
 use crate::args::AdminArgs;
@@ -68,8 +68,8 @@ pub(crate) async fn set_replicas(args: &AdminArgs, survey: Survey, replicas: u32
 /// `ringfort admin replace`: the node leaves, and its seat gets an empty one.
 pub(crate) async fn replace(args: &AdminArgs, survey: Survey, old: u64) -> Result<()> {
     survey.node(old).ok_or_else(|| Error::no_node(old))?;
-    expect_majority_without(&observe(&survey).await?, old)?;
-    survey.carry_out(&Change::Remove(old)).await?;
+    let voters_min = expect_majority_without(&observe(&survey).await?, old)?;
+    survey.ask_any(Some(old), async |mut node| node.remove_replica(old, voters_min).await).await?;
     let has_left = |seen: &Observation| {
         seen.situation
             .cluster
@@ -83,19 +83,21 @@ pub(crate) async fn replace(args: &AdminArgs, survey: Survey, old: u64) -> Resul
     Ok(())
 }
 
-/// Refuses to take another voter from a shard whose writes would then be on too few disks.
-fn expect_majority_without(seen: &Observation, old: u64) -> Result<()> {
-    let wanted = seen.situation.replicas as usize;
+/// Refuses to take another voter from a shard whose writes would then be on too few disks. Returns how many have to
+/// remain, which the leader checks again, since another replacement may begin meanwhile.
+fn expect_majority_without(seen: &Observation, old: u64) -> Result<u32> {
+    let wanted = seen.situation.replicas;
+    let voters_min = (wanted / 2 + 1).min(wanted.saturating_sub(1));
     for (number, shard) in seen.situation.cluster.shards.iter().enumerate() {
         let voters = shard.voters.len();
-        if shard.voters.contains(&old) && voters < wanted && voters - 1 <= wanted / 2 {
+        if shard.voters.contains(&old) && voters <= voters_min as usize {
             return Err(Error::Refused(format!(
                 "shard {number} has only {voters} of {wanted} replicas, so its writes would be on too few disks \
                  without node {old}: replace that node when the shard is complete again"
             )));
         }
     }
-    Ok(())
+    Ok(voters_min)
 }
 
 fn too_few_machines(replicas: u32, machines: usize) -> Error {

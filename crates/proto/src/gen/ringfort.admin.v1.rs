@@ -1012,6 +1012,9 @@ pub struct AddReplicaResponse {}
 pub struct RemoveReplicaRequest {
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
+    /// The shard's leader refuses to leave fewer voters. Since 0.5.0.
+    #[prost(uint32, tag = "2")]
+    pub voters_min: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveReplicaResponse {}
@@ -1026,6 +1029,9 @@ pub struct ChangeMemberRequest {
     pub peer: ::prost::alloc::string::String,
     #[prost(enumeration = "MemberChange", tag = "4")]
     pub change: i32,
+    /// As in RemoveReplicaRequest.
+    #[prost(uint32, tag = "5")]
+    pub voters_min: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeMemberResponse {
