@@ -6,6 +6,7 @@ mod cpu_quota;
 mod fault;
 mod load;
 mod measurement;
+pub mod stranded;
 mod subscribers;
 mod testbed;
 mod threads;

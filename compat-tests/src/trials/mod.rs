@@ -13,6 +13,7 @@ pub mod resends;
 pub mod restores;
 pub mod upgrade;
 mod upgrade_machines;
+mod upgrade_replies;
 
 use std::time::Duration;
 

@@ -64,6 +64,9 @@ pub(super) fn run(options: TrialOptions) -> String {
     if Release::of(&older).version == "0.3.0" {
         join_unfinished_cluster(&older);
     }
+    if Release::of(&older).version == "0.4.0" {
+        super::upgrade_replies::run(&older);
+    }
     println!("{}", super::upgrade_machines::run(&older));
     let mut upgrade = Upgrade::start(&older, options.seed);
     for round in 0..options.rounds {

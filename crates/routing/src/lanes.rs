@@ -1,5 +1,5 @@
-//! The lanes of this node's writes to other shards. A shard's replicas keep the replies to the last request in each
-//! lane, so their memory is bounded by the requests in flight (`crates/shard/src/witness.rs`).
+//! The lanes of this node's forwarded writes. A shard's replicas keep the replies to the last request in each
+//! lane, so their memory is bounded by the requests in flight (`crates/shard/src/witness`).
 
 use std::collections::BTreeMap;
 

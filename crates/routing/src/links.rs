@@ -235,7 +235,7 @@ impl Links {
         self.ask((to, Way::Main), request, deadline).await.map(|answer| answer.encoded)
     }
 
-    /// Lets a replica of another shard drop the replies to these requests. If the message is lost, it does so later.
+    /// Lets a replica drop the replies to these requests. If the message is lost, it does so later.
     pub(crate) fn release(&self, to: NodeId, shard: u32, released: Vec<proto::Receipt>) {
         let inquiry = Some(proto::Inquiry { released, ..proto::Inquiry::default() });
         let request = ExecuteRequest { inquiry, ..self.request(shard, Instant::now()) };

@@ -330,15 +330,24 @@ impl Shard {
 /// Requests that a follower forwards to this shard's leader.
 impl Shard {
     /// On the follower: expects a request in the log, if that needs a receipt.
-    pub fn expect(&self, request: &Request) -> Option<Expectation<'_>> {
-        self.needs_receipt(request).then(|| self.receipts.expect(request, self.group.term()))
+    pub fn expect(&self, request: &Request, lane: Option<u32>) -> Option<Expectation<'_>> {
+        self.needs_receipt(request).then(|| self.receipts.expect(request, self.group.term(), lane))
+    }
+
+    /// On the follower: whether a snapshot would bring the replies to a request, if that had a lane.
+    pub fn saves_replies_to(&self, request: &Request) -> bool {
+        self.keyspace.level() >= base::level::HEALTH && self.may_have_lane(request)
     }
 
     /// An id for a request to another shard, if that needs a receipt and its outline fits into the log.
     pub fn id_for_witnesses(&self, request: &Request) -> Option<RequestId> {
-        let fits =
-            request.scripts().is_some() || request.outline_bytes() <= witness::OUTLINE_BYTES_MAX;
-        (fits && self.needs_receipt(request)).then(|| self.receipts.next_id())
+        self.may_have_lane(request).then(|| self.receipts.next_id())
+    }
+
+    fn may_have_lane(&self, request: &Request) -> bool {
+        self.needs_receipt(request)
+            && (request.scripts().is_some()
+                || request.outline_bytes() <= witness::OUTLINE_BYTES_MAX)
     }
 
     /// Not if it can simply be sent again. Large requests do without, since the leader would have to copy them to put

@@ -9,8 +9,10 @@
 //!   receipt. The request was never executed, and can be sent again.
 //!
 //! Invariant: a request is expected here from before it is sent until its outcome is known, so apply cannot pass its
-//! receipt unnoticed. A snapshot can, so it makes all expected outcomes unknown.
+//! receipt unnoticed. A snapshot can. It has the replies to requests with a lane (`witness`); of the others, it is
+//! never said afterwards that they were not executed.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,14 +20,22 @@ use keyspace::entry::RequestId;
 use parking_lot::Mutex;
 use resp::Protocol;
 
-use crate::request::{Receipt, Request, Response, Segment};
+use crate::request::{Outcome, Receipt, Request, Response, Seen, Segment};
+use crate::witness::{Subject, Witness};
 
 /// The forwarded requests in flight. Bounded, since a connection has at most one.
 pub(crate) struct Receipts {
     boot: u64,
     last_number: AtomicU64,
     /// By number.
-    expected: Mutex<HashMap<u64, Progress>>,
+    expected: Mutex<HashMap<u64, Expected>>,
+}
+
+struct Expected {
+    progress: Progress,
+    lane: Option<u32>,
+    /// A snapshot has replaced entries that may have executed it.
+    may_be_missed: bool,
 }
 
 /// How far an expected request has come.
@@ -59,11 +69,16 @@ impl Receipts {
     }
 
     /// Expects a request that is about to be sent to the leader of `term`.
-    pub(crate) fn expect(&self, request: &Request, term: u64) -> Expectation<'_> {
+    pub(crate) fn expect(
+        &self,
+        request: &Request,
+        term: u64,
+        lane: Option<u32>,
+    ) -> Expectation<'_> {
         let id = self.next_id();
-        let open = Progress::Open(Some(Segment::of(request.without_writes())));
-        self.expected.lock().insert(id.number, open);
-        Expectation { receipts: self, receipt: Receipt { id, term, lane: None } }
+        let progress = Progress::Open(Some(Segment::of(request.without_writes())));
+        self.expected.lock().insert(id.number, Expected { progress, lane, may_be_missed: false });
+        Expectation { receipts: self, receipt: Receipt { id, term, lane } }
     }
 
     /// A new id for a request of this process.
@@ -73,7 +88,7 @@ impl Receipts {
 
     /// The client of an expected request, or 0.
     pub(crate) fn client(&self, number: u64) -> u64 {
-        match self.expected.lock().get(&number) {
+        match self.expected.lock().get(&number).map(|it| &it.progress) {
             Some(Progress::Open(Some(segment))) => segment.request.client,
             _ => 0,
         }
@@ -86,7 +101,7 @@ impl Receipts {
 
     /// The protocol for the reply of a blocked request; `None`: it is not expected, or wants no reply.
     pub(crate) fn encoding(&self, number: u64) -> Option<Protocol> {
-        match self.expected.lock().get(&number)? {
+        match &self.expected.lock().get(&number)?.progress {
             Progress::Open(Some(segment)) if !segment.request.is_silent() => {
                 Some(segment.request.protocol)
             }
@@ -96,7 +111,7 @@ impl Receipts {
 
     /// Lends an expected request's segment to apply, which then calls [`Receipts::reopen`] or [`Receipts::settle`].
     pub(crate) fn take(&self, number: u64) -> Option<Box<Segment>> {
-        match self.expected.lock().get_mut(&number)? {
+        match &mut self.expected.lock().get_mut(&number)?.progress {
             Progress::Open(segment) => segment.take(),
             Progress::Settled(_) => None,
         }
@@ -113,27 +128,44 @@ impl Receipts {
     }
 
     fn advance(&self, number: u64, to: Progress) {
-        if let Some(progress @ Progress::Open(_)) = self.expected.lock().get_mut(&number) {
+        if let Some(Expected { progress: progress @ Progress::Open(_), .. }) =
+            self.expected.lock().get_mut(&number)
+        {
             *progress = to;
         }
     }
 
     /// Called before a snapshot replaces the state.
-    pub(crate) fn lose_all(&self) {
+    pub(crate) fn begin_restoring(&self) {
+        self.expected.lock().values_mut().for_each(|expected| expected.may_be_missed = true);
+    }
+
+    /// Settles the requests whose replies have come with a snapshot of the entries up to `index`.
+    pub(crate) fn restored(&self, witness: &Witness, index: u64) {
         #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
-        for progress in self.expected.lock().values_mut() {
-            if let Progress::Open(_) = progress {
-                *progress = Progress::Settled(Verdict::Lost);
+        for (&number, Expected { progress, lane, .. }) in self.expected.lock().iter_mut() {
+            let id = RequestId { boot: self.boot, number };
+            if let (Progress::Open(_), &mut Some(lane)) = (&*progress, lane)
+                && let Some(response) = witness.response(Subject { id, lane })
+            {
+                let seen = Seen::Through(Reverse(0));
+                let response = Response { outcome: Outcome::Done, index, seen, ..response };
+                *progress = Progress::Settled(Verdict::Executed(response));
             }
         }
     }
 }
 
 impl Expectation<'_> {
-    /// Takes the verdict; `None`: no entry that is applied here has executed the request.
-    pub fn verdict(&self) -> Option<Verdict> {
-        match self.receipts.expected.lock().get_mut(&self.receipt.id.number)? {
-            Progress::Open(_) => None,
+    /// Takes the verdict; `None`: it is too early to tell. `is_too_late`: before this call, every entry that could
+    /// execute the request was applied here.
+    pub fn verdict(&self, is_too_late: bool) -> Option<Verdict> {
+        let mut all = self.receipts.expected.lock();
+        let expected = all.get_mut(&self.receipt.id.number)?;
+        match &mut expected.progress {
+            Progress::Open(_) if !is_too_late => None,
+            Progress::Open(_) if expected.may_be_missed => Some(Verdict::Lost),
+            Progress::Open(_) => Some(Verdict::Never),
             Progress::Settled(verdict) => Some(std::mem::replace(verdict, Verdict::Lost)),
         }
     }

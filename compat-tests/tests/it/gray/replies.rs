@@ -1,28 +1,19 @@
 //! Popped jobs reach their workers although the leader changes while the replies are on their way.
 
-use std::time::Duration;
+use std::process::Command;
 
-use compat_tests::client::Client;
 use compat_tests::gray::Testbed;
-use compat_tests::machines::{LIMIT, Machines, PASSWORD};
+use compat_tests::gray::stranded::{POPS, Stranded, patient_client, popped};
+use compat_tests::machines::{LIMIT, Machines};
 use compat_tests::resp::Value;
-use compat_tests::{timing, wait};
-use rustix::process::Signal;
+use compat_tests::wait;
 
 /// Not the shard whose replicas accept the connections, so that they have to ask its followers.
 const SHARD: usize = 1;
 const WORKERS: usize = 24;
 /// The replies need five seconds.
 const LARGE: Case = Case { shard: SHARD, options: "--single-redis", rate: "56mbit", last_mib: 10 };
-const POPS: [&str; 3] =
-    ["BRPOP {} 0\r\n", "RPOP {}\r\n", "EVAL \"return redis.call('RPOP', KEYS[1])\" 1 {}\r\n"];
 const KEPT_BYTES: &str = "ringfort_standby_replies_bytes";
-
-fn log_in(machines: &Machines, host: usize) -> Client {
-    let mut client = Client::connect_within(machines.port(host), LIMIT).expect("it listens");
-    assert_eq!(client.call(&["AUTH", PASSWORD]).text(), "OK");
-    client
-}
 
 /// Jobs of 1 MiB on their way to a machine with a slow link.
 struct Case {
@@ -67,66 +58,39 @@ fn large_jobs_reach_their_workers_although_they_take_longer_than_the_forward_tim
 
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
-fn workers_wait_for_a_follower_that_alone_has_their_jobs() {
-    expect_jobs_from(|[_, follower, _]| follower);
+fn workers_get_their_jobs_although_every_replica_has_restarted() {
+    let mut testbed = Testbed::new(Machines::create(6, 6), 6);
+    testbed.form_with(2, Stranded::OPTIONS);
+    let (stranded, _, replicas) = Stranded::without_replica(&testbed);
+    replicas.into_iter().for_each(|host| stranded.restart(&mut testbed, host));
+    testbed.machines.network().heal();
+    stranded.expect_jobs();
 }
 
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
-fn workers_wait_for_a_leader_that_alone_has_their_jobs() {
-    expect_jobs_from(|[leader, _, _]| leader);
-}
-
-/// While the workers' machine is cut off, all replicas but one restart. That one is chosen from the machines of the
-/// leader and the followers, and pauses when the workers' machine is back.
-fn expect_jobs_from(choose: fn([usize; 3]) -> usize) {
-    /// Several times as long as a node takes to call another unresponsive.
-    const PAUSE: Duration = Duration::from_secs(4);
-    let mut testbed = Testbed::new(Machines::create(6, 6), 6);
-    testbed.form_with(2, "--single-redis --set forward-timeout-ms=120000");
-    let (leader, queue) = (testbed.leader_of(SHARD), testbed.key_in(SHARD));
-    let (followers, strangers): (Vec<usize>, Vec<usize>) = (0..6)
-        .filter(|host| *host != leader)
-        .partition(|host| testbed.node_of(*host, SHARD).is_some());
-    let (host, replicas) = (strangers[0], [leader, followers[0], followers[1]]);
-    let mut producer = log_in(&testbed.machines, leader);
-    let mut workers = POPS.map(|_| log_in(&testbed.machines, host));
-    let pops = POPS.map(|pop| pop.replace("{}", &queue));
-    workers[0].send(pops[0].as_bytes()).expect("it reads");
-    wait::until_true("a worker to block", LIMIT, || {
-        workers[1].call(&["INFO", "clients"]).text().contains("blocked_clients:1")
+fn workers_get_their_jobs_although_their_replica_needs_a_snapshot() {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.form_with(3, &format!("{} --set checkpoint-log-bytes=1mb", Stranded::OPTIONS));
+    let (leader, key) = (testbed.leader_of(0), testbed.key_in(0));
+    let host = (leader + 1) % 3;
+    let snapshots = || testbed.machines.started(host).log().matches("receiving a snapshot").count();
+    let (before, stranded) = (snapshots(), Stranded::at(&testbed, host, 0));
+    let mut client = patient_client(&testbed, leader);
+    wait::until_true("the log to be purged", LIMIT, || {
+        (0..16).for_each(|_| _ = client.call(&[b"SET", key.as_bytes(), &vec![0; 1 << 19]]));
+        testbed.metric(leader, "ringfort_raft_purged_index")[&0] > stranded.applied
     });
-    let network = testbed.machines.network();
-    network.cut(leader, host);
-    producer.call(&["LPUSH", &queue, "job", "job", "job"]).integer();
-    (1..3).for_each(|it| workers[it].send(pops[it].as_bytes()).expect("it reads"));
-    timing::until_true("the pops", PAUSE, || producer.call(&["LLEN", &queue]).integer() == 0);
-    network.isolate(host);
-
-    let applied = testbed.metric(leader, "ringfort_raft_applied_index")[&SHARD];
-    for restarted in replicas.into_iter().filter(|it| *it != choose(replicas)) {
-        // A start from a later checkpoint leaves nothing of the replies.
-        wait::until_true("a checkpoint", LIMIT, || {
-            log_in(&testbed.machines, restarted).call(&["SAVE"]);
-            testbed.metric(restarted, "ringfort_raft_checkpoint_index")[&SHARD] >= applied
-        });
-        testbed.machines.kill(restarted);
-        testbed.machines.start(restarted);
-        testbed.machines.wait_until_ready(restarted);
-    }
-    testbed.machines.started(choose(replicas)).signal(Signal::STOP);
+    // They would still deliver the entries and the replies.
+    wait::until_true("the connections to the leader to end", LIMIT, || {
+        let on = testbed.machines.network().on(host);
+        let ss = ["ss", "-Htn", "state", "established", "dst", &testbed.machines.ip(leader)];
+        let listed = Command::new(&on[0]).args(&on[1..]).args(ss).output().unwrap();
+        listed.status.success() && listed.stdout.is_empty()
+    });
     testbed.machines.network().heal();
-    assert_eq!(log_in(&testbed.machines, host).call(&["LLEN", &queue]).integer(), 0);
-    std::thread::sleep(PAUSE);
-    testbed.machines.started(choose(replicas)).signal(Signal::CONT);
-    workers.iter_mut().for_each(|worker| assert_eq!(popped(worker).text(), "job"));
-}
-
-fn popped(worker: &mut Client) -> Value {
-    match worker.reply().expect("the worker gets its job") {
-        Value::Array(mut popped) => popped.remove(1),
-        job => job,
-    }
+    stranded.expect_jobs();
+    assert!(snapshots() > before, "the log has brought the replies");
 }
 
 /// Calls `change` with the leader's machine and the one without workers, once all jobs are popped.
@@ -135,14 +99,14 @@ fn expect_every_job(case: &Case, change: impl FnOnce(&mut Testbed, usize, usize)
     testbed.form_with(3, case.options);
     let (leader, queue) = (testbed.leader_of(case.shard), testbed.key_in(case.shard));
     let [host, other] = [1, 2].map(|it| (leader + it) % 3);
-    let mut producer = log_in(&testbed.machines, other);
+    let mut producer = patient_client(&testbed, other);
     for number in 0..WORKERS {
         producer.call(&[b"LPUSH", queue.as_bytes(), &case.job(number)]).integer();
     }
     let applied = |host| testbed.metric(host, "ringfort_raft_applied_index")[&case.shard];
     let pushed = applied(leader);
     wait::until_true("the jobs to be replicated", LIMIT, || applied(host) >= pushed);
-    let mut workers = Vec::from_iter((0..WORKERS).map(|_| log_in(&testbed.machines, host)));
+    let mut workers = Vec::from_iter((0..WORKERS).map(|_| patient_client(&testbed, host)));
     testbed.machines.network().throttle(host as u16, case.rate);
     for (worker, pop) in workers.iter_mut().zip(POPS.iter().cycle()) {
         worker.send(pop.replace("{}", &queue).as_bytes()).expect("it reads");

@@ -147,7 +147,8 @@ pub struct Receipt {
     /// The request is executed in this term or never.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// The sender has no replica of the shard, so the followers keep the replies until the next request in this lane.
+    /// The replicas keep the replies until the next request in this lane. From feature level 5 on, also of a sender that
+    /// is one of them.
     #[prost(uint32, optional, tag = "4")]
     pub lane: ::core::option::Option<u32>,
 }
@@ -227,6 +228,24 @@ pub mod testimony {
             }
         }
     }
+}
+/// The last request in a lane, as checkpoints store it. From feature level 5 on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptReplies {
+    /// As in Receipt.
+    #[prost(fixed64, tag = "1")]
+    pub boot: u64,
+    #[prost(uint32, tag = "2")]
+    pub lane: u32,
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// As in ExecuteResponse.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub replies: ::prost::bytes::Bytes,
+    #[prost(uint32, repeated, tag = "5")]
+    pub ends: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, tag = "6")]
+    pub age_minutes: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct User {

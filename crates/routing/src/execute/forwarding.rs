@@ -46,7 +46,7 @@ pub(super) async fn forward(
             await_messages(router, shard).await;
         }
     }
-    if let Some(Trace::Witnessed(receipt, lane)) = &mut trace {
+    if let Some((receipt, lane)) = trace.as_mut().and_then(|it| Some((it.receipt(), it.lane()?))) {
         let response = &segment.response;
         if response.outcome == Outcome::Done {
             lane.committed = response.index;
@@ -54,7 +54,7 @@ pub(super) async fn forward(
         if response.out.len() > UNRELEASED_BYTES_MAX
             || matches!(response.outcome, Outcome::Unknown(_))
         {
-            lane.release(*receipt);
+            lane.release(receipt);
         }
     }
     if let (Some(report), Some(server)) = (segment.response.report.take(), server) {

@@ -25,7 +25,8 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a forwarded request can be found.
 pub(super) enum Trace<'a> {
-    Own(Expectation<'a>),
+    /// With a lane, a snapshot has its replies too.
+    Own(Expectation<'a>, Option<Lane<'a>>),
     Witnessed(Receipt, Lane<'a>),
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn settle(
 }
 
 impl<'a> Trace<'a> {
-    /// For a request that is about to be sent. Only a single Redis has the followers of other shards compute replies.
+    /// For a request that is about to be sent. Only a single Redis has the other replicas compute replies.
     pub(super) fn of(
         router: &'a Router,
         (leader, shard): (NodeId, u32),
@@ -97,7 +98,12 @@ impl<'a> Trace<'a> {
         if shard == router.shard.id()
             && (router.shard.group().hears_leader() || router.is_in_cluster())
         {
-            return router.shard.expect(request).map(Trace::Own);
+            let has_lane =
+                router.mode().is_single_redis() && router.shard.saves_replies_to(request);
+            let reign = Reign { shard, leader, term: router.shard.group().term() };
+            let lane = has_lane.then(|| router.lanes.take(reign));
+            let expectation = router.shard.expect(request, lane.as_ref().map(|it| it.number))?;
+            return Some(Trace::Own(expectation, lane));
         }
         let id =
             router.mode().is_single_redis().then(|| router.shard.id_for_witnesses(request))??;
@@ -108,8 +114,15 @@ impl<'a> Trace<'a> {
 
     pub(super) fn receipt(&self) -> Receipt {
         match self {
-            Trace::Own(expectation) => expectation.receipt,
+            Trace::Own(expectation, _) => expectation.receipt,
             Trace::Witnessed(receipt, _) => *receipt,
+        }
+    }
+
+    pub(super) fn lane(&mut self) -> Option<&mut Lane<'a>> {
+        match self {
+            Trace::Own(_, lane) => lane.as_mut(),
+            Trace::Witnessed(_, lane) => Some(lane),
         }
     }
 
@@ -121,12 +134,12 @@ impl<'a> Trace<'a> {
         last_possible: Option<u64>,
     ) -> Option<Verdict> {
         match self {
-            Trace::Own(expectation) => {
+            Trace::Own(expectation, _) => {
                 let group = router.shard.group();
                 // Before the verdict is read: the entry with the receipt may be applied in between.
                 let is_too_late = group.applied_term() > expectation.receipt.term
                     || last_possible.is_some_and(|index| group.applied() >= index);
-                expectation.verdict().or(is_too_late.then_some(Verdict::Never))
+                expectation.verdict(is_too_late)
             }
             Trace::Witnessed(receipt, lane) => {
                 let inquiry = Inquiry {
@@ -143,7 +156,7 @@ impl<'a> Trace<'a> {
     /// Whether the shard has a reachable leader, and the verdict is only late.
     fn is_under_way(&self, router: &Router, witnesses: &Witnesses<'_>) -> bool {
         let (shard, may_tell) = match self {
-            Trace::Own(_) => (router.shard.id(), router.shard.group().lag() > 0),
+            Trace::Own(..) => (router.shard.id(), router.shard.group().lag() > 0),
             Trace::Witnessed(_, lane) => (lane.reign.shard, witnesses.may_tell()),
         };
         may_tell && router.leader_of(shard).is_some_and(|leader| router.reaches(leader))
@@ -154,7 +167,7 @@ impl<'a> Trace<'a> {
     async fn revoke(&self, router: &Router, deadline: Instant) -> Option<u64> {
         let (receipt, group) = (self.receipt(), router.shard.group());
         let (shard, (term, leader)) = match self {
-            Trace::Own(_) => {
+            Trace::Own(..) => {
                 let leader = group.leader()?;
                 let age_max = router.peers.timeout(leader, HEARTBEAT_AGE_MAX);
                 (group.leader_heard_ago()? < age_max)
@@ -171,13 +184,13 @@ impl<'a> Trace<'a> {
     }
 }
 
-/// Tells the replicas of other shards which replies they need not keep, for as long as the node lives.
+/// Tells the other replicas which replies they need not keep, for as long as the node lives.
 pub(crate) async fn send_releases(router: Arc<Router>) {
     loop {
         let released = router.lanes.take_released().await;
         for shard in router.topology().shards() {
             let Some(by_lane) = released.get(&shard.id) else { continue };
-            for replica in &shard.replicas {
+            for replica in shard.replicas.iter().filter(|it| it.node_id != router.node_id()) {
                 let receipts = by_lane.values().map(|receipt| (*receipt).into());
                 router.links.release(replica.node_id, shard.id, receipts.collect());
             }

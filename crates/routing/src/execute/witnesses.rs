@@ -1,4 +1,4 @@
-//! Asks the replicas of another shard what became of a request (`crates/shard/src/witness.rs`).
+//! Asks the replicas of another shard what became of a request (`crates/shard/src/witness`).
 //!
 //! Each replica has one inquiry at a time, which is not given up while its stream lasts. The answer may have large
 //! replies, and a slow link would never carry them if they were asked for again and again.
@@ -88,7 +88,9 @@ impl<'a> Witnesses<'a> {
     fn send_inquiries(&mut self, shard: &Shard, leader: NodeId, inquiry: &Inquiry) {
         // Mostly the leader has failed, or its replies are on their way already.
         let asks_leader = self.lost_since.is_some() || shard.replicas.len() == 1;
-        let nodes = shard.replicas.iter().map(|replica| replica.node_id);
+        // A replica keeps no replies to its own requests.
+        let nodes =
+            shard.replicas.iter().map(|it| it.node_id).filter(|it| *it != self.router.node_id());
         let nodes = nodes.filter(|it| !self.lost.contains(it) && (asks_leader || *it != leader));
         self.open = nodes.map(|node| (node, self.open.get(&node) == Some(&true))).collect();
         let deadline = Instant::now() + WAIT_MAX;

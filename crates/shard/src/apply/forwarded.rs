@@ -1,5 +1,5 @@
 //! Applies another leader's entry with receipts, and keeps replies in case that leader fails before it answers: to this
-//! node's own requests (`receipts`), and to those from other shards (`witness`).
+//! node's own requests (`receipts`), and to those of other nodes (`witness`).
 
 use std::cmp::Reverse;
 
@@ -19,7 +19,7 @@ use crate::witness::Subject;
 pub(super) enum Forwarded<'a> {
     /// By this node, with this number.
     Own(u64),
-    /// By a node of another shard, with its outline.
+    /// By another node, with its outline.
     Witnessed(Subject, &'a [u8]),
 }
 
@@ -34,8 +34,8 @@ impl<'a> Applying<'a> {
         let (mut plain, mut scripts) = (Vec::new(), Vec::new());
         while let Some((id, witnessed, execution)) = table.next_receipt().map_err(of_entry)? {
             let request = match witnessed {
+                _ if receipts.is_own(id) => Forwarded::Own(id.number),
                 Some(it) => Forwarded::Witnessed(Subject { id, lane: it.lane }, it.outline),
-                None if receipts.is_own(id) => Forwarded::Own(id.number),
                 None => continue,
             };
             match execution {

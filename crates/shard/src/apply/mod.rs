@@ -38,7 +38,7 @@ use crate::scripts::Scripts;
 use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
 use crate::watch::Watches;
-use crate::witness::Witness;
+use crate::witness::{PinnedReplies, WITNESS_UNIT, Witness};
 
 mod across;
 mod applying;
@@ -54,7 +54,7 @@ mod skipping;
 pub(crate) struct ShardMachine {
     /// The data.
     pub keyspace: Arc<Keyspace>,
-    /// Replies to requests from other shards.
+    /// Replies to requests from other nodes.
     pub witness: Arc<Witness>,
     /// The batches in flight, whose clients wait for replies.
     pub batcher: Arc<Batcher>,
@@ -109,10 +109,12 @@ impl Machine for ShardMachine {
             !self.slots.is_standalone() && self.keyspace.level() >= level::TRANSACTIONS;
         let ledger = has_ledger
             .then(|| self.across.look(|state| state.participant.ledger.records()).encode_to_vec());
+        let has_replies = !self.slots.is_standalone() && self.keyspace.level() >= level::HEALTH;
         Box::new(PinnedShard {
             keyspace: self.keyspace.pin(since),
             slots: self.slots.pin(),
             ledger,
+            replies: has_replies.then(|| self.witness.pin()),
         })
     }
 
@@ -121,7 +123,7 @@ impl Machine for ShardMachine {
         self.slots.begin_restoring();
         self.watches.break_all();
         self.batcher.flights.begin_restoring();
-        self.receipts.lose_all();
+        self.receipts.begin_restoring();
         self.witness.missed_through(u64::MAX);
         let _replacing = self.psync.begin_replacing();
         self.keyspace.clear();
@@ -137,6 +139,10 @@ impl Machine for ShardMachine {
                 for record in ledger.map_err(|bad| format!("the ledger: {bad}"))?.records {
                     self.across.apply(record)?;
                 }
+                continue;
+            }
+            if unit == WITNESS_UNIT {
+                self.witness.restore_unit(&bytes.join()?)?;
                 continue;
             }
             if unit >= SLOTS_UNIT {
@@ -163,6 +169,7 @@ impl Machine for ShardMachine {
         self.notifier.state_replaced(last);
         self.consistency.replaced(last);
         self.witness.missed_through(last);
+        self.receipts.restored(&self.witness, last);
         self.watches.history.add(last, None);
     }
 
@@ -440,6 +447,7 @@ struct PinnedShard {
     keyspace: keyspace::Pin,
     slots: PinnedSlots,
     ledger: Option<Vec<u8>>,
+    replies: Option<PinnedReplies>,
 }
 
 impl Pinned for PinnedShard {
@@ -448,10 +456,12 @@ impl Pinned for PinnedShard {
     }
 
     fn write_unit(&mut self, write: &mut dyn FnMut(UnitId, &[u8])) -> Option<UnitId> {
-        self.keyspace.write_unit(write).or_else(|| self.slots.write_unit(write)).or_else(|| {
+        let unit = self.keyspace.write_unit(write).or_else(|| self.slots.write_unit(write));
+        unit.or_else(|| {
             write(LEDGER_UNIT, &self.ledger.take()?);
             Some(LEDGER_UNIT)
         })
+        .or_else(|| Some(self.replies.take()?.write_unit(write)))
     }
 }
 

@@ -98,14 +98,14 @@ impl TestShard {
     /// Closes and applies a batch of one command that the follower forwarded to the leader of `term`.
     fn forward(&mut self, line: &str, receipts: &Receipts, term: u64) -> (Client, Option<String>) {
         let (mut segment, client) = segment(&self.leader.blocked, line);
-        let expectation = receipts.expect(&segment.request, term);
+        let expectation = receipts.expect(&segment.request, term, None);
         segment.request.receipt = Some(expectation.receipt);
         self.batch += 1;
         let batch = Batch { number: self.batch, fence: Some(TERM) };
         let payload =
             self.closer.close(batch, Contents::of_plain(vec![segment]), NOW_MS, Preamble::None);
         self.apply((self.batch, payload.unwrap()));
-        let replies = expectation.verdict().map(|verdict| match verdict {
+        let replies = expectation.verdict(false).map(|verdict| match verdict {
             Verdict::Executed(response) => response.out.escape_ascii().to_string(),
             Verdict::Lost | Verdict::Never => "lost".into(),
         });
@@ -198,9 +198,10 @@ fn a_forwarded_pop_is_executed_only_in_the_term_of_its_receipt() {
 fn a_snapshot_makes_the_outcome_of_a_forwarded_pop_unknown() {
     let follower = machine(2);
     let (segment, _) = segment(&follower.blocked, "blpop k 0");
-    let expectation = follower.receipts.expect(&segment.request, TERM);
+    let expectation = follower.receipts.expect(&segment.request, TERM, None);
     follower.restore(&mut std::iter::empty()).unwrap();
-    assert!(matches!(expectation.verdict(), Some(Verdict::Lost)));
+    assert!(expectation.verdict(false).is_none(), "a later entry may still serve it");
+    assert!(matches!(expectation.verdict(true), Some(Verdict::Lost)));
 }
 
 #[test]

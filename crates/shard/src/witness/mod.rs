@@ -1,11 +1,14 @@
 //! Keeps the replies to requests from nodes of other shards, which cannot look into this log if the leader fails before
-//! it answers (decision 0032).
+//! it answers (decision 0032). Also to those from this shard's followers, which may get a snapshot instead of the log.
+//! Checkpoints and snapshots have them too (`saved`).
 //!
 //! A sender has at most one request in each of its *lanes*, so a replica keeps only the last request of each. It
 //! keeps long replies only until the sender has them: they may be all that is left of a popped element.
 //!
 //! Invariant: a request is said never to have run only if this process has applied every entry that could have run it,
 //! and has forgotten nothing of them.
+
+mod saved;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use prost::Message;
 use proto::forward::testimony::Finding;
 use proto::forward::{Inquiry, Testimony};
 
+pub(crate) use self::saved::{PinnedReplies, WITNESS_UNIT};
 use crate::receipts::Verdict;
 use crate::request::{Outcome, Receipt, Request, Response, Segment};
 
@@ -33,10 +37,10 @@ const BYTES_MAX: usize = 768 << 20;
 /// A sender that has stopped releases nothing. So beyond this many bytes, long replies are kept for only so many
 /// periods, which is longer than any election.
 const LASTING_BYTES_MAX: usize = 16 << 20;
-const AGE_MAX: u8 = 10;
+const AGE_MAX: u16 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// Lanes of all senders, those that have stopped included. Beyond this all are forgotten.
+/// Lanes of all senders, those that have stopped included. Beyond this the old ones are forgotten, or else all.
 const LANES_MAX: usize = 65_536;
 
 /// A request in its lane.
@@ -66,10 +70,14 @@ struct Executed {
     /// With the ends of a transaction's replies; `None`: they are lost or released.
     replies: Option<(Bytes, Vec<u32>)>,
     /// In periods.
-    age: u8,
+    age: u16,
 }
 
 impl Executed {
+    fn new(subject: Subject, replies: Option<(Bytes, Vec<u32>)>) -> Executed {
+        Executed { number: subject.id.number, replies, age: 0 }
+    }
+
     fn bytes(&self) -> usize {
         self.replies.as_ref().map_or(0, |(replies, ends)| replies.len() + size_of_val(&ends[..]))
     }
@@ -89,13 +97,13 @@ impl Witness {
             return;
         }
         if memory.last.len() >= LANES_MAX {
-            *memory = Memory::blind_through(index);
+            memory.make_room(index);
         }
         let replies = response.map(|response| {
             let ends = response.ends();
             (Vec::from(response.out).into_boxed_slice().into(), ends)
         });
-        memory.keep(subject, replies, BYTES_MAX);
+        memory.keep(subject, Executed::new(subject, replies), BYTES_MAX);
     }
 
     /// The same on the leader, which has executed the request itself. Its answer may be lost, and all followers may
@@ -115,9 +123,20 @@ impl Witness {
             let Some(subject) = lane.map(|lane| Subject { id, lane }) else { continue };
             let last = memory.number_in_lane(subject);
             if last.map_or(memory.last.len() < LANES_MAX, |last| last <= id.number) {
-                memory.keep(subject, None, BYTES_MAX);
+                memory.keep(subject, Executed::new(subject, None), BYTES_MAX);
             }
         }
+    }
+
+    /// The replies to a request, if they are kept.
+    pub(crate) fn response(&self, Subject { id, lane }: Subject) -> Option<Response> {
+        let memory = self.0.lock();
+        let last = memory.last.get(&(id.boot, lane)).filter(|last| last.number == id.number)?;
+        let (replies, ends) = last.replies.clone()?;
+        drop(memory);
+        let mut response = Response::default();
+        response.set_encoded(&replies, ends);
+        Some(response)
     }
 
     /// The bytes of the kept replies.
@@ -135,7 +154,7 @@ impl Witness {
 
     /// Called when a snapshot replaces the entries up to `index`; with `u64::MAX` before it does.
     pub(crate) fn missed_through(&self, index: u64) {
-        *self.0.lock() = Memory::blind_through(index);
+        self.0.lock().miss_through(index);
     }
 
     /// Called with the term of an entry after the unseen ones, which bounds theirs.
@@ -173,8 +192,18 @@ impl Witness {
 }
 
 impl Memory {
-    fn blind_through(index: u64) -> Memory {
-        Memory { unseen_index: index, unseen_term: Some(u64::MAX), ..Memory::default() }
+    fn miss_through(&mut self, index: u64) {
+        (self.unseen_index, self.unseen_term) = (index, Some(u64::MAX));
+    }
+
+    /// Forgets lanes while the entry at `index` is applied.
+    fn make_room(&mut self, index: u64) {
+        self.last.retain(|_, last| last.age <= AGE_MAX);
+        if self.last.len() > LANES_MAX / 2 {
+            self.last.clear();
+        }
+        self.bytes = self.last.values().map(Executed::bytes).sum();
+        self.miss_through(index);
     }
 
     fn number_in_lane(&self, Subject { id, lane }: Subject) -> Option<u64> {
@@ -182,8 +211,7 @@ impl Memory {
     }
 
     /// Replaces the last request of a lane. Keeps its replies if they fit, at the cost of those of earlier periods.
-    fn keep(&mut self, subject: Subject, replies: Option<(Bytes, Vec<u32>)>, bytes_max: usize) {
-        let mut executed = Executed { number: subject.id.number, replies, age: 0 };
+    fn keep(&mut self, subject: Subject, mut executed: Executed, bytes_max: usize) {
         if self.bytes + executed.bytes() > bytes_max {
             self.drop_long_replies(2);
         }
@@ -202,7 +230,7 @@ impl Memory {
         }
     }
 
-    fn drop_long_replies(&mut self, age_min: u8) {
+    fn drop_long_replies(&mut self, age_min: u16) {
         let all = self.last.values_mut();
         for last in all.filter(|last| last.age >= age_min && last.bytes() > UNRELEASED_BYTES_MAX) {
             self.bytes -= last.bytes();
@@ -238,21 +266,21 @@ mod tests {
     /// A replica that has applied an entry of the next term.
     const LATER: (u64, u64) = (100, TERM + 1);
 
-    fn subject(lane: u32, number: u64) -> Subject {
+    pub(super) fn subject(lane: u32, number: u64) -> Subject {
         Subject { id: RequestId { boot: 9, number }, lane }
     }
 
-    fn inquiry(lane: u32, number: u64) -> Inquiry {
+    pub(super) fn inquiry(lane: u32, number: u64) -> Inquiry {
         let receipt = Receipt { id: subject(lane, number).id, term: TERM, lane: Some(lane) };
         Inquiry { receipt: Some(receipt.into()), sent_after: 10, ..Inquiry::default() }
     }
 
-    fn replies(bytes: usize) -> Response {
+    pub(super) fn replies(bytes: usize) -> Response {
         Response::done(vec![b'x'; bytes][..].into())
     }
 
     /// Of the first request in each of three lanes.
-    fn findings(witness: &Witness) -> [Finding; 3] {
+    pub(super) fn findings(witness: &Witness) -> [Finding; 3] {
         [0, 1, 2].map(|lane| witness.testify(&inquiry(lane, 1), LATER).finding())
     }
 
@@ -274,7 +302,7 @@ mod tests {
         let pass = |periods| (0..periods).for_each(|_| witness.0.lock().end_period());
         witness.note(subject(0, 1), Some(replies(UNRELEASED_BYTES_MAX)), 11);
         witness.note(subject(1, 1), Some(replies(UNRELEASED_BYTES_MAX + 1)), 11);
-        pass(u8::MAX);
+        pass(100 * AGE_MAX);
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Never]);
         witness.note(subject(2, 1), Some(replies(LONG)), 12);
         pass(AGE_MAX);
@@ -318,11 +346,22 @@ mod tests {
     }
 
     #[test]
+    fn the_lanes_of_senders_that_have_stopped_are_forgotten_first() {
+        let witness = Witness::default();
+        (2..=LANES_MAX as u32)
+            .for_each(|lane| witness.note(subject(lane, 1), Some(replies(1)), 11));
+        (0..=AGE_MAX).for_each(|_| witness.0.lock().end_period());
+        (0..2).for_each(|lane| witness.note(subject(lane, 1), Some(replies(3)), 12));
+        assert_eq!(findings(&witness), [Finding::Executed, Finding::Executed, Finding::Lost]);
+        assert_eq!(witness.bytes(), 6);
+    }
+
+    #[test]
     fn what_is_forgotten_for_lack_of_room_is_lost_rather_than_not_executed() {
         let witness = Witness::default();
         let keep = |lane| {
             let replies = Some((vec![0; LONG].into(), Vec::new()));
-            witness.0.lock().keep(subject(lane, 1), replies, LONG);
+            witness.0.lock().keep(subject(lane, 1), Executed::new(subject(lane, 1), replies), LONG);
         };
         (0..2).for_each(keep);
         assert_eq!(findings(&witness), [Finding::Executed, Finding::Lost, Finding::Never]);
