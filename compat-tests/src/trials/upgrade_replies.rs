@@ -1,5 +1,5 @@
-//! Until an upgrade from 0.4.0 is finished, checkpoints have no replies. Workers then wait for the only replica that has
-//! not restarted since their jobs were popped.
+//! Until an upgrade from 0.4.0 is finished, checkpoints have no replies. Workers then wait for the only replica that
+//! has not restarted since their jobs were popped.
 
 use std::path::Path;
 use std::time::Duration;

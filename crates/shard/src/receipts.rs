@@ -21,7 +21,6 @@ use parking_lot::Mutex;
 use resp::Protocol;
 
 use crate::request::{Outcome, Receipt, Request, Response, Seen, Segment};
-use crate::witness::{Subject, Witness};
 
 /// The forwarded requests in flight. Bounded, since a connection has at most one.
 pub(crate) struct Receipts {
@@ -140,13 +139,14 @@ impl Receipts {
         self.expected.lock().values_mut().for_each(|expected| expected.may_be_missed = true);
     }
 
-    /// Settles the requests whose replies have come with a snapshot of the entries up to `index`.
-    pub(crate) fn restored(&self, witness: &Witness, index: u64) {
+    /// Settles the requests whose replies have come with a snapshot of the entries up to `index`. `kept` finds them by
+    /// request and lane.
+    pub(crate) fn restored(&self, index: u64, kept: impl Fn(RequestId, u32) -> Option<Response>) {
         #[expect(clippy::iter_over_hash_type, reason = "the order does not matter")]
         for (&number, Expected { progress, lane, .. }) in self.expected.lock().iter_mut() {
             let id = RequestId { boot: self.boot, number };
             if let (Progress::Open(_), &mut Some(lane)) = (&*progress, lane)
-                && let Some(response) = witness.response(Subject { id, lane })
+                && let Some(response) = kept(id, lane)
             {
                 let seen = Seen::Through(Reverse(0));
                 let response = Response { outcome: Outcome::Done, index, seen, ..response };

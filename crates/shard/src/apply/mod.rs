@@ -169,7 +169,7 @@ impl Machine for ShardMachine {
         self.notifier.state_replaced(last);
         self.consistency.replaced(last);
         self.witness.missed_through(last);
-        self.receipts.restored(&self.witness, last);
+        self.receipts.restored(last, |id, lane| self.witness.response(id, lane));
         self.watches.history.add(last, None);
     }
 

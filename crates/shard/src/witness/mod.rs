@@ -129,7 +129,7 @@ impl Witness {
     }
 
     /// The replies to a request, if they are kept.
-    pub(crate) fn response(&self, Subject { id, lane }: Subject) -> Option<Response> {
+    pub(crate) fn response(&self, id: RequestId, lane: u32) -> Option<Response> {
         let memory = self.0.lock();
         let last = memory.last.get(&(id.boot, lane)).filter(|last| last.number == id.number)?;
         let (replies, ends) = last.replies.clone()?;

@@ -1,7 +1,7 @@
 //! The kept replies as a unit of checkpoints and snapshots, from feature level 5 on: `KeptReplies` messages, each with
 //! its length before it.
 //!
-//! Only replies are saved. What a replica knows of requests that have not run is not, so it cannot be passed on wrongly.
+//! Only replies are saved. Nothing is said of requests that have not run, so that cannot be passed on wrongly.
 
 use keyspace::entry::RequestId;
 use prost::Message;
