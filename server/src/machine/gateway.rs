@@ -18,7 +18,10 @@ use crate::node::host::{Hosted, Phase};
 pub(super) fn is_wanted(folder: &Folder, host: &Host, is_running: bool) -> bool {
     let takes_over = |hosted: &Hosted| match &hosted.phase {
         _ if hosted.is_new || hosted.is_leaving => false,
-        _ if is_running => hosted.node().is_some_and(|node| node.is_open.load(Ordering::Relaxed)),
+        // A replica that has left is still known for a moment, when its seat already waits for the next one.
+        _ if is_running => hosted
+            .node()
+            .is_some_and(|node| node.is_open.load(Ordering::Relaxed) && !node.drain.is_leaving()),
         Phase::Starting(_) | Phase::Running(_) => true,
         Phase::Stopped(_) => false,
     };

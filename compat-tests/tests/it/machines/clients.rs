@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use compat_tests::client::Client;
+use compat_tests::gray::Testbed;
 use compat_tests::machines::{LIMIT, Machines, log_in};
 use compat_tests::resp::Value;
 use compat_tests::{timing, wait};
@@ -118,6 +119,25 @@ fn clients_stay_connected_while_their_machine_loses_its_only_replica_and_gets_on
     });
     clients.expect_unharmed(published);
     assert!(!machines.process(2).log().contains("ERROR ringfort"), "{}", machines.process(2).log());
+}
+
+#[test]
+#[ignore = "cargo xtask test: root"]
+fn clients_stay_connected_while_their_machines_only_replica_is_replaced_again_and_again() {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.form_with(1, "--single-redis");
+    let machines = &testbed.machines;
+    let clients = Clients::connect(machines, 2);
+    let published = publishing(machines.client(2), || {
+        for _ in 0..5 {
+            let node = wait::until("the replica", LIMIT, || testbed.node_of(2, 0));
+            machines.admin(0, &format!("replace {node}"));
+            wait::until_true("the end of the gateway", LIMIT, || {
+                !machines.data_dir(2).join("no-shard").exists()
+            });
+        }
+    });
+    clients.expect_unharmed(published);
 }
 
 /// What a client of a spare can do.
