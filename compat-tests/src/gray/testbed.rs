@@ -148,7 +148,8 @@ impl Testbed {
         self.machines.admin(to, &format!("transfer-leader {shard} {node}"));
     }
 
-    fn status(&self, host: usize) -> Value {
+    /// The status as a machine sees it.
+    pub fn status(&self, host: usize) -> Value {
         serde_json::from_str(&self.page(host, "/status.json")).expect("it is JSON")
     }
 

@@ -45,6 +45,7 @@ pub struct Router {
     pub(crate) siblings: crate::Siblings,
     pub(crate) links: Links,
     pub(crate) lanes: Lanes,
+    pub(crate) replies_handed_over: tokio::sync::OnceCell<()>,
     pub(crate) last_counts: LastCounts,
     pub(crate) batches: Batches,
     pub(crate) slow_pops: SlowPops,

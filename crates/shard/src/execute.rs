@@ -9,7 +9,7 @@ use keyspace::across::Reach;
 use keyspace::entry::RequestId;
 use keyspace::{Args, Call, Keyspace, QuickSearch};
 use metrics::{Meter, Timed};
-use proto::forward::{Inquiry, Testimony};
+use proto::forward::{Inquiry, KeptReplies, Testimony};
 use raft::ReadError;
 use resp::{Protocol, Reply};
 use settings::ReadConsistency;
@@ -356,10 +356,17 @@ impl Shard {
         !request.is_repeatable() && request.writes.bytes() < MOVED_BYTES_MIN
     }
 
-    /// What became of a request from another shard. Drops the replies that its sender has released.
+    /// What became of a request from another shard. Drops the replies that its sender has released, and
+    /// keeps those that it hands over.
     pub fn testify(&self, inquiry: &Inquiry) -> Testimony {
         self.witness.release(inquiry.released.iter().copied().map(Receipt::from));
+        inquiry.handed_over.iter().for_each(|kept| self.witness.adopt(kept));
         self.witness.testify(inquiry, (self.group.applied(), self.group.applied_term()))
+    }
+
+    /// The replies that are kept for such inquiries.
+    pub fn kept_replies(&self) -> Vec<KeptReplies> {
+        self.witness.pin().0
     }
 
     /// The bytes of the replies that are kept for such inquiries.

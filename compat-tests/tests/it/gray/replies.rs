@@ -81,16 +81,86 @@ fn workers_get_their_jobs_although_their_replica_needs_a_snapshot() {
         (0..16).for_each(|_| _ = client.call(&[b"SET", key.as_bytes(), &vec![0; 1 << 19]]));
         testbed.metric(leader, "ringfort_raft_purged_index")[&0] > stranded.applied
     });
-    // They would still deliver the entries and the replies.
+    heal_after_connections_end(&testbed, host, leader);
+    stranded.expect_jobs();
+    assert!(snapshots() > before, "the log has brought the replies");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn workers_get_their_jobs_although_their_replica_is_replaced() {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.form_with(3, Stranded::OPTIONS);
+    let leader = testbed.leader_of(0);
+    let host = (leader + 1) % 3;
+    let (old, stranded) = (testbed.node_of(host, 0).unwrap(), Stranded::at(&testbed, host, 0));
+    std::thread::scope(|scope| {
+        // It waits for the new replica, and so for the end of the cut.
+        scope.spawn(|| testbed.machines.try_admin(leader, &format!("replace {old}")));
+        wait::until_true("the replica to leave", LIMIT, || {
+            !voters(&testbed, leader, 0).contains(&old)
+        });
+        heal_after_connections_end(&testbed, host, leader);
+    });
+    stranded.expect_jobs();
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn workers_get_their_jobs_although_every_replica_is_replaced() {
+    let mut testbed = Testbed::new(Machines::create(6, 6), 6);
+    testbed.form_with(2, Stranded::OPTIONS);
+    let (stranded, host, [leader, ..]) = Stranded::without_replica(&testbed);
+    let testbed = &testbed;
+    std::thread::scope(|scope| {
+        for old in voters(testbed, leader, SHARD) {
+            scope.spawn(move || testbed.machines.try_admin(leader, &format!("replace {old}")));
+            wait::until_true("the new replica", LIMIT, || {
+                let now = voters(testbed, leader, SHARD);
+                now.len() == 3 && !now.contains(&old)
+            });
+        }
+        heal_after_connections_end(testbed, host, leader);
+    });
+    stranded.expect_jobs();
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn workers_get_their_jobs_although_the_shard_is_removed() {
+    let mut testbed = Testbed::new(Machines::create(6, 6), 6);
+    testbed.form_with(3, Stranded::OPTIONS);
+    // Slots move only to complete shards.
+    let host = (0..6).find(|host| testbed.node_of(*host, 0).is_none()).unwrap();
+    let (leader, other) = (testbed.leader_of(SHARD), testbed.leader_of(0));
+    let stranded = Stranded::at(&testbed, host, SHARD);
+    testbed.machines.admin(other, "scale --shards 1");
+    wait::until_true("the shard to be removed", LIMIT, || {
+        testbed.status(other)["shards"].as_array().is_some_and(|shards| shards.len() == 1)
+    });
+    heal_after_connections_end(&testbed, host, leader);
+    stranded.expect_jobs();
+}
+
+/// The nodes of a shard that lead or follow, as a machine sees them.
+fn voters(testbed: &Testbed, host: usize, shard: usize) -> Vec<u64> {
+    let status = testbed.status(host);
+    let replicas = status["shards"][shard]["replicas"].as_array().into_iter().flatten();
+    let voters = replicas.filter(|it| it["role"] == "leader" || it["role"] == "follower");
+    voters.filter_map(|it| it["node"].as_u64()).collect()
+}
+
+/// The leader's connections to a machine that was cut off would still deliver the entries and the replies.
+fn heal_after_connections_end(testbed: &Testbed, host: usize, leader: usize) {
+    let on = testbed.machines.network().on(host);
+    // Those that it has accepted. Its own streams have the same keepalive.
+    let filter = format!("dst {} and sport lt :32768", testbed.machines.ip(leader));
+    let ss = ["ss", "-Htn", "state", "established", &filter];
     wait::until_true("the connections to the leader to end", LIMIT, || {
-        let on = testbed.machines.network().on(host);
-        let ss = ["ss", "-Htn", "state", "established", "dst", &testbed.machines.ip(leader)];
-        let listed = Command::new(&on[0]).args(&on[1..]).args(ss).output().unwrap();
+        let listed = Command::new(&on[0]).args(&on[1..]).args(ss).output().expect("ss runs");
         listed.status.success() && listed.stdout.is_empty()
     });
     testbed.machines.network().heal();
-    stranded.expect_jobs();
-    assert!(snapshots() > before, "the log has brought the replies");
 }
 
 /// Calls `change` with the leader's machine and the one without workers, once all jobs are popped.

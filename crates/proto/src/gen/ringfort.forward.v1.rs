@@ -181,6 +181,9 @@ pub struct Inquiry {
     /// only these. Since 0.5.0.
     #[prost(message, repeated, tag = "4")]
     pub released: ::prost::alloc::vec::Vec<Receipt>,
+    /// From a replica of a shard that was removed, to those of shard 0. An inquiry may have only these. Since 0.5.0.
+    #[prost(message, repeated, tag = "5")]
+    pub handed_over: ::prost::alloc::vec::Vec<KeptReplies>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Testimony {

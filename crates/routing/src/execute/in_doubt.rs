@@ -25,7 +25,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How a forwarded request can be found.
 pub(super) enum Trace<'a> {
-    /// With a lane, a snapshot has its replies too.
+    /// With a lane, a snapshot and the other replicas have its replies too.
     Own(Expectation<'a>, Option<Lane<'a>>),
     Witnessed(Receipt, Lane<'a>),
 }
@@ -126,6 +126,14 @@ impl<'a> Trace<'a> {
         }
     }
 
+    /// The request's lane, if this node's log will not tell. That of a replica which was removed stands still.
+    fn lane_to_ask(&self, router: &Router) -> Option<&Lane<'a>> {
+        match self {
+            Trace::Own(_, lane) => lane.as_ref().filter(|_| !router.is_in_cluster()),
+            Trace::Witnessed(_, lane) => Some(lane),
+        }
+    }
+
     /// `None`: it is too early to tell.
     async fn verdict(
         &self,
@@ -133,31 +141,30 @@ impl<'a> Trace<'a> {
         witnesses: &mut Witnesses<'_>,
         last_possible: Option<u64>,
     ) -> Option<Verdict> {
-        match self {
-            Trace::Own(expectation, _) => {
-                let group = router.shard.group();
-                // Before the verdict is read: the entry with the receipt may be applied in between.
-                let is_too_late = group.applied_term() > expectation.receipt.term
-                    || last_possible.is_some_and(|index| group.applied() >= index);
-                expectation.verdict(is_too_late)
-            }
-            Trace::Witnessed(receipt, lane) => {
-                let inquiry = Inquiry {
-                    receipt: Some((*receipt).into()),
-                    sent_after: lane.committed,
-                    last_possible,
-                    released: Vec::new(),
-                };
-                witnesses.ask(lane.reign.leader, &inquiry).await
+        if let Trace::Own(expectation, _) = self {
+            let group = router.shard.group();
+            // Before the verdict is read: the entry with the receipt may be applied in between.
+            let is_too_late = group.applied_term() > expectation.receipt.term
+                || last_possible.is_some_and(|index| group.applied() >= index);
+            if let Some(verdict) = expectation.verdict(is_too_late) {
+                return Some(verdict);
             }
         }
+        let lane = self.lane_to_ask(router)?;
+        let inquiry = Inquiry {
+            receipt: Some(self.receipt().into()),
+            sent_after: lane.committed,
+            last_possible,
+            ..Inquiry::default()
+        };
+        witnesses.ask(lane.reign, &inquiry).await
     }
 
     /// Whether the shard has a reachable leader, and the verdict is only late.
     fn is_under_way(&self, router: &Router, witnesses: &Witnesses<'_>) -> bool {
-        let (shard, may_tell) = match self {
-            Trace::Own(..) => (router.shard.id(), router.shard.group().lag() > 0),
-            Trace::Witnessed(_, lane) => (lane.reign.shard, witnesses.may_tell()),
+        let (shard, may_tell) = match self.lane_to_ask(router) {
+            None => (router.shard.id(), router.shard.group().lag() > 0),
+            Some(lane) => (lane.reign.shard, witnesses.may_tell()),
         };
         may_tell && router.leader_of(shard).is_some_and(|leader| router.reaches(leader))
     }
@@ -166,16 +173,14 @@ impl<'a> Trace<'a> {
     /// the request. Returns the last entry that may have done so.
     async fn revoke(&self, router: &Router, deadline: Instant) -> Option<u64> {
         let (receipt, group) = (self.receipt(), router.shard.group());
-        let (shard, (term, leader)) = match self {
-            Trace::Own(..) => {
+        let (shard, (term, leader)) = match self.lane_to_ask(router) {
+            None => {
                 let leader = group.leader()?;
                 let age_max = router.peers.timeout(leader, HEARTBEAT_AGE_MAX);
                 (group.leader_heard_ago()? < age_max)
                     .then_some((group.id(), (group.term(), leader)))?
             }
-            Trace::Witnessed(_, lane) => {
-                (lane.reign.shard, router.leaders.with_term(lane.reign.shard)?)
-            }
+            Some(lane) => (lane.reign.shard, router.leaders.with_term(lane.reign.shard)?),
         };
         if term != receipt.term {
             return None;

@@ -5,6 +5,7 @@
 //! does not count, unless it waited for locks in vain.
 
 mod forwarding;
+mod handover;
 mod in_doubt;
 mod pieces;
 mod pop;
@@ -20,6 +21,7 @@ use resp::Reply;
 use shard::{Admission, Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
 
+pub(crate) use self::handover::hand_over_replies_when_removed;
 pub(crate) use self::in_doubt::send_releases;
 pub(crate) use self::pieces::Refused;
 use crate::local_clients::RequestGrouping;

@@ -1,4 +1,4 @@
-//! Asks the replicas of another shard what became of a request (`crates/shard/src/witness`).
+//! Asks the replicas of a shard what became of a request (`crates/shard/src/witness`).
 //!
 //! Each replica has one inquiry at a time, which is not given up while its stream lasts. The answer may have large
 //! replies, and a slow link would never carry them if they were asked for again and again.
@@ -9,15 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::topology::{Shard, Topology};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use prost::Message;
 use proto::forward::Inquiry;
 use raft::NodeId;
 use shard::Verdict;
 use tokio::time::{Instant, timeout_at};
 
+use super::handover::HANDOVER_TIMEOUT;
 use super::in_doubt::WAIT_MAX;
+use crate::lanes::Reign;
+use crate::meta::META_SHARD;
 use crate::router::{LEADER_POLL, Router};
 
 /// The replicas that are asked about one request, again and again.
@@ -28,6 +32,8 @@ pub(super) struct Witnesses<'a> {
     /// How long the others are awaited, once one has said that it cannot tell.
     wait_max: Duration,
     lost_since: Option<Instant>,
+    /// Since none of the shard's replicas is left: when their heirs have got the replies, if ever.
+    heirs_due_at: Option<Instant>,
     /// Those that may still tell, and whether each has an inquiry.
     open: BTreeMap<NodeId, bool>,
     /// Those that have said that they cannot.
@@ -42,19 +48,22 @@ impl<'a> Witnesses<'a> {
             topology: router.topology(),
             wait_max: if may_put_back { WAIT_MAX } else { router.forward_timeout() },
             lost_since: None,
+            heirs_due_at: None,
             open: BTreeMap::new(),
             lost: BTreeSet::new(),
             testimonies: FuturesUnordered::new(),
         }
     }
 
-    /// `leader` is the node that got the request. `None`: it is too early to tell.
-    pub(super) async fn ask(&mut self, leader: NodeId, inquiry: &Inquiry) -> Option<Verdict> {
+    /// `reign` is the one in which the request was sent. `None`: it is too early to tell.
+    pub(super) async fn ask(&mut self, reign: Reign, inquiry: &Inquiry) -> Option<Verdict> {
         let topology = self.router.topology();
-        let Some(shard) = shard_of(leader, &self.topology, &topology) else {
-            return Some(Verdict::Lost);
+        let shard = shard_of(reign.leader, &self.topology, &topology);
+        let nodes = match shard {
+            Some(shard) => self.replicas(shard, reign.leader),
+            None => self.heirs(&topology, reign.shard),
         };
-        self.send_inquiries(shard, leader, inquiry);
+        self.send_inquiries(nodes, inquiry);
         let has_waited = self.lost_since.is_some_and(|since| since.elapsed() >= self.wait_max);
         if self.open.is_empty() || (has_waited && !self.may_tell()) {
             return Some(Verdict::Lost);
@@ -62,19 +71,25 @@ impl<'a> Witnesses<'a> {
         let until = Instant::now() + LEADER_POLL;
         while let Ok(Some((node, testimony))) = timeout_at(until, self.testimonies.next()).await {
             self.open.entry(node).and_modify(|is_asked| *is_asked = false);
-            // Nobody takes over from a shard's only replica.
-            if testimony.is_none() && shard.replicas.len() == 1 {
-                return Some(Verdict::Lost);
-            }
-            match testimony.and_then(|encoded| Verdict::of_testimony(&encoded)) {
-                Some(executed @ Verdict::Executed(_)) => return Some(executed),
-                // A leader of 0.4.0 keeps no replies of its own entries, and says this of them too.
-                Some(Verdict::Never) if node != leader => return Some(Verdict::Never),
-                Some(Verdict::Never | Verdict::Lost) => {
+            let Some(testimony) = testimony else {
+                // Nobody takes over from a shard's only replica.
+                if shard.is_some_and(|shard| shard.replicas.len() == 1) {
+                    return Some(Verdict::Lost);
+                }
+                continue;
+            };
+            // A leader of 0.4.0 keeps no replies of its own entries, and no replica those of its own requests. They say
+            // of these too that they have never run.
+            let has_seen_it = ![reign.leader, self.router.node_id()].contains(&node);
+            match (Verdict::of_testimony(&testimony), self.heirs_due_at) {
+                (Some(executed @ Verdict::Executed(_)), _) => return Some(executed),
+                (Some(Verdict::Never), None) if has_seen_it => return Some(Verdict::Never),
+                (None, None) => {}
+                (_, Some(due_at)) if Instant::now() < due_at => {}
+                _ => {
                     self.lost.insert(node);
                     self.lost_since.get_or_insert_with(Instant::now);
                 }
-                None => {}
             }
         }
         None
@@ -85,19 +100,36 @@ impl<'a> Witnesses<'a> {
         self.open.keys().any(|node| !self.lost.contains(node) && self.router.reaches(*node))
     }
 
-    fn send_inquiries(&mut self, shard: &Shard, leader: NodeId, inquiry: &Inquiry) {
+    /// The nodes to ask, with their shards.
+    fn replicas(&self, shard: &Shard, leader: NodeId) -> Vec<(NodeId, u32)> {
         // Mostly the leader has failed, or its replies are on their way already.
         let asks_leader = self.lost_since.is_some() || shard.replicas.len() == 1;
-        // A replica keeps no replies to its own requests.
-        let nodes =
-            shard.replicas.iter().map(|it| it.node_id).filter(|it| *it != self.router.node_id());
-        let nodes = nodes.filter(|it| !self.lost.contains(it) && (asks_leader || *it != leader));
-        self.open = nodes.map(|node| (node, self.open.get(&node) == Some(&true))).collect();
-        let deadline = Instant::now() + WAIT_MAX;
-        for (&node, is_asked) in self.open.iter_mut().filter(|(_, is_asked)| !**is_asked) {
-            let testimony = self.router.links.inquire(node, shard.id, inquiry.clone(), deadline);
+        let nodes = shard.replicas.iter().map(|replica| (replica.node_id, shard.id));
+        nodes.filter(|(node, _)| asks_leader || *node != leader).collect()
+    }
+
+    /// The same if none of the shard's replicas is left. Their successors have its number, and if it was removed, shard 0
+    /// gets its replies (`handover`). Either may be a stranger to the request, so only their replies count.
+    fn heirs(&mut self, topology: &Topology, shard: u32) -> Vec<(NodeId, u32)> {
+        let wait = HANDOVER_TIMEOUT + self.router.peers.health().slack();
+        self.heirs_due_at.get_or_insert_with(|| Instant::now() + wait);
+        let shards = topology.shards().iter().filter(|it| [META_SHARD, shard].contains(&it.id));
+        shards.flat_map(|shard| shard.replicas.iter().map(|it| (it.node_id, shard.id))).collect()
+    }
+
+    fn send_inquiries(&mut self, nodes: Vec<(NodeId, u32)>, inquiry: &Inquiry) {
+        let (router, deadline) = (self.router, Instant::now() + WAIT_MAX);
+        let before = std::mem::take(&mut self.open);
+        for (node, shard) in nodes.into_iter().filter(|(node, _)| !self.lost.contains(node)) {
+            self.open.insert(node, true);
+            if before.get(&node) == Some(&true) {
+                continue;
+            }
+            let testimony = match node == router.node_id() {
+                true => ready(Some(router.shard.testify(inquiry).encode_to_vec().into())).boxed(),
+                false => router.links.inquire(node, shard, inquiry.clone(), deadline).boxed(),
+            };
             self.testimonies.push(testimony.map(move |it| (node, it)).boxed());
-            *is_asked = true;
         }
     }
 }

@@ -10,6 +10,7 @@
 
 mod saved;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use proto::forward::{Inquiry, Testimony};
 
 pub(crate) use self::saved::{PinnedReplies, WITNESS_UNIT};
 use crate::receipts::Verdict;
-use crate::request::{Outcome, Receipt, Request, Response, Segment};
+use crate::request::{Outcome, Receipt, Request, Response, Seen, Segment};
 
 /// The reads and known replies of a request that go into the log with it. With more, it has no lane.
 pub(crate) const OUTLINE_BYTES_MAX: usize = 16 * 1024;
@@ -249,7 +250,9 @@ impl Verdict {
             Finding::Lost => Verdict::Lost,
             Finding::Never => Verdict::Never,
             Finding::Executed => {
-                let mut response = Response { outcome: Outcome::Done, ..Response::default() };
+                // It is not known which entry has executed the request.
+                let seen = Seen::Through(Reverse(0));
+                let mut response = Response { outcome: Outcome::Done, seen, ..Response::default() };
                 response.set_encoded(&testimony.replies, testimony.ends);
                 Verdict::Executed(response)
             }

@@ -3,6 +3,7 @@
 //!
 //! Only replies are saved. Nothing is said of requests that have not run, so that cannot be passed on wrongly.
 
+use bytes::Bytes;
 use keyspace::entry::RequestId;
 use prost::Message;
 use proto::forward::KeptReplies;
@@ -17,7 +18,7 @@ pub(crate) const WITNESS_UNIT: UnitId = (1 << 24) + 2;
 const SAVED_AGE_MAX: u16 = 24 * 60;
 
 /// The replies at one moment. They share their bytes with the witness.
-pub(crate) struct PinnedReplies(Vec<KeptReplies>);
+pub(crate) struct PinnedReplies(pub(crate) Vec<KeptReplies>);
 
 impl PinnedReplies {
     /// See [`raft::Pinned::write_unit`].
@@ -45,22 +46,24 @@ impl Witness {
     /// Adds the saved replies to those that this replica has, which their author may have lacked.
     pub(crate) fn restore_unit(&self, mut bytes: &[u8]) -> Result<(), Unreadable> {
         while !bytes.is_empty() {
-            let KeptReplies { boot, lane, number, replies, ends, age_minutes } =
-                Message::decode_length_delimited(&mut bytes)
-                    .map_err(|bad| format!("the kept replies: {bad}"))?;
-            let subject = Subject { id: RequestId { boot, number }, lane };
-            let mut memory = self.0.lock();
-            let last = memory.number_in_lane(subject);
-            if last.map_or(memory.last.len() < LANES_MAX, |last| last < number) {
-                let age = u16::try_from(age_minutes).unwrap_or(u16::MAX);
-                memory.keep(
-                    subject,
-                    Executed { number, replies: Some((replies, ends)), age },
-                    BYTES_MAX,
-                );
-            }
+            let kept = KeptReplies::decode_length_delimited(&mut bytes);
+            self.adopt(&kept.map_err(|bad| format!("the kept replies: {bad}"))?);
         }
         Ok(())
+    }
+
+    /// Keeps what another replica has kept, unless its lane has been used since.
+    pub(crate) fn adopt(&self, kept: &KeptReplies) {
+        let &KeptReplies { boot, lane, number, age_minutes, .. } = kept;
+        let subject = Subject { id: RequestId { boot, number }, lane };
+        // A part of a message would keep all of that in memory.
+        let replies = Some((Bytes::copy_from_slice(&kept.replies), kept.ends.clone()));
+        let mut memory = self.0.lock();
+        let last = memory.number_in_lane(subject);
+        if last.map_or(memory.last.len() < LANES_MAX, |last| last < number) {
+            let age = u16::try_from(age_minutes).unwrap_or(u16::MAX);
+            memory.keep(subject, Executed { number, replies, age }, BYTES_MAX);
+        }
     }
 }
 
