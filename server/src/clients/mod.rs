@@ -401,6 +401,12 @@ impl Client {
         let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Read);
     }
 
+    /// Lets the client see the end of the stream after what was written.
+    pub fn end_output(&self) {
+        // An error means that the socket is gone already.
+        let _ = socket2::SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Write);
+    }
+
     /// Closes the connection from any thread: its task sees the end of the stream.
     pub fn kill(&self) {
         self.is_closed.store(true, Ordering::Release);

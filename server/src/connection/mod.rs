@@ -201,6 +201,9 @@ impl Connection {
             self.read().await?;
             self.latency = TurnLatency::start();
             self.dispatch.session.client.set_in_turn(true);
+            if self.dispatch.node.drain.refuses_commands() {
+                return Err(Box::pin(self.linger()).await);
+            }
             if self.dispatch.node.acl.freshness.is_stale() {
                 Box::pin(self.dispatch.node.acl.freshness.wait()).await;
             }
@@ -211,6 +214,16 @@ impl Connection {
         let Some(request) = self.dispatch.session.sync.take() else { return Ok(()) };
         self.client().cannot_move.store(true, Ordering::Relaxed);
         psync::serve(&mut self.stream, &self.dispatch, request).await
+    }
+
+    /// Ends the stream, and waits until the client does. Closing at once, with input on its way, would reset the
+    /// connection and drop the replies that the kernel has not sent yet.
+    #[cold]
+    async fn linger(&mut self) -> End {
+        self.stream.close();
+        self.client().end_output();
+        self.stream.disconnected().await;
+        End::Closed
     }
 
     fn end_turn(&self) {

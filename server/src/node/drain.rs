@@ -1,6 +1,7 @@
 //! How far the node is with its shutdown. `serve::drain` takes it through these steps.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use keyspace::Spec;
@@ -14,6 +15,7 @@ pub struct Drain {
     is_leaving: SetOnce<()>,
     begun: OnceLock<Instant>,
     refuses_clients: SetOnce<()>,
+    refuses_commands: AtomicBool,
 }
 
 impl Drain {
@@ -52,6 +54,17 @@ impl Drain {
     pub fn begin(&self) {
         // An error means that it has already begun.
         let _ = self.begun.set(Instant::now());
+    }
+
+    /// Whether a connection closes instead of running what it has read. Ask after it is marked as in its turn.
+    #[inline]
+    pub fn refuses_commands(&self) -> bool {
+        self.refuses_commands.load(Ordering::Relaxed)
+    }
+
+    /// Lets no connection begin another turn.
+    pub fn refuse_commands(&self) {
+        self.refuses_commands.store(true, Ordering::SeqCst);
     }
 
     /// Closes the listeners for clients.

@@ -7,8 +7,8 @@
 //! `shutdown-timeout`, all others. The groups stop last, so that the node votes and acknowledges
 //! until then.
 //!
-//! Invariant: a client whose command was read gets its reply before it is closed, unless the
-//! timeout has passed.
+//! Invariant: a client whose command has run gets its reply before it is closed, or the log says
+//! that it has not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,8 +48,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than the sync of a small file takes. A disk that hangs must not hold up a stop.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for writing the last replies. A write may wait for a slow disk, but clients that keep
-/// sending commands must not delay the shutdown.
+/// Time for the last commands and their replies, on a local network with fast disks.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for a failover that holds up the last pops, and the transactions for whose locks they may wait besides.
@@ -99,6 +98,7 @@ pub async fn run(node: &Arc<Node>) {
     node.drain.refuse_clients();
     close_all_clients(node).await;
     finish_pops(node).await;
+    node.router.hand_over_replies().await;
     shut_down(node).await;
 }
 
@@ -211,6 +211,7 @@ fn close_idle_clients(node: &Node, begun_ms: u64) {
 
 /// Ends all waits and closes all clients.
 async fn close_all_clients(node: &Node) {
+    node.drain.refuse_commands();
     node.shard.stop_blocking();
     let clients = node.clients.all();
     for client in &clients {
@@ -218,9 +219,15 @@ async fn close_all_clients(node: &Node) {
             node.router.end_wait(&ticket, Ending::Stopping);
         }
     }
-    let deadline = Instant::now() + LAST_REPLIES_TIMEOUT;
-    while clients.iter().any(|client| client.is_in_turn()) && Instant::now() < deadline {
+    let deadline = Instant::now() + LAST_REPLIES_TIMEOUT + node.router.peers().health().slack();
+    // The first pause lets a turn show that has begun just now.
+    let mut busy = clients.len();
+    while busy > 0 && Instant::now() < deadline {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        busy = node.clients.all().iter().filter(|client| client.is_in_turn()).count();
+    }
+    if busy > 0 {
+        tracing::warn!("closing {busy} clients that may not have got their last replies");
     }
     clients.iter().for_each(|client| client.kill());
 }

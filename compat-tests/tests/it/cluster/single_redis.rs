@@ -99,6 +99,27 @@ fn a_cluster_becomes_a_single_redis_node_by_node() {
 }
 
 #[test]
+fn a_node_that_stops_answers_every_command_that_it_has_run() {
+    let mut cluster = Cluster::start(1, 3, &[SINGLE, &["shutdown-timeout=1"]].concat());
+    let leader = cluster.leader(0);
+    let (follower, replies) = ((leader + 1) % 3, &AtomicU64::new(0));
+    std::thread::scope(|scope| {
+        for _ in 0..30 {
+            let mut client = cluster.client(follower);
+            scope.spawn(move || {
+                while let Ok(Value::Integer(_)) = client.try_call(&["INCR", "count"]) {
+                    replies.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        wait::until_true("the load", LIMIT, || replies.load(Ordering::Relaxed) > 100);
+        cluster.stop_node(follower);
+    });
+    let count = cluster.client(leader).call(&["INCRBY", "count", "0"]).integer();
+    assert_eq!(count.cast_unsigned(), replies.load(Ordering::Relaxed));
+}
+
+#[test]
 fn every_node_of_a_single_redis_is_a_standalone_master_with_sixteen_databases() {
     let cluster = Cluster::start(1, 3, SINGLE);
     for index in 0..3 {
