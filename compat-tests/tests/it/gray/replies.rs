@@ -94,14 +94,7 @@ fn workers_get_their_jobs_although_their_replica_is_replaced() {
     let leader = testbed.leader_of(0);
     let host = (leader + 1) % 3;
     let (old, stranded) = (testbed.node_of(host, 0).unwrap(), Stranded::at(&testbed, host, 0));
-    std::thread::scope(|scope| {
-        // It waits for the new replica, and so for the end of the cut.
-        scope.spawn(|| testbed.machines.try_admin(leader, &format!("replace {old}")));
-        wait::until_true("the replica to leave", LIMIT, || {
-            !voters(&testbed, leader, 0).contains(&old)
-        });
-        heal_after_connections_end(&testbed, host, leader);
-    });
+    replace_and_heal(&testbed, (0, &[old]), host, leader);
     stranded.expect_jobs();
 }
 
@@ -111,17 +104,7 @@ fn workers_get_their_jobs_although_every_replica_is_replaced() {
     let mut testbed = Testbed::new(Machines::create(6, 6), 6);
     testbed.form_with(2, Stranded::OPTIONS);
     let (stranded, host, [leader, ..]) = Stranded::without_replica(&testbed);
-    let testbed = &testbed;
-    std::thread::scope(|scope| {
-        for old in voters(testbed, leader, SHARD) {
-            scope.spawn(move || testbed.machines.try_admin(leader, &format!("replace {old}")));
-            wait::until_true("the new replica", LIMIT, || {
-                let now = voters(testbed, leader, SHARD);
-                now.len() == 3 && !now.contains(&old)
-            });
-        }
-        heal_after_connections_end(testbed, host, leader);
-    });
+    replace_and_heal(&testbed, (SHARD, &replicas(&testbed, leader, SHARD)), host, leader);
     stranded.expect_jobs();
 }
 
@@ -142,12 +125,44 @@ fn workers_get_their_jobs_although_the_shard_is_removed() {
     stranded.expect_jobs();
 }
 
-/// The nodes of a shard that lead or follow, as a machine sees them.
-fn voters(testbed: &Testbed, host: usize, shard: usize) -> Vec<u64> {
+/// The nodes of a shard, as a machine sees them.
+fn replicas(testbed: &Testbed, host: usize, shard: usize) -> Vec<u64> {
     let status = testbed.status(host);
     let replicas = status["shards"][shard]["replicas"].as_array().into_iter().flatten();
-    let voters = replicas.filter(|it| it["role"] == "leader" || it["role"] == "follower");
-    voters.filter_map(|it| it["node"].as_u64()).collect()
+    replicas.filter_map(|it| it["node"].as_u64()).collect()
+}
+
+/// Replaces nodes of a shard one after the other, while `host` is cut off.
+fn replace_and_heal(
+    testbed: &Testbed,
+    (shard, nodes): (usize, &[u64]),
+    host: usize,
+    leader: usize,
+) {
+    /// Also after a panic, since `admin replace` waits until the cluster is complete.
+    struct Heals<'a>(&'a Testbed);
+    impl Drop for Heals<'_> {
+        fn drop(&mut self) {
+            self.0.machines.network().heal();
+        }
+    }
+    std::thread::scope(|scope| {
+        let _heals = Heals(testbed);
+        for old in nodes {
+            let replace = || {
+                scope.spawn(move || testbed.machines.try_admin(leader, &format!("replace {old}")))
+            };
+            let mut attempt = replace();
+            wait::until_true("the replica to leave", LIMIT, || {
+                // It is refused until the last one's successor votes.
+                if attempt.is_finished() {
+                    attempt = replace();
+                }
+                !replicas(testbed, leader, shard).contains(old)
+            });
+        }
+        heal_after_connections_end(testbed, host, leader);
+    });
 }
 
 /// The leader's connections to a machine that was cut off would still deliver the entries and the replies.
