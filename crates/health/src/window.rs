@@ -12,6 +12,11 @@ const RECENT: usize = 10;
 /// Periods without a sample are passed over, but none counts that is older than this.
 const AGE_MAX: usize = 16;
 
+/// A steady period has so many samples, which differ by no more than this part of the smallest, or of a long distance.
+const STEADY_SAMPLES_MIN: u32 = 3;
+const STEADY_ONE_IN: u32 = 3;
+const STEADY_MAX: Duration = Duration::from_millis(400);
+
 /// The samples of the last minute.
 #[derive(Debug, Default)]
 pub(crate) struct Window {
@@ -31,6 +36,12 @@ struct Period {
 impl Period {
     fn mean(self) -> Duration {
         self.sum / self.count
+    }
+
+    /// Whether its samples are alike. Answers that were held back together have waited for different times.
+    fn is_steady(self) -> bool {
+        self.count >= STEADY_SAMPLES_MIN
+            && self.max - self.min <= self.min.min(STEADY_MAX) / STEADY_ONE_IN
     }
 }
 
@@ -52,14 +63,21 @@ impl Window {
         recurring(self.last(AGE_MAX).map(Period::mean))
     }
 
-    /// The same for the amount by which a period's mean exceeds the minimum of it and of the period before.
+    /// The same for the amount by which a period's mean exceeds the minimum of it and of the period before. A step to
+    /// another distance is no jitter.
     pub(crate) fn jitter(&self) -> Option<Duration> {
-        let earlier = self.last(AGE_MAX).skip(1).map(|it| it.min).chain([Duration::MAX]);
-        recurring(
-            self.last(AGE_MAX)
-                .zip(earlier)
-                .map(|(it, min)| it.mean().saturating_sub(it.min.min(min))),
-        )
+        let periods = || self.last(AGE_MAX).map(Some);
+        let neighbours = [None].into_iter().chain(periods()).zip(periods().skip(1).chain([None]));
+        recurring(self.last(AGE_MAX).zip(neighbours).map(|(it, (later, earlier))| {
+            let is_longer_distance = |other: Period| other.is_steady() && other.max >= it.mean();
+            if it.is_steady() {
+                it.mean().saturating_sub(it.min)
+            } else if later.into_iter().chain(earlier).any(is_longer_distance) {
+                Duration::ZERO
+            } else {
+                it.mean().saturating_sub(earlier.map_or(it.min, |earlier| earlier.min.min(it.min)))
+            }
+        }))
     }
 
     /// What every sample of the last periods has reached.
@@ -89,4 +107,27 @@ fn recurring(newest_first: impl Iterator<Item = Duration>) -> Option<Duration> {
     figures.iter_mut().zip(newest_first).for_each(|(at, figure)| *at = Some(figure));
     figures.sort_unstable();
     figures[RECENT - RECURRENCES]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn jitter_ms(periods: &[[u64; 4]]) -> u128 {
+        let mut window = Window::default();
+        for period in periods {
+            period.iter().for_each(|ms| window.add(Duration::from_millis(*ms)));
+            window.end_period();
+        }
+        window.jitter().expect("there are enough periods").as_millis()
+    }
+
+    #[test]
+    fn steps_between_distances_are_no_jitter_but_answers_that_were_held_back_are() {
+        let (near, far) = ([70, 72, 68, 70], [290, 310, 300, 300]);
+        let (up, down) = ([70, 70, 300, 300], [300, 300, 70, 70]);
+        assert!(jitter_ms(&[near, up, far, far, down, near, up, far, far]) <= 10);
+        let held = [520, 370, 220, 70];
+        assert!(jitter_ms(&[near, held, near, held, held, near]) > 200);
+    }
 }
