@@ -48,8 +48,9 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than the sync of a small file takes. A disk that hangs must not hold up a stop.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for the last commands and their replies, on a local network with fast disks.
-const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for the last commands and their replies, on a local network with fast disks. It allows for a failover, or a
+/// detour around a broken link.
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for a failover that holds up the last pops, and the transactions for whose locks they may wait besides.
 const LAST_POPS_TIMEOUT: Duration = Duration::from_secs(2);

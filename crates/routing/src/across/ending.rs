@@ -27,14 +27,13 @@ pub(super) struct Ending<'r> {
     now_ms: u64,
     in_flight: FuturesUnordered<BoxFuture<'r, (Message, Answer)>>,
     verdict: Option<Verdict>,
-    is_awaited: bool,
 }
 
 impl<'r> Ending<'r> {
     /// See [`Terms`] for `home` and `is_awaited`.
     pub(super) fn commit(attempt: Attempt<'r>, home: u32, is_awaited: bool) -> Ending<'r> {
         let may_keep_long = attempt.sessions.values().all(|it| it.level >= level::INCARNATIONS);
-        let mut ending = Ending { is_awaited, ..Ending::of(attempt) };
+        let mut ending = Ending::of(attempt);
         let (epoch, patience) = (ending.topology.epoch(), ending.router.forward_timeout());
         let terms = Terms { home, epoch, patience, is_awaited, may_keep_long };
         let output = ending.coordinator.commit(terms, ending.began_at.elapsed());
@@ -61,7 +60,6 @@ impl<'r> Ending<'r> {
             now_ms,
             in_flight,
             verdict: None,
-            is_awaited: false,
         }
     }
 
@@ -71,17 +69,11 @@ impl<'r> Ending<'r> {
             if let Some(verdict) = self.verdict.take() {
                 return verdict;
             }
-            if !self.advance().await || (self.coordinator.tick_at().is_some() && self.has_to_stop())
+            if !self.advance().await
+                || (self.coordinator.tick_at().is_some() && self.router.has_abandoned_pops())
             {
                 return self.verdict.take().unwrap_or(Verdict::Unknown);
             }
-        }
-    }
-
-    fn has_to_stop(&self) -> bool {
-        match self.is_awaited {
-            true => self.router.has_abandoned_pops(),
-            false => self.router.shard.is_stopping(),
         }
     }
 
