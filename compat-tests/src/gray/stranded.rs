@@ -17,7 +17,7 @@ const POPS_LIMIT: Duration = Duration::from_secs(4);
 
 /// See the module's documentation.
 pub struct Stranded {
-    workers: [Client; 3],
+    workers: Vec<Client>,
     shard: usize,
     /// The shard's entry that follows the pops.
     pub applied: u64,
@@ -46,7 +46,25 @@ impl Stranded {
         });
         network.isolate(host);
         let applied = testbed.metric(leader, "ringfort_raft_applied_index")[&shard];
-        Stranded { workers, shard, applied }
+        Stranded { workers: workers.into(), shard, applied }
+    }
+
+    /// On three machines, one worker at the leader of shard 0. The followers get its entry, and their answers are lost.
+    pub fn at_leader(testbed: &Testbed, pop: &str) -> Stranded {
+        let (leader, queue) = (testbed.leader_of(0), testbed.key_in(0));
+        let followers = [1, 2].map(|it| (leader + it) % 3);
+        let mut worker = patient_client(testbed, leader);
+        worker.call(&["LPUSH", &queue, "job"]).integer();
+        let network = testbed.machines.network();
+        followers.iter().for_each(|follower| network.cut(*follower, leader));
+        worker.send(pop.replace("{}", &queue).as_bytes()).expect("it reads");
+        let mut client = patient_client(testbed, followers[0]);
+        timing::until_true("the pop", 2 * POPS_LIMIT, || {
+            client.call(&["LLEN", &queue]).integer() == 0
+        });
+        network.isolate(leader);
+        let applied = testbed.metric(followers[0], "ringfort_raft_last_log_index")[&0];
+        Stranded { workers: vec![worker], shard: 0, applied }
     }
 
     /// On six machines with two shards, at one without a replica of shard 1. Also returns that machine, and those of

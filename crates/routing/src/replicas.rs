@@ -70,7 +70,7 @@ pub async fn notice_removal(router: Arc<Router>) {
                     "this node was removed from the cluster: stop it, and never use its id and data again"
                 );
             }
-            router.shard.group().abstain();
+            router.shard.note_removal();
             return;
         }
         if changes.changed().await.is_err() {

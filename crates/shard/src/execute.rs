@@ -316,6 +316,13 @@ impl Shard {
         self.blocked.stop();
     }
 
+    /// The replica was removed from the cluster. It never leads again, and its log may never tell what became of its
+    /// entries.
+    pub fn note_removal(&self) {
+        self.group.abstain();
+        self.batcher.is_removed.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Whether [`Shard::stop_blocking`] was called.
     pub fn is_stopping(&self) -> bool {
         self.blocked.is_stopping()
@@ -334,7 +341,7 @@ impl Shard {
         self.needs_receipt(request).then(|| self.receipts.expect(request, self.group.term(), lane))
     }
 
-    /// On the follower: whether a snapshot would bring the replies to a request, if that had a lane.
+    /// Whether a snapshot would bring the replies to a request, if that had a lane.
     pub fn saves_replies_to(&self, request: &Request) -> bool {
         self.keyspace.level() >= base::level::HEALTH && self.may_have_lane(request)
     }

@@ -70,20 +70,45 @@ fn workers_get_their_jobs_although_every_replica_has_restarted() {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn workers_get_their_jobs_although_their_replica_needs_a_snapshot() {
+    expect_jobs_after_snapshot(1, |testbed, host| Stranded::at(testbed, host, 0));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_worker_gets_its_job_although_its_leader_needs_a_snapshot() {
+    expect_jobs_after_snapshot(0, |testbed, _| Stranded::at_leader(testbed, POPS[0]));
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_worker_gets_its_job_although_its_leader_is_replaced() {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.form_with(3, Stranded::OPTIONS);
+    let host = testbed.leader_of(0);
+    let (old, stranded) =
+        (testbed.node_of(host, 0).unwrap(), Stranded::at_leader(&testbed, POPS[2]));
+    replace_and_heal(&testbed, (0, &[old]), host, (host + 1) % 3);
+    stranded.expect_jobs();
+}
+
+/// The workers' machine comes `step` places after the one that leads shard 0.
+fn expect_jobs_after_snapshot(step: usize, strand: fn(&Testbed, usize) -> Stranded) {
     let mut testbed = Testbed::new(Machines::create(3, 3), 3);
     testbed.form_with(3, &format!("{} --set checkpoint-log-bytes=1mb", Stranded::OPTIONS));
-    let (leader, key) = (testbed.leader_of(0), testbed.key_in(0));
-    let host = (leader + 1) % 3;
+    let (host, key) = ((testbed.leader_of(0) + step) % 3, testbed.key_in(0));
+    let others = [2, 1].map(|it| (host + it) % 3);
     let snapshots = || testbed.machines.started(host).log().matches("receiving a snapshot").count();
-    let (before, stranded) = (snapshots(), Stranded::at(&testbed, host, 0));
-    let mut client = patient_client(&testbed, leader);
-    wait::until_true("the log to be purged", LIMIT, || {
+    let (before, stranded) = (snapshots(), strand(&testbed, host));
+    let mut client = patient_client(&testbed, others[0]);
+    wait::until_true("the logs to be purged", LIMIT, || {
         (0..16).for_each(|_| _ = client.call(&[b"SET", key.as_bytes(), &vec![0; 1 << 19]]));
-        testbed.metric(leader, "ringfort_raft_purged_index")[&0] > stranded.applied
+        others
+            .iter()
+            .all(|it| testbed.metric(*it, "ringfort_raft_purged_index")[&0] > stranded.applied)
     });
-    heal_after_connections_end(&testbed, host, leader);
+    heal_after_connections_end(&testbed, host, others[0]);
     stranded.expect_jobs();
-    assert!(snapshots() > before, "the log has brought the replies");
+    wait::until_true("the snapshot", LIMIT, || snapshots() > before);
 }
 
 #[test]
@@ -114,12 +139,18 @@ fn workers_get_their_jobs_although_the_shard_is_removed() {
     let mut testbed = Testbed::new(Machines::create(6, 6), 6);
     testbed.form_with(3, Stranded::OPTIONS);
     // Slots move only to complete shards.
-    let host = (0..6).find(|host| testbed.node_of(*host, 0).is_none()).unwrap();
+    let host = (0..6)
+        .find(|it| [0, SHARD].iter().all(|shard| testbed.node_of(*it, *shard).is_none()))
+        .unwrap();
     let (leader, other) = (testbed.leader_of(SHARD), testbed.leader_of(0));
     let stranded = Stranded::at(&testbed, host, SHARD);
     testbed.machines.admin(other, "scale --shards 1");
     wait::until_true("the shard to be removed", LIMIT, || {
         testbed.status(other)["shards"].as_array().is_some_and(|shards| shards.len() == 1)
+    });
+    let has_left = |it| !testbed.machines.data_dir(it).join(format!("shard-{SHARD}")).exists();
+    wait::until_true("its replicas to leave", LIMIT, || {
+        (0..6).all(|it| it == host || has_left(it))
     });
     heal_after_connections_end(&testbed, host, leader);
     stranded.expect_jobs();

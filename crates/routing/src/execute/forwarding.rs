@@ -37,25 +37,8 @@ pub(super) async fn forward(
     segment.return_to = Some(return_to);
     router.links.send(leader, shard, segment, deadline);
     let mut segment = finished.await.unwrap_or_else(lost_segment);
-    // The segment of a node that stops may be lost, and its receipt with it.
-    if let (Outcome::Unknown(_), Some(trace), Some(_)) =
-        (segment.response.outcome, &trace, segment.request.receipt.take())
-    {
-        Box::pin(in_doubt::settle(router, sink, trace, &mut segment, deadline)).await;
-        if segment.response.outcome == Outcome::Done && router.shard.has_subscribers() {
-            await_messages(router, shard).await;
-        }
-    }
-    if let Some((receipt, lane)) = trace.as_mut().and_then(|it| Some((it.receipt(), it.lane()?))) {
-        let response = &segment.response;
-        if response.outcome == Outcome::Done {
-            lane.committed = response.index;
-        }
-        if response.out.len() > UNRELEASED_BYTES_MAX
-            || matches!(response.outcome, Outcome::Unknown(_))
-        {
-            lane.release(receipt);
-        }
+    if let Some(trace) = &mut trace {
+        conclude(router, sink, trace, &mut segment, deadline).await;
     }
     if let (Some(report), Some(server)) = (segment.response.report.take(), server) {
         report.add_to(&router.metrics);
@@ -78,6 +61,51 @@ pub(super) async fn forward(
         }
     }
     segment
+}
+
+/// The same where this node leads. It may be cut off after its followers have got the entry, and then need a snapshot,
+/// or be removed. So they keep the replies, as if the request had been forwarded.
+pub(super) async fn execute_here(
+    router: &Router,
+    sink: &impl ReplySink,
+    mut segment: Box<Segment>,
+    deadline: Instant,
+) -> Box<Segment> {
+    let mut trace = Trace::at_leader(router, &segment.request);
+    segment.request.receipt = trace.as_ref().map(Trace::receipt);
+    let mut segment = router.shard.execute(sink, segment).await;
+    if let Some(trace) = &mut trace {
+        conclude(router, sink, trace, &mut segment, deadline).await;
+    }
+    segment
+}
+
+/// Finds out an outcome that is unknown, and then lets the replicas drop the replies.
+async fn conclude(
+    router: &Router,
+    sink: &impl ReplySink,
+    trace: &mut Trace<'_>,
+    segment: &mut Segment,
+    deadline: Instant,
+) {
+    // The segment of a node that stops may be lost, and its receipt with it.
+    if let (Outcome::Unknown(_), Some(_)) =
+        (segment.response.outcome, segment.request.receipt.take())
+    {
+        Box::pin(in_doubt::settle(router, sink, trace, segment, deadline)).await;
+        if segment.response.outcome == Outcome::Done && router.shard.has_subscribers() {
+            await_messages(router, trace.shard(router)).await;
+        }
+    }
+    let (receipt, response) = (trace.receipt(), &segment.response);
+    let Some(lane) = trace.lane() else { return };
+    if response.outcome == Outcome::Done {
+        lane.committed = response.index;
+    }
+    if response.out.len() > UNRELEASED_BYTES_MAX || matches!(response.outcome, Outcome::Unknown(_))
+    {
+        lane.release(receipt);
+    }
 }
 
 /// A leader answers a write when all earlier messages of its log are delivered. So does the next one, if the last has

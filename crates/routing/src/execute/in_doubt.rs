@@ -59,6 +59,8 @@ pub(super) async fn settle(
                 return;
             }
             Some(Verdict::Lost) => return,
+            // Its writes may have stayed with its batch, so it cannot be sent again.
+            Some(Verdict::Never) if trace.is_at_leader(router) => return,
             Some(Verdict::Never) => {
                 segment.response.outcome = Outcome::NotLeader;
                 return;
@@ -80,7 +82,7 @@ pub(super) async fn settle(
         {
             return;
         }
-        if last_possible.is_none() {
+        if last_possible.is_none() && !trace.is_at_leader(router) {
             last_possible = trace.revoke(router, deadline).await;
         }
         router.leader_changed(LEADER_POLL).await;
@@ -110,6 +112,35 @@ impl<'a> Trace<'a> {
         let (term, _) = router.leaders.with_term(shard).filter(|(_, known)| *known == leader)?;
         let lane = router.lanes.take(Reign { shard, leader, term });
         Some(Trace::Witnessed(Receipt { id, term, lane: Some(lane.number) }, lane))
+    }
+
+    /// For a request that this node is about to execute as the leader.
+    #[inline]
+    pub(super) fn at_leader(router: &'a Router, request: &Request) -> Option<Trace<'a>> {
+        let (mode, shard) = (router.mode(), router.shard.id());
+        let has_followers =
+            || router.topology().shard(shard).is_some_and(|it| it.replicas.len() > 1);
+        if !(mode.is_single_redis()
+            && mode.is_clustered()
+            && router.shard.saves_replies_to(request)
+            && has_followers())
+        {
+            return None;
+        }
+        let (id, term) = (router.shard.id_for_witnesses(request)?, router.shard.group().term());
+        let lane = router.lanes.take(Reign { shard, leader: router.node_id(), term });
+        Some(Trace::Witnessed(Receipt { id, term, lane: Some(lane.number) }, lane))
+    }
+
+    fn is_at_leader(&self, router: &Router) -> bool {
+        matches!(self, Trace::Witnessed(_, lane) if lane.reign.leader == router.node_id())
+    }
+
+    pub(super) fn shard(&self, router: &Router) -> u32 {
+        match self {
+            Trace::Own(..) => router.shard.id(),
+            Trace::Witnessed(_, lane) => lane.reign.shard,
+        }
     }
 
     pub(super) fn receipt(&self) -> Receipt {
@@ -162,11 +193,12 @@ impl<'a> Trace<'a> {
 
     /// Whether the shard has a reachable leader, and the verdict is only late.
     fn is_under_way(&self, router: &Router, witnesses: &Witnesses<'_>) -> bool {
-        let (shard, may_tell) = match self.lane_to_ask(router) {
-            None => (router.shard.id(), router.shard.group().lag() > 0),
-            Some(lane) => (lane.reign.shard, witnesses.may_tell()),
+        let may_tell = match self.lane_to_ask(router) {
+            None => router.shard.group().lag() > 0,
+            Some(_) => witnesses.may_tell(),
         };
-        may_tell && router.leader_of(shard).is_some_and(|leader| router.reaches(leader))
+        may_tell
+            && router.leader_of(self.shard(router)).is_some_and(|leader| router.reaches(leader))
     }
 
     /// If only the stream to a working leader broke, no later term begins. Then that leader is asked never to execute
@@ -189,15 +221,18 @@ impl<'a> Trace<'a> {
     }
 }
 
-/// Tells the other replicas which replies they need not keep, for as long as the node lives.
+/// Tells the replicas which replies they need not keep, for as long as the node lives.
 pub(crate) async fn send_releases(router: Arc<Router>) {
     loop {
         let released = router.lanes.take_released().await;
         for shard in router.topology().shards() {
             let Some(by_lane) = released.get(&shard.id) else { continue };
-            for replica in shard.replicas.iter().filter(|it| it.node_id != router.node_id()) {
-                let receipts = by_lane.values().map(|receipt| (*receipt).into());
-                router.links.release(replica.node_id, shard.id, receipts.collect());
+            for replica in &shard.replicas {
+                let released = by_lane.values().map(|receipt| (*receipt).into()).collect();
+                match replica.node_id == router.node_id() {
+                    true => _ = router.shard.testify(&Inquiry { released, ..Inquiry::default() }),
+                    false => router.links.release(replica.node_id, shard.id, released),
+                }
             }
         }
         tokio::time::sleep(RELEASE_INTERVAL).await;

@@ -218,7 +218,7 @@ impl Router {
             }
         }
         if leads {
-            return self.shard.execute(sink, segment).await;
+            return forwarding::execute_here(self, sink, segment, deadline).await;
         }
         let Some(leader) = self.leader_of(shard).filter(|&leader| leader != self.node_id) else {
             // A removed shard owns no slots any more.

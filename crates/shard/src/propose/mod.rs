@@ -36,6 +36,7 @@ mod quorum;
 mod revoked;
 mod taking;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -91,12 +92,19 @@ pub(crate) struct Batcher {
     inbox: Inbox,
     /// The batches whose entries were proposed, and are not applied yet.
     pub(crate) flights: Flights,
+    /// The replica was removed from the cluster.
+    pub(crate) is_removed: AtomicBool,
 }
 
 impl Batcher {
     pub(crate) fn new(parts: Parts) -> Batcher {
         let parts = Arc::new(parts);
-        Batcher { flights: Flights::new(parts.clone()), inbox: Inbox::default(), parts }
+        Batcher {
+            flights: Flights::new(parts.clone()),
+            inbox: Inbox::default(),
+            is_removed: false.into(),
+            parts,
+        }
     }
 
     /// Starts to propose batches, and to watch the quorum.

@@ -134,6 +134,9 @@ impl Proposals {
     ) -> Vec<Returned> {
         let (mut returned, mut deliveries, now) =
             (Vec::new(), Deliveries::default(), Instant::now());
+        // Then only the other replicas can tell what became of its entries.
+        let is_left_behind = batcher.is_removed.load(std::sync::atomic::Ordering::Relaxed)
+            && if group.leads() { batcher.quorum().is_silent() } else { !group.hears_leader() };
         for mut proposal in std::mem::take(&mut self.open) {
             let (number, stage) = (proposal.number, proposal.stage);
             if matches!(stage, Stage::InDoubt(term) if group.applied_term() > term) {
@@ -141,9 +144,9 @@ impl Proposals {
                     true => ProposeError::Unknown,
                     false => ProposeError::NotLeader { leader: group.leader() },
                 })));
-            } else if !proposal.is_overdue(batcher, group, now) {
+            } else if !is_left_behind && !proposal.is_overdue(batcher, group, now) {
                 self.open.push(proposal);
-            } else if batcher.flights.keep_blocking(number, &mut deliveries) {
+            } else if !is_left_behind && batcher.flights.keep_blocking(number, &mut deliveries) {
                 // They would wait behind this batch.
                 queue.return_segments(false, &mut deliveries);
                 self.open.push(proposal);
