@@ -136,22 +136,19 @@ fn workers_get_their_jobs_although_every_replica_is_replaced() {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn workers_get_their_jobs_although_the_shard_is_removed() {
-    let mut testbed = Testbed::new(Machines::create(6, 6), 6);
-    testbed.form_with(3, Stranded::OPTIONS);
-    // Slots move only to complete shards.
-    let host = (0..6)
-        .find(|it| [0, SHARD].iter().all(|shard| testbed.node_of(*it, *shard).is_none()))
-        .unwrap();
+    let mut testbed = Testbed::new(Machines::create(7, 7), 7);
+    testbed.form_with(2, Stranded::OPTIONS);
+    // A spare, since slots move only to complete shards.
+    let lacks =
+        |host, shard| !testbed.machines.data_dir(host).join(format!("shard-{shard}")).exists();
+    let host = (0..7).find(|it| lacks(*it, 0) && lacks(*it, SHARD)).unwrap();
     let (leader, other) = (testbed.leader_of(SHARD), testbed.leader_of(0));
     let stranded = Stranded::at(&testbed, host, SHARD);
     testbed.machines.admin(other, "scale --shards 1");
     wait::until_true("the shard to be removed", LIMIT, || {
         testbed.status(other)["shards"].as_array().is_some_and(|shards| shards.len() == 1)
     });
-    let has_left = |it| !testbed.machines.data_dir(it).join(format!("shard-{SHARD}")).exists();
-    wait::until_true("its replicas to leave", LIMIT, || {
-        (0..6).all(|it| it == host || has_left(it))
-    });
+    wait::until_true("its replicas to leave", LIMIT, || (0..7).all(|it| lacks(it, SHARD)));
     heal_after_connections_end(&testbed, host, leader);
     stranded.expect_jobs();
 }
