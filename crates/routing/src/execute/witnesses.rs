@@ -108,8 +108,8 @@ impl<'a> Witnesses<'a> {
         nodes.filter(|(node, _)| asks_leader || *node != leader).collect()
     }
 
-    /// The same if none of the shard's replicas is left. Their successors have its number, and if it was removed, shard 0
-    /// gets its replies (`handover`). Either may be a stranger to the request, so only their replies count.
+    /// The same if none of the shard's replicas is left. Their successors have its number, and shard 0 gets the replies
+    /// of a removed shard (`handover`). Either may be a stranger to the request, so only their replies count.
     fn heirs(&mut self, topology: &Topology, shard: u32) -> Vec<(NodeId, u32)> {
         let wait = HANDOVER_TIMEOUT + self.router.peers.health().slack();
         self.heirs_due_at.get_or_insert_with(|| Instant::now() + wait);
