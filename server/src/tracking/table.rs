@@ -166,14 +166,18 @@ impl Table {
         }
     }
 
-    /// Removes a key's record, and invalidates the key for its holders.
+    /// Invalidates a key for its holders, and removes their records.
     fn invalidate_key(&mut self, key: &[u8], writer: u64) {
         let Some(holders) = self.forget(key) else { return };
         let mut message = None;
         for client in holders.clients {
             let Some(tracker) = self.trackers.get(&client) else { continue };
             // If it changed to BCAST since, its earlier keys were invalidated then.
-            if tracker.mode.bcast || (tracker.mode.noloop && client == writer) {
+            if tracker.mode.bcast {
+                continue;
+            } else if tracker.mode.noloop && client == writer {
+                // Its record may be that of a read which follows the write, in the same pipeline or transaction.
+                self.remember(client, key);
                 continue;
             }
             tracker.send(message.get_or_insert_with(|| Message::invalid([key].into_iter())));

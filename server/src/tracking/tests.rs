@@ -81,6 +81,8 @@ async fn noloop_omits_the_clients_own_changes() {
         (fixture.received(&one), fixture.received(&all)),
         ("invalidate b".into(), "invalidate a".into())
     );
+    fixture.change(&[("a", 0), ("b", 0)]);
+    assert_eq!(fixture.received(&one), "invalidate a", "it may have read `a` after its write");
 }
 
 #[tokio::test]
