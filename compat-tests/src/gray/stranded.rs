@@ -15,6 +15,9 @@ pub const POPS: [&str; 3] =
 /// Until the leader stops serving a machine that it cannot reach, at the latest.
 const POPS_LIMIT: Duration = Duration::from_secs(4);
 
+/// Much longer than it takes to cut a machine off.
+const SLOW_SYNC: Duration = Duration::from_secs(1);
+
 /// See the module's documentation.
 pub struct Stranded {
     workers: Vec<Client>,
@@ -65,6 +68,28 @@ impl Stranded {
         network.isolate(leader);
         let applied = testbed.metric(followers[0], "ringfort_raft_last_log_index")[&0];
         Stranded { workers: vec![worker], shard: 0, applied }
+    }
+
+    /// One worker that also waits for a queue of shard 0. It is cut off during its Commit, for which the machines need
+    /// intercepted syncs.
+    pub fn across_shards(testbed: &Testbed, host: usize, shard: usize) -> Stranded {
+        let (leader, queue) = (testbed.leader_of(shard), testbed.key_in(shard));
+        let [mut producer, mut worker] = [leader, host].map(|it| patient_client(testbed, it));
+        let pop = format!("BRPOP {} {queue} 0\r\n", testbed.key_in(0));
+        let last_index = || testbed.metric(leader, "ringfort_raft_last_log_index")[&shard];
+        let delay_syncs =
+            |delay| (0..testbed.hosts).for_each(|it| testbed.machines.delay_syncs(it, delay));
+        producer.call(&["LPUSH", &queue, "job"]).integer();
+        let pushed = last_index();
+        delay_syncs(SLOW_SYNC);
+        worker.send(pop.as_bytes()).expect("it reads");
+        timing::until_true("the Commit", POPS_LIMIT, || last_index() > pushed);
+        testbed.machines.network().isolate(host);
+        delay_syncs(Duration::ZERO);
+        timing::until_true("the pop", POPS_LIMIT, || {
+            producer.call(&["LLEN", &queue]).integer() == 0
+        });
+        Stranded { workers: vec![worker], shard, applied: last_index() }
     }
 
     /// On six machines with two shards, at one without a replica of shard 1. Also returns that machine, and those of

@@ -263,7 +263,8 @@ impl Links {
         deadline: Instant,
     ) -> Option<Answer> {
         let (answer, answered) = oneshot::channel();
-        let leading = request.inquiry.is_none().then_some(request.shard);
+        let is_for_leader = request.inquiry.as_ref().is_none_or(|it| !it.handed_over.is_empty());
+        let leading = is_for_leader.then_some(request.shard);
         self.enqueue(to, LinkRequest::Question { request, leading, answer, deadline });
         answered.await.ok().flatten()
     }

@@ -102,6 +102,9 @@ impl MigrationHost for TopologyHost {
             while !self.0.shard.gate().serves_any() && self.0.shard.has_undelivered_outcomes() {
                 tokio::time::sleep(RETRY).await;
             }
+            if !self.0.shard.gate().serves_any() {
+                self.0.hand_over_replies().await;
+            }
             Ok(self.0.meta.change(&change).await.map(drop)?)
         }
         .boxed()

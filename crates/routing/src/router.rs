@@ -1,5 +1,6 @@
 //! What a node knows of the cluster: who owns a slot, and who leads a shard.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -45,7 +46,8 @@ pub struct Router {
     pub(crate) siblings: crate::Siblings,
     pub(crate) links: Links,
     pub(crate) lanes: Lanes,
-    pub(crate) replies_handed_over: tokio::sync::OnceCell<()>,
+    /// The requests whose replies shard 0 has got, by process and number. Locked during a handover.
+    pub(crate) handed_over: Arc<tokio::sync::Mutex<BTreeSet<(u64, u64)>>>,
     pub(crate) last_counts: LastCounts,
     pub(crate) batches: Batches,
     pub(crate) slow_pops: SlowPops,

@@ -86,7 +86,7 @@ impl Router {
             clients,
             batches: Batches::new(),
             lanes: Lanes::default(),
-            replies_handed_over: tokio::sync::OnceCell::new(),
+            handed_over: Arc::default(),
             last_counts: LastCounts::default(),
             is_left_behind: AtomicBool::new(false),
             slow_pops: SlowPops::default(),
@@ -132,7 +132,6 @@ impl Router {
         tasks.spawn(moves::claim(self.clone()));
         tasks.spawn(self.meta.topology.clone().persist());
         tasks.spawn(replicas::notice_removal(self.clone()));
-        tasks.spawn(crate::execute::hand_over_replies_when_removed(self.clone()));
         tasks.spawn(replicas::remove_strays(self.clone()));
         tasks.spawn(databases::run(self.clone()));
         if !contacts.is_empty() {

@@ -363,12 +363,21 @@ impl Shard {
         !request.is_repeatable() && request.writes.bytes() < MOVED_BYTES_MIN
     }
 
-    /// What became of a request from another shard. Drops the replies that its sender has released, and
-    /// keeps those that it hands over.
+    /// What became of a request from another shard. Drops the replies that its sender has released.
     pub fn testify(&self, inquiry: &Inquiry) -> Testimony {
         self.witness.release(inquiry.released.iter().copied().map(Receipt::from));
-        inquiry.handed_over.iter().for_each(|kept| self.witness.adopt(kept));
         self.witness.testify(inquiry, (self.group.applied(), self.group.applied_term()))
+    }
+
+    /// On the leader: logs the kept replies of a shard that is about to be removed. `false`: try again.
+    pub async fn inherit(&self, kept: &[KeptReplies]) -> bool {
+        // During an upgrade, no replies outlast their replicas.
+        if self.group.level() < base::level::HEALTH {
+            return true;
+        }
+        let proposed = self.group.propose(witness::inheritance(kept)).await;
+        // A reply of that size was not kept either.
+        matches!(proposed, Ok(()) | Err(raft::ProposeError::TooLarge))
     }
 
     /// The replies that are kept for such inquiries.

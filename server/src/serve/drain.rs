@@ -99,7 +99,6 @@ pub async fn run(node: &Arc<Node>) {
     node.drain.refuse_clients();
     close_all_clients(node).await;
     finish_pops(node).await;
-    node.router.hand_over_replies().await;
     shut_down(node).await;
 }
 
@@ -171,7 +170,8 @@ async fn is_ready(node: &Node, other: NodeId) -> bool {
     let mut admin = AdminClient::new(channel);
     let answer =
         tokio::time::timeout(ASK_TIMEOUT, admin.status(cluster::admin::WITHOUT_TOPOLOGY)).await;
-    answer.is_ok_and(|answer| answer.is_ok_and(|answer| answer.get_ref().ready))
+    // Another node may have got its address.
+    answer.is_ok_and(|it| it.is_ok_and(|it| it.get_ref().ready && it.get_ref().node_id == other))
 }
 
 /// Ends the waits of blocked clients that can be redirected.

@@ -136,19 +136,37 @@ fn workers_get_their_jobs_although_every_replica_is_replaced() {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn workers_get_their_jobs_although_the_shard_is_removed() {
-    let mut testbed = Testbed::new(Machines::create(7, 7), 7);
+    expect_jobs_after_removal(Stranded::at);
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_worker_of_two_shards_gets_its_job_although_one_is_removed() {
+    expect_jobs_after_removal(Stranded::across_shards);
+}
+
+fn expect_jobs_after_removal(strand: fn(&Testbed, usize, usize) -> Stranded) {
+    let mut testbed = Testbed::new(Machines::create(7, 7).with_intercepted_syncs(), 7);
     testbed.form_with(2, Stranded::OPTIONS);
     // A spare, since slots move only to complete shards.
-    let lacks =
-        |host, shard| !testbed.machines.data_dir(host).join(format!("shard-{shard}")).exists();
-    let host = (0..7).find(|it| lacks(*it, 0) && lacks(*it, SHARD)).unwrap();
+    let folders = Vec::from_iter((0..7).map(|host| testbed.machines.data_dir(host)));
+    let lacks = |host: usize, shard| !folders[host].join(format!("shard-{shard}")).exists();
+    let host = (0..7).find(|it| lacks(*it, 0) && lacks(*it, SHARD)).expect("a spare");
     let (leader, other) = (testbed.leader_of(SHARD), testbed.leader_of(0));
-    let stranded = Stranded::at(&testbed, host, SHARD);
+    let stranded = strand(&testbed, host, SHARD);
+    // While there are subscribers, a reply waits for the messages of its shard.
+    let mut subscriber = patient_client(&testbed, host);
+    subscriber.send(b"SUBSCRIBE news\r\n").expect("it reads");
     testbed.machines.admin(other, "scale --shards 1");
     wait::until_true("the shard to be removed", LIMIT, || {
         testbed.status(other)["shards"].as_array().is_some_and(|shards| shards.len() == 1)
     });
     wait::until_true("its replicas to leave", LIMIT, || (0..7).all(|it| lacks(it, SHARD)));
+    for heir in (0..7).filter(|it| !lacks(*it, 0)) {
+        testbed.machines.kill(heir);
+        testbed.machines.start(heir);
+        testbed.machines.wait_until_ready(heir);
+    }
     heal_after_connections_end(&testbed, host, leader);
     stranded.expect_jobs();
 }

@@ -181,7 +181,7 @@ pub struct Inquiry {
     /// only these. Since 0.5.0.
     #[prost(message, repeated, tag = "4")]
     pub released: ::prost::alloc::vec::Vec<Receipt>,
-    /// From a replica of a shard that was removed, to those of shard 0. An inquiry may have only these. Since 0.5.0.
+    /// From a shard that has lost its last slot, to the leader of shard 0. An inquiry may have only these. Since 0.5.0.
     #[prost(message, repeated, tag = "5")]
     pub handed_over: ::prost::alloc::vec::Vec<KeptReplies>,
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use transaction::{BatchId, Coordinator, Message, Output, Request, SessionId, Terms, Verdict};
 
 use super::attempt::Attempt;
-use super::steps::step;
+use super::steps::{answer_with, step};
 use crate::router::Router;
 
 /// A batch whose commands have run.
@@ -27,13 +27,15 @@ pub(super) struct Ending<'r> {
     now_ms: u64,
     in_flight: FuturesUnordered<BoxFuture<'r, (Message, Answer)>>,
     verdict: Option<Verdict>,
+    /// Only this batch knows what it has popped.
+    is_awaited: bool,
 }
 
 impl<'r> Ending<'r> {
     /// See [`Terms`] for `home` and `is_awaited`.
     pub(super) fn commit(attempt: Attempt<'r>, home: u32, is_awaited: bool) -> Ending<'r> {
         let may_keep_long = attempt.sessions.values().all(|it| it.level >= level::INCARNATIONS);
-        let mut ending = Ending::of(attempt);
+        let mut ending = Ending { is_awaited, ..Ending::of(attempt) };
         let (epoch, patience) = (ending.topology.epoch(), ending.router.forward_timeout());
         let terms = Terms { home, epoch, patience, is_awaited, may_keep_long };
         let output = ending.coordinator.commit(terms, ending.began_at.elapsed());
@@ -60,6 +62,7 @@ impl<'r> Ending<'r> {
             now_ms,
             in_flight,
             verdict: None,
+            is_awaited: false,
         }
     }
 
@@ -108,19 +111,40 @@ impl<'r> Ending<'r> {
                 (SessionId::encode(message.session), message.request.clone().into());
             let step = Step { session, not_before_ms: self.now_ms, ..step(self.batch, action) };
             let topology = (message.request == Request::Inquire).then(|| self.topology.clone());
+            let awaited = self.is_awaited.then_some(self.batch);
             self.in_flight.push(Box::pin(async move {
-                // Another shard may get home's number after that has left, and would know nothing of the batch.
-                let is_stranger = topology.is_some_and(|topology| {
-                    let replica =
-                        router.leader_of(message.to).and_then(|leader| topology.replica(leader));
-                    replica.is_none_or(|(shard, _)| shard.id != message.to)
-                });
-                let mut answer = router.send_step(message.to, step, Vec::new()).await;
-                if is_stranger && answer.status() == Status::Aborted {
-                    answer.set_status(Status::Moved);
-                }
+                let answer = match topology {
+                    Some(before) => inquire(router, (message.to, &before), step, awaited).await,
+                    None => router.send_step(message.to, step, Vec::new()).await,
+                };
                 (message, answer)
             }));
         }
+    }
+}
+
+/// Asks home, which the topology `before` has, for an outcome. `MOVED`: it has left, and nobody else can tell.
+async fn inquire(
+    router: &Router,
+    (home, before): (u32, &Topology),
+    step: Step,
+    awaited: Option<BatchId>,
+) -> Answer {
+    // Another shard may get home's number after that has left, and would know nothing of the batch.
+    let replica = router.leader_of(home).and_then(|leader| before.replica(leader));
+    let is_stranger = replica.is_none_or(|(shard, _)| shard.id != home);
+    let answer = router.send_step(home, step, Vec::new()).await;
+    let has_left = match answer.status() {
+        Status::Done => false,
+        Status::Aborted => is_stranger,
+        // This node may have a replica of home, which outlives it.
+        status => status == Status::Moved || router.topology().shard(home).is_none(),
+    };
+    match awaited {
+        _ if !has_left => answer,
+        Some(batch) if Box::pin(router.has_committed_before_removal(home, batch)).await => {
+            answer_with(Status::Done)
+        }
+        _ => answer_with(Status::Moved),
     }
 }

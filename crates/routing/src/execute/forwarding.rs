@@ -1,4 +1,4 @@
-//! Sends a request to another node, and does here what that leader would have done for a client of its own.
+//! One attempt at a shard's leader, which may be this node, and what follows when its answer is lost (`in_doubt`).
 
 use std::sync::atomic::Ordering;
 
@@ -8,14 +8,14 @@ use raft::NodeId;
 use tokio::time::Instant;
 
 use super::in_doubt::{self, Trace};
-use crate::router::Router;
+use crate::router::{LEADER_POLL, Router};
 use metrics::report::Report;
 use metrics::stats::count;
 use shard::{
     Outcome, ReplySink, RunAs, Seen, Segment, TaskReplySink, UNRELEASED_BYTES_MAX, lost_segment,
 };
 
-/// One attempt at the leader of a shard.
+/// Sends a request to another node, and does here what that leader would have done for a client of its own.
 pub(super) async fn forward(
     router: &Router,
     sink: &impl ReplySink,
@@ -63,8 +63,8 @@ pub(super) async fn forward(
     segment
 }
 
-/// The same where this node leads. It may be cut off after its followers have got the entry, and then need a snapshot,
-/// or be removed. So they keep the replies, as if the request had been forwarded.
+/// Executes a request where this node leads. It may be cut off after its followers have got the entry, and then need a
+/// snapshot, or be removed. So they keep the replies, as if the request had been forwarded.
 pub(super) async fn execute_here(
     router: &Router,
     sink: &impl ReplySink,
@@ -114,6 +114,18 @@ fn await_messages(router: &Router, shard: u32) -> BoxFuture<'_, ()> {
     let mut segment = Box::<Segment>::default();
     segment.request.write(0, &[b"ringfort.time"], true);
     let mut deadline = Instant::now() + router.forward_timeout();
-    // Without a leader, only the order of messages is in doubt.
-    async move { drop(router.route(&TaskReplySink, shard, segment, &mut deadline).await) }.boxed()
+    // Without a leader, only the order of messages is in doubt. That must not cost the reply.
+    async move {
+        let is_hopeless = async {
+            while router.topology().shard(shard).is_some() && !router.shard.is_stopping() {
+                tokio::time::sleep(LEADER_POLL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = is_hopeless => {}
+            _ = router.route(&TaskReplySink, shard, segment, &mut deadline) => {}
+        }
+    }
+    .boxed()
 }

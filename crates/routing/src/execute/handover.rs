@@ -1,60 +1,69 @@
-//! The replicas of a shard that is removed give their kept replies to those of shard 0, which always stays. A node that
-//! was cut off meanwhile finds them there (`witnesses`).
+//! A shard that has lost its last slot may be removed. Before that, its leader gives the kept replies to shard 0, which
+//! always stays, and with them the outcomes of pops across shards. A node that was cut off meanwhile finds them there
+//! (`witnesses`).
+//!
+//! Invariant: the shard's last move is not reported before all of them are in the log of shard 0.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use proto::forward::{Inquiry, KeptReplies};
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+use transaction::BatchId;
 
 use crate::meta::META_SHARD;
-use crate::router::Router;
+use crate::router::{LEADER_POLL, Router};
 
-/// For all replies to reach a replica on a local network. It may be the one that is cut off.
-pub(super) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a leader that keeps sending keepalives may take for a message: the largest one at 10 Mbit/s.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The replies in one message, unless one alone has more.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
+/// Set in the lane of an outcome, and in that of no request.
+const OUTCOME_LANE: u32 = 1 << 31;
+
 impl Router {
-    /// If this node's shard was removed, waits until its replies are handed over, or that has failed.
-    pub async fn hand_over_replies(&self) {
-        if self.shard.witnessed_bytes() > 0 && self.is_shard_removed() {
-            self.replies_handed_over.get_or_init(|| send(self)).await;
+    /// Returns when shard 0 has all that this replica keeps now. If the caller gives up, the handover goes on, and the
+    /// next call has only the rest to do.
+    pub(crate) async fn hand_over_replies(self: &Arc<Router>) {
+        if self.shard.id() == META_SHARD || self.shard.group().level() < base::level::HEALTH {
+            return;
         }
-    }
-
-    fn is_shard_removed(&self) -> bool {
-        let topology = self.topology();
-        topology.has_removed(self.node_id()) && topology.shard(self.shard.id()).is_none()
+        let (router, mut handed_over) = (self.clone(), self.handed_over.clone().lock_owned().await);
+        let (sender, done) = oneshot::channel();
+        base::spawn(async move {
+            let mut kept = router.shard.kept_replies();
+            kept.extend(router.shard.awaited_outcomes().into_iter().map(as_replies));
+            let id = |kept: &KeptReplies| (kept.boot, kept.number);
+            let all: BTreeSet<_> = kept.iter().map(id).collect();
+            kept.retain(|kept| !handed_over.contains(&id(kept)));
+            for message in into_messages(kept) {
+                while send(&router, message.clone()).await.is_none() {
+                    sleep(LEADER_POLL).await;
+                }
+            }
+            *handed_over = all;
+            // An error means that the caller has given up.
+            let _ = sender.send(());
+        });
+        if done.await.is_err() {
+            // The node is stopping.
+            std::future::pending().await
+        }
     }
 }
 
-/// Hands them over as soon as the shard is removed, since the node may run for long after that.
-pub(crate) async fn hand_over_replies_when_removed(router: Arc<Router>) {
-    let mut changes = router.meta.topology.changes();
-    while changes.changed().await.is_ok() {
-        router.hand_over_replies().await;
-    }
+async fn send(router: &Router, message: Inquiry) -> Option<()> {
+    let (leader, deadline) = (router.leader_of(META_SHARD)?, Instant::now() + MESSAGE_TIMEOUT);
+    router.links.inquire(leader, META_SHARD, message, deadline).await.map(drop)
 }
 
-async fn send(router: &Router) {
-    let (topology, messages) = (router.topology(), into_messages(router.shard.kept_replies()));
-    let deadline = Instant::now() + HANDOVER_TIMEOUT + router.peers.health().slack();
-    let send_to = async |heir| {
-        for inquiry in &messages {
-            router.links.inquire(heir, META_SHARD, inquiry.clone(), deadline).await?;
-        }
-        Some(())
-    };
-    let heirs = topology.shard(META_SHARD).into_iter().flat_map(|shard| &shard.replicas);
-    let heirs: Vec<_> = heirs.map(|heir| send_to(heir.node_id)).collect();
-    if join_all(heirs).await.iter().all(Option::is_none) {
-        tracing::warn!(
-            "shard 0 did not take this shard's last replies, so a node that is cut off may lose popped elements"
-        );
-    }
+/// A committed batch as a request without replies. Its coordinator has those.
+pub(super) fn as_replies(BatchId { boot, number }: BatchId) -> KeptReplies {
+    KeptReplies { boot, number, lane: OUTCOME_LANE | number as u32, ..KeptReplies::default() }
 }
 
 fn into_messages(all: Vec<KeptReplies>) -> Vec<Inquiry> {

@@ -1,5 +1,5 @@
-//! Finds out what became of a forwarded segment that its leader did not answer: from this node's own log
-//! (`crates/shard/src/receipts.rs`), or from the replicas of another shard (`witnesses`).
+//! Finds out what became of a segment whose leader, which may be this node, could not tell: from this node's own log
+//! (`crates/shard/src/receipts.rs`), or from other replicas (`witnesses`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Released replies are collected for this long, so that they cost few messages.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How a forwarded request can be found.
+/// How a request can be found.
 pub(super) enum Trace<'a> {
     /// With a lane, a snapshot and the other replicas have its replies too.
     Own(Expectation<'a>, Option<Lane<'a>>),

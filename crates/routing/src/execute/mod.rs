@@ -21,7 +21,6 @@ use resp::Reply;
 use shard::{Admission, Ending, Outcome, ReplySink, Response, Segment, Watch, WatchVerdict};
 use tokio::time::Instant;
 
-pub(crate) use self::handover::hand_over_replies_when_removed;
 pub(crate) use self::in_doubt::send_releases;
 pub(crate) use self::pieces::Refused;
 use crate::local_clients::RequestGrouping;

@@ -12,17 +12,22 @@ use cluster::topology::{Shard, Topology};
 use futures::future::{BoxFuture, ready};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use keyspace::entry::RequestId;
 use prost::Message;
-use proto::forward::Inquiry;
+use proto::forward::{Inquiry, KeptReplies};
 use raft::NodeId;
-use shard::Verdict;
+use shard::{Receipt, Verdict};
 use tokio::time::{Instant, timeout_at};
+use transaction::BatchId;
 
-use super::handover::HANDOVER_TIMEOUT;
+use super::handover::as_replies;
 use super::in_doubt::WAIT_MAX;
 use crate::lanes::Reign;
 use crate::meta::META_SHARD;
 use crate::router::{LEADER_POLL, Router};
+
+/// How long an heir may take to apply the entries that have the replies, on a local network.
+const HEIRS_WAIT: Duration = Duration::from_secs(5);
 
 /// The replicas that are asked about one request, again and again.
 pub(super) struct Witnesses<'a> {
@@ -32,7 +37,7 @@ pub(super) struct Witnesses<'a> {
     /// How long the others are awaited, once one has said that it cannot tell.
     wait_max: Duration,
     lost_since: Option<Instant>,
-    /// Since none of the shard's replicas is left: when their heirs have got the replies, if ever.
+    /// Since none of the shard's replicas is left: when their heirs have caught up.
     heirs_due_at: Option<Instant>,
     /// Those that may still tell, and whether each has an inquiry.
     open: BTreeMap<NodeId, bool>,
@@ -111,7 +116,7 @@ impl<'a> Witnesses<'a> {
     /// The same if none of the shard's replicas is left. Their successors have its number, and shard 0 gets the replies
     /// of a removed shard (`handover`). Either may be a stranger to the request, so only their replies count.
     fn heirs(&mut self, topology: &Topology, shard: u32) -> Vec<(NodeId, u32)> {
-        let wait = HANDOVER_TIMEOUT + self.router.peers.health().slack();
+        let wait = HEIRS_WAIT + self.router.peers.health().slack();
         self.heirs_due_at.get_or_insert_with(|| Instant::now() + wait);
         let shards = topology.shards().iter().filter(|it| [META_SHARD, shard].contains(&it.id));
         shards.flat_map(|shard| shard.replicas.iter().map(|it| (it.node_id, shard.id))).collect()
@@ -131,6 +136,25 @@ impl<'a> Witnesses<'a> {
             };
             self.testimonies.push(testimony.map(move |it| (node, it)).boxed());
         }
+    }
+}
+
+impl Router {
+    /// Whether the heirs of a batch's home, which was removed, say that it was committed.
+    pub(crate) async fn has_committed_before_removal(&self, home: u32, batch: BatchId) -> bool {
+        let KeptReplies { boot, number, lane, .. } = as_replies(batch);
+        let receipt = Receipt { id: RequestId { boot, number }, term: 0, lane: Some(lane) };
+        let inquiry = Inquiry { receipt: Some(receipt.into()), ..Inquiry::default() };
+        // No node has that id, so none of its shard is left.
+        let reign = Reign { shard: home, leader: 0, term: 0 };
+        let (mut witnesses, until) = (Witnesses::new(self, true), Instant::now() + WAIT_MAX);
+        while Instant::now() < until && !self.has_abandoned_pops() {
+            match witnesses.ask(reign, &inquiry).await {
+                Some(verdict) => return matches!(verdict, Verdict::Executed(_)),
+                None => tokio::time::sleep(LEADER_POLL).await,
+            }
+        }
+        false
     }
 }
 

@@ -326,6 +326,13 @@ async fn answer(
         return if is_revoked { done_in(revoked.term) } else { not_leader };
     }
     if let Some(inquiry) = request.inquiry {
+        if !inquiry.handed_over.is_empty() {
+            return if router.shard.inherit(&inquiry.handed_over).await {
+                done
+            } else {
+                not_leader
+            };
+        }
         return ExecuteResponse {
             answer: router.shard.testify(&inquiry).encode_to_vec().into(),
             ..done

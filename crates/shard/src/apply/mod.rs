@@ -38,7 +38,7 @@ use crate::scripts::Scripts;
 use crate::slots::{PinnedSlots, Restoring, SLOTS_UNIT, Slots};
 use crate::unreadable::{of_entry, of_unit};
 use crate::watch::Watches;
-use crate::witness::{PinnedReplies, WITNESS_UNIT, Witness};
+use crate::witness::{INHERITANCE_BYTE, PinnedReplies, WITNESS_UNIT, Witness};
 
 mod across;
 mod applying;
@@ -91,6 +91,8 @@ impl Machine for ShardMachine {
         let is_step = Step::is_step(entry.payload);
         if is_step {
             self.apply_step(&entry)?;
+        } else if let [INHERITANCE_BYTE, replies @ ..] = &entry.payload[..] {
+            self.witness.restore_unit(replies)?;
         } else {
             self.apply_commands(&entry)?;
         }

@@ -19,7 +19,9 @@ use proto::transaction::step::Action;
 use proto::transaction::{Answer, KeepAlive, Status, Step};
 use resp::Reply;
 use tokio::time::Instant;
-use transaction::{Envelope, Heard, IN_DOUBT_AFTER, PreparedBatch, Query, Request, SessionId};
+use transaction::{
+    BatchId, Envelope, Heard, IN_DOUBT_AFTER, PreparedBatch, Query, Request, SessionId,
+};
 
 pub use self::awaiting::Awaited;
 use crate::across::{RunningScript, State, StepKind, each_key};
@@ -157,6 +159,11 @@ impl Shard {
     /// Whether another shard may still ask this one for an outcome.
     pub fn has_undelivered_outcomes(&self) -> bool {
         self.across.look(|state| state.participant.ledger.has_undelivered())
+    }
+
+    /// The batches that are committed here, and whose coordinators may still have to deliver a popped element.
+    pub fn awaited_outcomes(&self) -> Vec<BatchId> {
+        self.across.look(|state| state.participant.ledger.awaited().collect())
     }
 
     /// How many sessions, prepared batches and outcomes it has: the simulation aims faults at their changes.

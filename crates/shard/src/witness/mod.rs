@@ -22,7 +22,7 @@ use prost::Message;
 use proto::forward::testimony::Finding;
 use proto::forward::{Inquiry, Testimony};
 
-pub(crate) use self::saved::{PinnedReplies, WITNESS_UNIT};
+pub(crate) use self::saved::{INHERITANCE_BYTE, PinnedReplies, WITNESS_UNIT, inheritance};
 use crate::receipts::Verdict;
 use crate::request::{Outcome, Receipt, Request, Response, Seen, Segment};
 

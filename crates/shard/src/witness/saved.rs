@@ -1,5 +1,5 @@
 //! The kept replies as a unit of checkpoints and snapshots, from feature level 5 on: `KeptReplies` messages, each with
-//! its length before it.
+//! its length before it. An entry with those of a shard that is removed has them after [`INHERITANCE_BYTE`].
 //!
 //! Only replies are saved. Nothing is said of requests that have not run, so that cannot be passed on wrongly.
 
@@ -13,6 +13,9 @@ use super::{BYTES_MAX, Executed, LANES_MAX, Subject, Witness};
 
 /// After the unit of the ledger.
 pub(crate) const WITNESS_UNIT: UnitId = (1 << 24) + 2;
+
+/// The first byte of that entry, where those with commands have their version. Its highest bit makes the log sync it.
+pub(crate) const INHERITANCE_BYTE: u8 = 0xc0;
 
 /// A day, in periods. The lanes of senders that have stopped would otherwise stay in checkpoints for ever.
 const SAVED_AGE_MAX: u16 = 24 * 60;
@@ -28,6 +31,13 @@ impl PinnedReplies {
         }
         WITNESS_UNIT
     }
+}
+
+/// The payload of that entry.
+pub(crate) fn inheritance(all: &[KeptReplies]) -> Bytes {
+    let mut payload = vec![INHERITANCE_BYTE];
+    all.iter().for_each(|kept| kept.encode_length_delimited(&mut payload).expect("a vector grows"));
+    payload.into()
 }
 
 impl Witness {
@@ -53,7 +63,7 @@ impl Witness {
     }
 
     /// Keeps what another replica has kept, unless its lane has been used since.
-    pub(crate) fn adopt(&self, kept: &KeptReplies) {
+    fn adopt(&self, kept: &KeptReplies) {
         let &KeptReplies { boot, lane, number, age_minutes, .. } = kept;
         let subject = Subject { id: RequestId { boot, number }, lane };
         // A part of a message would keep all of that in memory.

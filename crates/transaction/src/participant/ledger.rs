@@ -91,6 +91,11 @@ impl Ledger {
         self.outcomes.keys().copied()
     }
 
+    /// Those of them whose coordinators may have popped an element.
+    pub fn awaited(&self) -> impl Iterator<Item = BatchId> {
+        self.outcomes.iter().filter(|(_, it)| it.step.is_awaited).map(|(batch, _)| *batch)
+    }
+
     pub(super) fn is_committed(&self, batch: BatchId) -> bool {
         self.outcomes.contains_key(&batch)
     }
