@@ -166,6 +166,11 @@ impl Replicas {
         self.restarts.get(&shard).is_none_or(|(at, _)| *at <= Instant::now())
     }
 
+    /// Whether a replica runs on these ports. One that has lost its seat may need a while to leave.
+    fn has_ports_at(&self, offset: u16) -> bool {
+        self.running.iter().any(|(shard, it)| *shard != GATEWAY_SHARD && it.offset == offset)
+    }
+
     /// Returns whether the gateway runs, or is to.
     fn reconcile_gateway(
         &mut self,
@@ -235,7 +240,7 @@ impl Replicas {
         match fate {
             // Its last run has not quite ended.
             _ if raft::Storage::is_in_use(&dir) || machine.nodes.is_alive(shard) => {}
-            Fate::Run(offset) if is_to_run && is_due => {
+            Fate::Run(offset) if is_to_run && is_due && !self.has_ports_at(offset) => {
                 self.running.insert(shard, start(shard, offset, folder, machine)?);
             }
             Fate::Run(_) => {}
