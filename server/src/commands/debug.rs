@@ -139,6 +139,8 @@ fn debug(scope: &mut Scope<'_>, args: Args<'_>) -> Reply<'static> {
 fn freeze() {
     use rustix::process::{Signal, getpid, kill_process};
     kill_process(getpid(), Signal::STOP).expect("a process may signal itself");
+    // Another thread may get the signal, and this one would send its answer meanwhile.
+    std::thread::sleep(std::time::Duration::from_millis(200));
 }
 
 fn digest(scope: &Scope<'_>) -> Reply<'static> {

@@ -9,7 +9,7 @@ use compat_tests::cluster::{Cluster, info_field};
 use compat_tests::process::Process;
 use compat_tests::resp::Value;
 use compat_tests::standalone::program;
-use compat_tests::{ports, wait};
+use compat_tests::{ports, timing, wait};
 use rustix::process::Signal;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -117,6 +117,25 @@ fn a_node_that_stops_answers_every_command_that_it_has_run() {
     });
     let count = cluster.client(leader).call(&["INCRBY", "count", "0"]).integer();
     assert_eq!(count.cast_unsigned(), replies.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_node_that_stops_waits_for_the_outcome_of_a_transaction_across_shards() {
+    let settings = [SINGLE, &["shutdown-timeout=0", "enable-debug-command=yes"]].concat();
+    let mut cluster = Cluster::start(2, 3, &settings);
+    let (follower, home, keys) = ((cluster.leader(0) + 1) % 3, cluster.leader(1), cluster.tags());
+    let mut client = cluster.client(follower);
+    let script = "redis.call('GET', KEYS[1]) return redis.call('INCR', KEYS[2])";
+    let request = format!("EVAL \"{script}\" 2 {} {}\r\n", keys[0], keys[1]);
+    client.send(request.as_bytes()).unwrap();
+    assert_eq!(client.reply().unwrap(), Value::Integer(1));
+    expect(&mut cluster.client(home), &[("DEBUG FREEZE-AT commit", "+OK")]);
+    client.send(request.as_bytes()).unwrap();
+    let process = cluster.nodes[home].process.as_ref().unwrap();
+    timing::until_true("the Commit", LIMIT, || process.is_stopped());
+    cluster.kill_node(home);
+    cluster.stop_node(follower);
+    assert_eq!(client.reply().unwrap(), Value::Integer(2));
 }
 
 #[test]
