@@ -18,7 +18,7 @@ use proto::unplaced_client::UnplacedClient;
 
 pub use ::proto::admin as proto;
 /// A status comes from memory; the rest is a margin for busy machines.
-pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for two elections.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A change of the topology, including an election in the meta group.
@@ -74,6 +74,12 @@ pub enum AdminError {
     },
 }
 
+impl AdminError {
+    pub(crate) fn late(address: &Address) -> AdminError {
+        AdminError::Unreachable { address: address.clone(), why: "no answer in time".into() }
+    }
+}
+
 impl Admin {
     /// Connects to a node's peer address.
     pub async fn connect(address: &Address, wire: &Wire) -> Result<Admin, AdminError> {
@@ -86,6 +92,11 @@ impl Admin {
         Admin { client, unplaced: UnplacedClient::new(channel), connection }
     }
 
+    /// Lets the next user connect anew.
+    pub(crate) fn give_up(&self) {
+        self.connection.give_up();
+    }
+
     /// Refuses an answer from another node than the one that was meant.
     pub fn expect_node(
         &self,
@@ -95,7 +106,7 @@ impl Admin {
         if answer.node_id == id {
             return Ok(answer);
         }
-        self.connection.give_up();
+        self.give_up();
         let why = format!("node {} answers at this address", answer.node_id);
         Err(AdminError::Refused { address: self.connection.address.clone(), why })
     }

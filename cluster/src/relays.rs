@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tls::Wire;
 
-use crate::admin::proto::StatusResponse;
+use crate::admin::proto::{ProcessHealth, StatusResponse};
 use crate::{Address, Connections};
 
 /// The processes that are asked for a tunnel to a node that does not answer: all others of a shard of five.
@@ -30,6 +30,13 @@ pub(crate) async fn bypass(
     answered.retain(|(_, status)| process(status).is_some_and(|name| processes.insert(name)));
     let relays: Vec<_> = answered.iter().map(|(peer, _)| peer).take(RELAYS_MAX).collect();
     connections.bypass(address, wire, &relays).await
+}
+
+/// Whether one of these nodes reaches a process of which no node is among them.
+pub(crate) fn reach_another<'a>(answers: impl Iterator<Item = &'a StatusResponse>) -> bool {
+    let views: Vec<&ProcessHealth> = answers.filter_map(|it| it.health.as_ref()).collect();
+    let names: BTreeSet<&str> = views.iter().map(|it| &*it.name).collect();
+    views.iter().flat_map(|it| &it.links).any(|it| it.is_reachable && !names.contains(&*it.to))
 }
 
 /// The name of a node's process, if its version relays.

@@ -1,7 +1,8 @@
 //! Asks all nodes of a cluster for their status at the same time.
 //!
-//! A node that does not answer is asked once more through another one, since only the link to it may be broken.
+//! A node that does not answer is asked once more through another one, if others still reach it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::admin::proto::{self, StatusResponse};
@@ -46,7 +47,15 @@ impl Survey {
             |why: &str| AdminError::Refused { address: first.clone(), why: why.to_owned() };
         let topology = answer.topology.ok_or_else(|| garbled("the answer has no topology"))?;
         let topology = with_known_address(topology, answer.node_id, first);
-        Survey::of(topology, wire).await.ok_or_else(|| garbled("the topology has no addresses"))
+        let survey = Survey::of(topology, wire).await;
+        let survey = survey.ok_or_else(|| garbled("the topology has no addresses"))?;
+        // A node that is cut off may have missed any number of changes.
+        let is_ahead = |other: &StatusResponse| {
+            let mut known = other.topology.iter();
+            other.ready && known.any(|it| it.epoch > survey.topology.epoch)
+        };
+        let is_outdated = !answer.ready && survey.answers().any(is_ahead);
+        Ok(if is_outdated { survey.again().await } else { survey })
     }
 
     /// Asks every node in this topology. `None`: an address in it is invalid.
@@ -103,8 +112,8 @@ impl Survey {
             Survey { topology, nodes, wire: wire.clone(), connections: connections.clone() };
         let is_silent =
             |node: &Surveyed| matches!(node.answer, Err(AdminError::Unreachable { .. }));
-        let silent: Vec<_> =
-            (0..survey.nodes.len()).filter(|at| is_silent(&survey.nodes[*at])).collect();
+        let asked = if survey.reaches_another() { survey.nodes.len() } else { 0 };
+        let silent: Vec<_> = (0..asked).filter(|at| is_silent(&survey.nodes[*at])).collect();
         let direct = &survey;
         let asked_again = futures::stream::iter(silent).map(|at| async move {
             let Surveyed { shard, node_id, peer, .. } = &direct.nodes[at];
@@ -116,6 +125,15 @@ impl Survey {
             survey.nodes[at] = node;
         }
         Some(survey)
+    }
+
+    fn answers(&self) -> impl Iterator<Item = &StatusResponse> {
+        self.nodes.iter().filter_map(|node| node.answer.as_ref().ok())
+    }
+
+    /// Whether a node reaches a process that has not answered. Otherwise no relay helps with a silent node.
+    pub(crate) fn reaches_another(&self) -> bool {
+        relays::reach_another(self.answers())
     }
 
     /// Connects to a peer port of `shard` through nodes that have answered. Returns whether [`Survey::connections`]
@@ -179,6 +197,26 @@ impl Survey {
         let leading = self.nodes.iter().filter(|node| node.shard == shard && node.leads());
         leading.max_by_key(|node| node.group().map(|group| group.term))
     }
+
+    /// The [`voters`] of a shard; none while it has no leader.
+    pub fn voters(&self, shard: u32) -> BTreeSet<u64> {
+        let leader = self.leader(shard).and_then(|leader| leader.answer.as_ref().ok());
+        leader.map(|leader| voters(leader, self.answers())).unwrap_or_default()
+    }
+}
+
+/// The voters of a leader's shard. A replica of shard 0 counts only if it votes in the meta group too, which a removal
+/// that was cut short may have ended.
+pub fn voters<'a>(
+    leader: &StatusResponse,
+    answers: impl Iterator<Item = &'a StatusResponse>,
+) -> BTreeSet<u64> {
+    let led = answers.filter(|answer| answer.shard == leader.shard).filter_map(|answer| {
+        answer.meta_group.as_ref().filter(|meta| meta.leader == Some(answer.node_id))
+    });
+    let meta = led.max_by_key(|meta| meta.term);
+    let of_shard = leader.group.iter().flat_map(|group| &group.voters).copied();
+    of_shard.filter(|voter| meta.is_none_or(|meta| meta.voters.contains(voter))).collect()
 }
 
 /// Replaces the address of the node that was asked if it is unspecified. A standalone node that listens on all

@@ -282,7 +282,14 @@ impl Machines {
         )
     }
 
-    /// The same for a command that has to succeed.
+    /// Starts `ringfort admin WORDS` with a host's data folder, and does not wait for it.
+    pub fn start_admin(&self, host: usize, words: &str) -> Process {
+        let mut command = self.command(Vec::new(), None);
+        command.args(["admin", "--dir"]).arg(self.data_dir(host)).args(words.split(' '));
+        Process::start("admin", command.current_dir(self.dir.path()), self.dir.path())
+    }
+
+    /// [`Machines::try_admin`] for a command that has to succeed.
     #[track_caller]
     pub fn admin(&self, host: usize, words: &str) -> String {
         let (is_ok, output) = self.try_admin(host, words);

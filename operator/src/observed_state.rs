@@ -166,7 +166,7 @@ fn observed_topology(
 ) -> ObservedTopology {
     let shards = topology.shards.iter().map(|shard| {
         let leader = snapshot.leader(shard.id).map(|(_, status)| status);
-        let voters = leader.and_then(|status| status.group.as_ref()).map(|group| &group.voters);
+        let answers = snapshot.statuses().map(|(_, status)| status);
         ObservedShard {
             replicas: shard
                 .replicas
@@ -174,7 +174,7 @@ fn observed_topology(
                 .map(|one| replica(store, topology, one, snapshot))
                 .collect(),
             leader: leader.map(|status| status.node_id),
-            voters: voters.into_iter().flatten().copied().collect::<BTreeSet<u64>>(),
+            voters: leader.map(|it| cluster::survey::voters(it, answers)).unwrap_or_default(),
         }
     });
     let migration = topology.migration.as_ref();

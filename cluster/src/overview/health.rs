@@ -96,13 +96,6 @@ impl Process {
     }
 }
 
-/// Whether one of these nodes reaches a process of which no node is among them.
-pub(super) fn reach_another<'a>(answers: impl Iterator<Item = &'a StatusResponse>) -> bool {
-    let views: Vec<&ProcessHealth> = answers.filter_map(|it| it.health.as_ref()).collect();
-    let names: BTreeSet<&str> = views.iter().map(|it| &*it.name).collect();
-    views.iter().flat_map(|it| &it.links).any(|it| it.is_reachable && !names.contains(&*it.to))
-}
-
 fn filled(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
 }

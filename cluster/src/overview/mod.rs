@@ -7,21 +7,22 @@ pub mod in_doubt;
 pub mod keys;
 pub mod progress;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::admin::AdminError;
 use crate::admin::proto::{Group, MeasurementsResponse, StatusResponse, Topology};
+use crate::admin::{AdminError, STATUS_TIMEOUT};
 use crate::fleet::{Fleet, Machine};
 use crate::machine::MACHINE_PORT_OFFSET;
 use crate::relays::{self, RELAY_SHARD};
-use crate::{Address, Connections};
+use crate::{Address, Connections, PEER_PORT_OFFSET};
 use futures::StreamExt;
 use tls::Wire;
 use tokio::time::{Instant, timeout_at};
 
 /// Nodes asked at the same time.
 const ASKED_MAX: usize = 64;
-/// No relay is waited for beyond this time from the first question: the dashboard has to answer within five seconds.
+/// No relay or machine is awaited beyond this time from the first question: the dashboard has five seconds.
 const RELAYS_UNTIL: Duration = Duration::from_millis(3_700);
 
 /// The nodes' answers.
@@ -103,11 +104,16 @@ impl ClusterView {
         for shard in &topology.shards {
             replicas.extend(shard.replicas.iter().map(|replica| (shard.id, replica.clone())));
         }
+        let fleet = topology.fleet.as_ref().and_then(|fleet| Fleet::of_message(fleet).ok());
+        let machines = fleet.map(|fleet| fleet.machines).unwrap_or_default();
+        let silent = &own.map(|(status, _)| silent_seats(status, &machines)).unwrap_or_default();
         let asked = futures::stream::iter(replicas).map(|(shard, replica)| async move {
             let (node_id, peer) = (replica.node_id, replica.peer);
-            let asked = match own.filter(|(status, _)| status.node_id == node_id) {
-                Some(own) => Ok(own.clone()),
-                None => ask(connections, &peer, wire, node_id).await,
+            let own = own.filter(|(status, _)| status.node_id == node_id);
+            let asked = match (own, silent.get(&peer)) {
+                (Some(own), _) => Ok(own.clone()),
+                (None, Some(error)) => Err(error.clone()),
+                (None, None) => ask(connections, &peer, wire, node_id).await,
             };
             let (status, measured) = match asked {
                 Ok((status, measured)) => (Ok(status), measured),
@@ -117,8 +123,7 @@ impl ClusterView {
         });
         let mut nodes: Vec<SeenNode> = asked.buffered(ASKED_MAX).collect().await;
         ask_through_relays(&mut nodes, connections, wire, until).await;
-        let fleet = topology.fleet.as_ref().and_then(|fleet| Fleet::of_message(fleet).ok());
-        let machines = futures::stream::iter(fleet.map(|fleet| fleet.machines).unwrap_or_default());
+        let machines = futures::stream::iter(machines);
         let machines = machines.map(|machine| see(machine, &nodes, connections, wire, until));
         let machines = machines.buffered(ASKED_MAX).collect().await;
         ClusterView { at_ms: unix_ms(), topology, nodes, machines }
@@ -147,6 +152,19 @@ impl ClusterView {
         let groups = replicas.iter().filter_map(|node| node.group());
         groups.map(|group| group.committed).max().unwrap_or(0)
     }
+}
+
+/// By peer address: the replicas of the machines that the asking node does not reach. Each would cost a timeout.
+fn silent_seats(own: &StatusResponse, machines: &[Machine]) -> BTreeMap<String, AdminError> {
+    let mut silent = BTreeMap::new();
+    for link in own.health.iter().flat_map(|health| &health.links).filter(|it| !it.is_reachable) {
+        let machine = machines.iter().find(|machine| machine.address.to_string() == link.to);
+        for ((_, client), _) in machine.into_iter().flat_map(Machine::seat_ids) {
+            let (address, why) = (client.higher(PEER_PORT_OFFSET), link.reason.clone());
+            silent.insert(address.to_string(), AdminError::Unreachable { address, why });
+        }
+    }
+    silent
 }
 
 async fn ask_through_relays(
@@ -178,7 +196,7 @@ async fn bypass(
     connections: &Connections,
     wire: &Wire,
 ) -> Option<()> {
-    health::reach_another(nodes.iter().filter_map(|it| it.status.as_ref().ok())).then_some(())?;
+    relays::reach_another(nodes.iter().filter_map(|it| it.status.as_ref().ok())).then_some(())?;
     let answered: Vec<_> = nodes
         .iter()
         .filter_map(|it| Some((it.peer.parse().ok()?, it.status.as_ref().ok()?)))
@@ -206,7 +224,7 @@ async fn see(
         answers().await
     };
     let is_alive = nodes.iter().any(|node| node.status.is_ok() && seats.contains(&node.address))
-        || answers().await == Some(true)
+        || timeout_at(until, answers()).await == Ok(Some(true))
         || timeout_at(until, answers_through_relay()).await == Ok(Some(true));
     SeenMachine { address: machine.address.to_string(), machine, is_alive }
 }
@@ -221,10 +239,14 @@ async fn ask(
         address: Address { host: peer.to_owned(), port: 0 },
         why: why.to_string(),
     })?;
+    let begun = Instant::now();
     let mut admin = connections.node(&address, wire).await?;
     let mut other = admin.clone();
-    let (status, measured) =
-        futures::join!(admin.status_since(u64::MAX), other.measurements(false));
+    let both = async { futures::join!(admin.status_since(u64::MAX), other.measurements(false)) };
+    let Ok((status, measured)) = timeout_at(begun + STATUS_TIMEOUT, both).await else {
+        admin.give_up();
+        return Err(AdminError::late(&address));
+    };
     let status = admin.expect_node(node_id, status?)?;
     // Version 0.1.0 does not measure.
     Ok((status, measured.unwrap_or_default()))

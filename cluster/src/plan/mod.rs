@@ -86,7 +86,7 @@ pub struct Shard<S> {
     pub replicas: Vec<Replica<S>>,
     /// The leader, if it answers.
     pub leader: Option<u64>,
-    /// The voters, as the leader reports them.
+    /// See [`crate::survey::voters`].
     pub voters: BTreeSet<u64>,
     /// Whether it owns any slot.
     pub has_slots: bool,

@@ -3,7 +3,7 @@
 use super::{Cluster, Migration, Occupant, Replica, Shard};
 use crate::admin::{Greeting, proto};
 use crate::ring::{SLOTS, SlotMap, Weighted};
-use crate::survey::{Survey, Surveyed};
+use crate::survey::Survey;
 
 /// Nodes that a new node is given to join through; it learns of the others from them.
 const SEED_NODES_MAX: usize = 16;
@@ -18,13 +18,10 @@ impl<S> Cluster<S> {
                 seat: seat_of(shard.id, one),
                 is_announced: true,
             };
-            let leader = survey.leader(shard.id);
-            let voters =
-                leader.and_then(Surveyed::group).into_iter().flat_map(|group| &group.voters);
             Shard {
                 replicas: shard.replicas.iter().map(replica).collect(),
-                leader: leader.map(|leader| leader.node_id),
-                voters: voters.copied().collect(),
+                leader: survey.leader(shard.id).map(|leader| leader.node_id),
+                voters: survey.voters(shard.id),
                 has_slots: !shard.slots.is_empty(),
             }
         });

@@ -143,7 +143,7 @@ pub(super) fn report(survey: &Survey) -> Report {
 
 /// The voters of a leader's shard. A replica that is still joining does not count for the majority.
 fn voters<'a>(survey: &'a Survey, leader: &Surveyed) -> Vec<&'a Surveyed> {
-    let ids = leader.group().map(|group| &group.voters[..]).unwrap_or_default();
+    let ids = survey.voters(leader.shard);
     let votes = |node: &&Surveyed| ids.is_empty() || ids.contains(&node.node_id);
     survey.nodes.iter().filter(|node| node.shard == leader.shard).filter(votes).collect()
 }
@@ -515,5 +515,11 @@ mod tests {
         assert_eq!(warnings(&survey), "");
         let tolerated = report(&survey).shards.into_iter().map(|shard| shard.failures_tolerated);
         assert_eq!(tolerated.collect::<Vec<_>>(), [Some(1), None]);
+
+        // The meta group lacks one of the shard's voters.
+        let group = |leader, voters| Some(Group { leader, voters, ..Group::default() });
+        survey.nodes[1].answer.as_mut().unwrap().group = group(Some(2), vec![1, 2, 3]);
+        survey.nodes[2].answer.as_mut().unwrap().meta_group = group(Some(3), vec![2, 3]);
+        assert!(warnings(&survey).starts_with("shard 0 stops if a replica fails"));
     }
 }

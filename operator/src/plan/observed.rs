@@ -254,7 +254,7 @@ pub struct ObservedShard {
     pub replicas: Vec<ObservedReplica>,
     /// The leader's node id, if it answers.
     pub leader: Option<u64>,
-    /// The voters' node ids, as the leader reports them.
+    /// See [`cluster::survey::voters`].
     pub voters: BTreeSet<u64>,
 }
 

@@ -180,7 +180,12 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::RemoveReplicaResponse>, Status> {
         let node = self.clustered()?;
         let proto::RemoveReplicaRequest { node_id, voters_min } = request.into_inner();
-        let removed = replicas::remove(&node.router, node_id, voters_min).await;
+        // It goes on without its caller, or a shard could stay with one voter less.
+        let (router, (sender, removed)) = (node.router.clone(), tokio::sync::oneshot::channel());
+        node.tasks.spawn(async move {
+            drop(sender.send(replicas::remove(&router, node_id, voters_min).await));
+        });
+        let removed = removed.await.map_err(|_| Status::unavailable("the node is stopping"))?;
         removed.map_err(|error| refused(&error))?;
         Ok(Response::new(proto::RemoveReplicaResponse {}))
     }

@@ -7,6 +7,7 @@ mod disks;
 mod placement;
 mod queues;
 mod regions;
+mod replacement;
 mod replies;
 mod routes;
 mod sidekiq;
