@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::Address;
-use crate::admin::{Admin, AdminError, answer, innermost_cause};
+use crate::admin::{Admin, AdminError, STATUS_TIMEOUT, answer, innermost_cause};
 use crate::machine::{MACHINE_PORT_OFFSET, MachineClient};
 
 /// A node that does not accept a connection within this time counts as down.
@@ -109,7 +109,9 @@ impl Connections {
 
 impl Connection {
     pub(crate) async fn open(address: &Address, wire: &Wire) -> Result<Connection, AdminError> {
-        Connection::open_on(Path::Direct(CONNECT_TIMEOUT), address, wire).await
+        // The kernel accepts connections for a process that is frozen, whose TLS handshake then hangs.
+        let opening = Connection::open_on(Path::Direct(CONNECT_TIMEOUT), address, wire);
+        timeout(STATUS_TIMEOUT, opening).await.unwrap_or_else(|_| Err(AdminError::late(address)))
     }
 
     async fn open_on(path: Path, address: &Address, wire: &Wire) -> Result<Connection, AdminError> {

@@ -127,8 +127,15 @@ async fn ask(
         client.ask(u64::MAX).await.map(|described| (client, described))
     };
     let port = machine.address.higher(MACHINE_PORT_OFFSET);
+    // The others watch only a machine that has replicas.
+    let mut replicas = survey.topology.shards.iter().flat_map(|shard| &shard.replicas);
+    let may_live = survey.reaches_another()
+        || !replicas.any(|it| machine.seat_ids().any(|((_, at), _)| at.to_string() == it.client))
+        || machine.seat_ids().any(|(seat, _)| known.contains_key(&seat));
     let (client, described) = match describe().await {
-        Err(AdminError::Unreachable { .. }) if survey.bypass(&port, RELAY_SHARD).await => {
+        Err(AdminError::Unreachable { .. })
+            if may_live && survey.bypass(&port, RELAY_SHARD).await =>
+        {
             describe().await.ok()?
         }
         answer => answer.ok()?,

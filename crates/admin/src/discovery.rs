@@ -132,7 +132,9 @@ fn with_defaults(
 /// The peer address of the node whose client or HTTP address is `given`; otherwise `given` itself. A node that is
 /// down is no error here, since some commands wait for it.
 async fn peer_address(given: &Address, wire: &Wire) -> Address {
-    if status(given, wire).await.is_ok() {
+    let begun = std::time::Instant::now();
+    // A process that takes a connection and never answers is frozen, on its other ports too.
+    if status(given, wire).await.is_ok() || begun.elapsed() >= cluster::admin::STATUS_TIMEOUT {
         return given.clone();
     }
     let of_client = given.port.checked_add(PEER_PORT_OFFSET);

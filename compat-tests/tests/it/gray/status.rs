@@ -1,12 +1,17 @@
 //! The status, the dashboard and the metrics name the machine or link that is sick, and no other.
 
+use std::time::{Duration, Instant};
+
 use compat_tests::gray::{Fault, POLL_INTERVAL, Roles, Testbed};
 use compat_tests::machines::{LIMIT, Machines};
-use compat_tests::wait;
+use compat_tests::{timing, wait};
+use rustix::process::Signal;
 use serde_json::Value;
 
 const ROLES: Roles = Roles { victim: 0, peer: 1 };
 const THIRD: usize = 2;
+/// Of the connections between nodes.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
@@ -80,6 +85,50 @@ fn a_link_that_drops_full_packets_is_named_and_large_values_go_through_the_relay
             }
         }
     });
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_frozen_machine_is_named_in_time() {
+    let testbed = Testbed::start(3, 3, &[]);
+    let (machines, victim) = (&testbed.machines, name(&testbed.machines, ROLES.victim));
+    machines.started(ROLES.victim).signal(Signal::STOP);
+    let has_named_it = || {
+        let page = dashboard(machines, THIRD);
+        let mut processes = page["health"]["processes"].as_array().unwrap().iter();
+        processes.any(|it| it["name"] == victim.as_str() && it["state"] == "unreachable")
+    };
+    wait::until_true("the dashboard to name it", LIMIT, has_named_it);
+    let begun = Instant::now();
+    let (_, status) =
+        machines.try_admin(THIRD, &format!("--node {} status", name(machines, THIRD)));
+    assert!(status.contains(&format!("{victim} is unreachable")), "{status}");
+    timing::expect(begun.elapsed() < HANDSHAKE_TIMEOUT, "the status waits for a TLS handshake");
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_machine_that_is_cut_off_does_not_make_the_status_outdated() {
+    let mut testbed = Testbed::new(Machines::create(4, 4), 4);
+    testbed.form_with(1, "--rebuild-after 5s");
+    let (machines, leader) = (&testbed.machines, testbed.leader_of(0));
+    let has_replica = |host: &usize| machines.data_dir(*host).join("shard-0").exists();
+    let host = (0..4).filter(has_replica).find(|host| *host != leader).unwrap();
+    let replicas_seen_at = |host| {
+        let status =
+            machines.try_admin(host, &format!("--node {} --json status", name(machines, host))).1;
+        let status: Value = serde_json::from_str(&status).unwrap_or_default();
+        let replicas = status["shards"][0]["replicas"].as_array().into_iter().flatten();
+        Vec::from_iter(replicas.filter_map(|it| it["node"].as_u64()))
+    };
+    let old = testbed.node_of(host, 0).unwrap();
+    machines.network().isolate(host);
+    for asked in [leader, host] {
+        wait::until_true("the status to lack its replica", LIMIT, || {
+            let replicas = replicas_seen_at(asked);
+            replicas.len() == 3 && !replicas.contains(&old)
+        });
+    }
 }
 
 fn name(machines: &Machines, host: usize) -> String {
