@@ -327,11 +327,8 @@ async fn answer(
     }
     if let Some(inquiry) = request.inquiry {
         if !inquiry.handed_over.is_empty() {
-            return if router.shard.inherit(&inquiry.handed_over).await {
-                done
-            } else {
-                not_leader
-            };
+            let is_logged = router.shard.inherit(&inquiry.handed_over).await;
+            return if is_logged { done } else { not_leader };
         }
         return ExecuteResponse {
             answer: router.shard.testify(&inquiry).encode_to_vec().into(),
