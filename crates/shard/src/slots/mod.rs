@@ -204,7 +204,7 @@ impl Slots {
         drop(inner);
         applied.unwrap_or_else(|refused| {
             // The proposer reads the state of its move and continues from there.
-            tracing::info!("a step of a move was refused: {refused}");
+            tracing::debug!("a step of a move was refused: {refused}");
             Effect::Nothing
         })
     }
