@@ -73,6 +73,15 @@ impl Network {
         self.drop_matching(from, to, "");
     }
 
+    /// Sets the MTU of all hosts, for their later connections.
+    pub fn set_mtu(&self, mtu: u32) {
+        let mtu = mtu.to_string();
+        for host in 0..self.hosts {
+            run(&["ip", "link", "set", &self.cable(host), "mtu", &mtu]);
+            run(&["ip", "-n", &self.name(host), "link", "set", "eth0", "mtu", &mtu]);
+        }
+    }
+
     /// Drops the packets between two hosts that are longer than `mtu`, and tells the sender nothing.
     pub fn drop_large_packets(&self, [a, b]: [usize; 2], mtu: u32) {
         for (from, to) in [(a, b), (b, a)] {

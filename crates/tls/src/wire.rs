@@ -19,7 +19,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tower_service::Service;
 
-use crate::{Certificate, ClientAuth, Credentials, Hangup, PeerStream, Resolver};
+use crate::{Certificate, ClientAuth, Credentials, Hangup, PeerStream, Resolver, segments};
 
 /// Timeout of a handshake, so that silent connections do not occupy [`HANDSHAKES_MAX`] for long. A
 /// handshake takes milliseconds, and seconds on an overloaded machine.
@@ -174,7 +174,7 @@ impl Wire {
         let connect = async |ip| {
             let connected = tokio::time::timeout(tcp_timeout, TcpStream::connect((ip, port))).await;
             let without_delay = |stream: TcpStream| stream.set_nodelay(true).map(|()| stream);
-            (ip, connected.map(|stream| stream.and_then(without_delay)))
+            (ip, connected.map(|stream| stream.and_then(without_delay).inspect(segments::note)))
         };
         let (mut left, mut attempts) =
             (resolver.resolve(host).await?.into_iter(), FuturesUnordered::new());

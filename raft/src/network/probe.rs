@@ -17,10 +17,9 @@ use super::channel::Class;
 use super::neighbor::Neighbor;
 use crate::{pb, uptime};
 
-/// More than the payload of an Ethernet frame.
-static PADDING: [u8; 1_500] = [0; 1_500];
-/// The first probe of a stream has it, so that a broken link does not look healed on a new connection, and then one in
-/// so many: between partners, every 2.4 s.
+static PADDING: [u8; tls::SEGMENT_BYTES_MAX] = [0; _];
+/// The first probe of a stream is padded, so that a broken link does not look healed on a new connection, and then one
+/// in so many: between partners, every 2.4 s.
 const PADDED_ONE_IN: usize = 16;
 
 /// Changes whenever a probe is due, to the processes that it is to ask about.
@@ -52,7 +51,8 @@ fn probes(mut due: Due) -> impl Stream<Item = pb::ProbeRequest> + Send {
     stream::unfold((due, 0), |(mut due, number)| async move {
         due.changed().await.ok()?;
         let (doubted, sent_at_us) = (due.borrow().clone(), uptime().as_micros().try_into().ok()?);
-        let padding = if number == 0 { Bytes::from_static(&PADDING) } else { Bytes::new() };
+        let padding =
+            Bytes::from_static(&PADDING[..if number == 0 { tls::segment_bytes() } else { 0 }]);
         Some((
             pb::ProbeRequest { sent_at_us, doubted, padding },
             (due, (number + 1) % PADDED_ONE_IN),

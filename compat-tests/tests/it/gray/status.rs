@@ -74,17 +74,30 @@ fn a_cut_link_is_named_and_both_ends_write_through_the_relay() {
 #[test]
 #[ignore = "cargo xtask test: root, alone"]
 fn a_link_that_drops_full_packets_is_named_and_large_values_go_through_the_relay() {
-    Fault::WrongMtu.during(&mut Testbed::start(3, 3, &[Fault::WrongMtu]), ROLES, |testbed| {
-        let machines = &testbed.machines;
-        wait_for_status(machines, "3 of 3 processes and 4 of 6 links are healthy");
-        for (host, other) in [(ROLES.victim, ROLES.peer), (ROLES.peer, ROLES.victim)] {
-            let value = host.to_string().repeat(100_000);
-            for key in (0..3).map(|shard| testbed.key_in(shard)) {
-                assert_eq!(machines.client(host).call(&["SET", &key, &value]).text(), "OK");
-                assert!(machines.client(other).call(&["GET", &key]).text() == value);
-            }
+    let mut testbed = Testbed::start(3, 3, &[Fault::WrongMtu]);
+    Fault::WrongMtu.during(&mut testbed, ROLES, expect_large_values_through_the_relay);
+}
+
+#[test]
+#[ignore = "cargo xtask test: root, alone"]
+fn a_link_that_drops_jumbo_frames_is_bypassed_too() {
+    let mut testbed = Testbed::new(Machines::create(3, 3), 3);
+    testbed.machines.network().set_mtu(9_000);
+    testbed.form(3);
+    testbed.machines.network().drop_large_packets([ROLES.victim, ROLES.peer], 8_950);
+    expect_large_values_through_the_relay(&testbed);
+}
+
+fn expect_large_values_through_the_relay(testbed: &Testbed) {
+    let machines = &testbed.machines;
+    wait_for_status(machines, "3 of 3 processes and 4 of 6 links are healthy");
+    for (host, other) in [(ROLES.victim, ROLES.peer), (ROLES.peer, ROLES.victim)] {
+        let value = host.to_string().repeat(100_000);
+        for key in (0..3).map(|shard| testbed.key_in(shard)) {
+            assert_eq!(machines.client(host).call(&["SET", &key, &value]).text(), "OK");
+            assert!(machines.client(other).call(&["GET", &key]).text() == value);
         }
-    });
+    }
 }
 
 #[test]
