@@ -184,8 +184,10 @@ fn commands_over_several_slots_are_transactions_at_the_time_of_the_source() {
     };
     await_key(&mut source, "first");
     // Time stands still in a script, so the keys have expired by the time they reach the cluster.
+    // But PEXPIRE of Redis 7.0 deletes a key if the clock moves on during that command.
     let script = "for n = 1, 20 do
-        redis.call('SADD', 'a' .. n, n) redis.call('PEXPIRE', 'a' .. n, 1)
+        repeat redis.call('SADD', 'a' .. n, n) redis.call('PEXPIRE', 'a' .. n, 1)
+        until redis.call('EXISTS', 'a' .. n) == 1
         redis.call('SUNIONSTORE', 'b' .. n, 'a' .. n) redis.call('RENAME', 'a' .. n, 'c' .. n)
         redis.call('SMOVE', 'c' .. n, 'd' .. n, n)
     end";
