@@ -10,8 +10,9 @@ use compat_tests::{ports, wait};
 use super::workers::idle;
 use super::{PATIENCE, SINGLE_REDIS, ask, patient, pipeline, tags, total};
 
-/// The least of these counts: the nodes' own work comes and goes meanwhile.
-const ROUNDS: usize = 2;
+/// The least of these counts: the nodes' own work comes and goes meanwhile. A second after workers have lined
+/// up, their commands are checked once, which can fall into two rounds.
+const ROUNDS: usize = 3;
 
 /// The nodes that have a job's keys. Any work for it on the others takes a message.
 const WORKING_NODES: usize = 2;
