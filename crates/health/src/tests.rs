@@ -383,6 +383,26 @@ fn a_lossy_link_is_relayed_also_between_busy_processes() {
 }
 
 #[test]
+fn subscribers_outwait_a_lossy_link_but_no_dead_or_degraded_peer() {
+    let wait = |cluster: &Cluster| cluster.all[0].timeout_across_reroutes(&node(1), ms(900));
+    let lossy: Network = |link, tick| Some(if link == (0, 1) && tick % 3 == 0 { 215 } else { 1 });
+    let mut cluster = Cluster::new();
+    cluster.run(300, lossy);
+    // Before the bypass and after it, also while the probes themselves are held up.
+    for (network, ticks) in [(lossy, 15), (CUT, 10), (lossy, 50)] {
+        for _ in 0..ticks {
+            assert!(wait(cluster.run(150, network)) > ms(7_000), "at tick {}", cluster.ticks);
+        }
+    }
+    assert_eq!(wait(cluster.run(60_000, LOCAL)), ms(904));
+
+    let without_1: Network = |link, _| (link == (0, 2)).then_some(1);
+    assert_eq!(wait(Cluster::new().run(900, lossy).run(1_200, without_1)), ms(904));
+    let lossy_1: Network = |link, tick| Some(if link != (0, 2) && tick % 3 == 0 { 215 } else { 1 });
+    assert_eq!(wait(Cluster::new().run(7_000, lossy_1)), ms(904));
+}
+
+#[test]
 fn a_peer_is_not_given_up_while_its_streams_leave_a_dead_relay() {
     let mut cluster = Cluster::new();
     cluster.run(5_000, CUT).run(3_000, LOCAL).run(300, WITHOUT_2);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::detector::SUSPICIOUS_DELAY;
 use crate::link::{Link, ROUND_TRIP_MAX, ROUND_TRIPS};
 use crate::vitals::{lower_median, sorted, upper_median};
 use crate::{Detector, Finding, Process, Symptom, TICK};
@@ -23,6 +24,12 @@ const BYPASS_TIMEOUTS: u32 = 4;
 /// ...and round trips: a detour is twice as long, and has to be proven before a connection is made over it.
 const BYPASS_ROUND_TRIPS: u32 = 4 * ROUND_TRIPS;
 
+/// A lossy link takes some seconds to be proven. Until then, a stream on it is awaited for this many election timeouts:
+/// TCP needs 6.2 s for a packet that is lost five times in a row.
+const LOSSY_TIMEOUTS: u32 = 16;
+/// A peer that neither this process nor another has heard for this many is not behind a lossy link, but gone.
+const GONE_TIMEOUTS: u32 = 2;
+
 impl Detector {
     /// How long to wait for an answer that needs no disk, if `local` suffices on a local network.
     pub fn timeout(&self, peer: &Process, local: Duration) -> Duration {
@@ -30,13 +37,18 @@ impl Detector {
     }
 
     /// The same for Pub/Sub, where giving a peer up closes its subscribers. It is longer while the route to the peer
-    /// changes. Commands do not wait for that: they are retried, until a deadline that the user may have set.
+    /// changes, or loses packets. Commands do not wait for that: they are retried, until a deadline that the user may
+    /// have set.
     pub fn timeout_across_reroutes(&self, peer: &Process, local: Duration) -> Duration {
         let bypass = self.links.get(peer).and_then(|link| {
             let bypass = bypass_time(link, self.election_timeout);
             let is_about_to = !link.detour_for.is_zero() && link.detour_for < bypass;
             let has_begun = !link.rerouting_for.is_zero() && link.delay().is_some();
-            ((is_about_to || has_begun) && link.finding().is_none()).then_some(bypass)
+            let lossy = self.may_lose_packets(link).then(|| self.election_timeout * LOSSY_TIMEOUTS);
+            (is_about_to || has_begun)
+                .then_some(bypass)
+                .max(lossy)
+                .filter(|_| link.finding().is_none())
         });
         self.timeout(peer, local) + bypass.unwrap_or_default()
     }
@@ -119,6 +131,15 @@ impl Detector {
     pub fn usual_sync_time(&self) -> Duration {
         upper_median(self.links.values().filter(|link| link.is_partner).map(sync_time))
             .unwrap_or_default()
+    }
+
+    /// Whether a peer is alive, and one of its recent answers was late. Each connection of a lossy link stalls at other
+    /// times, so the probes may be answered while another stream waits.
+    fn may_lose_packets(&self, link: &Link) -> bool {
+        let is_alive =
+            link.silence() < self.election_timeout * GONE_TIMEOUTS || !link.detour_for.is_zero();
+        let was_late = link.round_trips.peak() > link.distance() * 2 + SUSPICIOUS_DELAY;
+        is_alive && was_late && self.finding().is_none()
     }
 
     fn reachable(&self) -> impl Iterator<Item = &Link> {
