@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::link::Link;
-use crate::relay::{SAVING_MIN, best_detour};
+use crate::relay::best_detour;
 use crate::timeouts::bypass_time;
 use crate::vitals::{DEFAULT_ELECTION_TIMEOUT, diagnose, lower_median};
 use crate::window::Window;
@@ -133,7 +133,7 @@ impl Detector {
         if is_suspicious && link.report().is_some() && link.relay.is_none() {
             link.peer_failures.doubt();
         }
-        link.answered(round_trip, report);
+        link.answered(round_trip, report, self.election_timeout);
     }
 
     /// A replica in this peer was handed the lead, and has not taken it.
@@ -269,8 +269,7 @@ impl Detector {
     /// The peers about which probes ask, since a detour to them may be better than their link.
     pub fn doubted(&self) -> Vec<Process> {
         let is_urgent = |link: &Link| link.relay.is_some() || link.silence() > link.round_trip;
-        let doubted =
-            self.links.iter().filter(|(_, it)| is_urgent(it) || it.round_trip > SAVING_MIN);
+        let doubted = self.links.iter().filter(|(_, it)| is_urgent(it) || it.may_be_slow());
         let mut doubted: Vec<_> = doubted.collect();
         doubted.sort_by_key(|(_, link)| (link.relay.is_none(), !is_urgent(link), link.silence()));
         doubted.into_iter().take(DOUBTED_MAX).map(|(peer, _)| peer.clone()).collect()
@@ -285,6 +284,7 @@ impl Detector {
                 round_trip: link.round_trip,
                 heard_ago: link.heard_ago?,
                 finding: link.report().and_then(|report| report.finding),
+                spikes: link.spikes_as_hop(),
             })
         };
         let Detector { boot, vitals, finding, is_stopping, .. } = *self;

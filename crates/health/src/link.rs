@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::damping::Damping;
 use crate::silences::Silences;
-use crate::window::Window;
+use crate::vitals::scaled;
+use crate::window::{RECENT, Window};
 use crate::{Finding, Process, TICK, Vitals};
 
 /// A timeout allows for this many round trips: a new connection with TLS takes as many until its first answer.
@@ -16,6 +17,10 @@ pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// An older report says nothing about its sender. Heavy packet loss can hold the next one up for seconds.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// A spike is an answer that took this much and a round trip longer than the one before, as after a lost packet.
+/// So neither the answers that waited behind it count, nor those after a step to a longer distance.
+pub(crate) const SPIKE_MIN: Duration = Duration::from_millis(50);
 
 /// A peer's answer to a probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +48,8 @@ pub struct Sighting {
     pub heard_ago: Duration,
     /// Why it is degraded, by that answer.
     pub finding: Option<Finding>,
+    /// The latency spikes between the two in the last twenty periods.
+    pub spikes: u32,
 }
 
 /// The verdict on a direct link.
@@ -116,6 +123,8 @@ pub(crate) struct Link {
     pub(crate) attended_for: Duration,
     pub(crate) round_trips: Window,
     pub(crate) silences: Silences,
+    /// The answers that took much longer than the one before.
+    pub(crate) spikes: Window,
     last_two: [Option<Duration>; 2],
     /// The round trip to expect.
     pub(crate) round_trip: Duration,
@@ -148,10 +157,19 @@ pub(crate) struct Relay {
 }
 
 impl Link {
-    pub(crate) fn answered(&mut self, round_trip: Duration, report: Option<Report>) {
+    pub(crate) fn answered(
+        &mut self,
+        round_trip: Duration,
+        report: Option<Report>,
+        election_timeout: Duration,
+    ) {
         if self.report.as_ref().map(|it| it.boot) != report.as_ref().map(|it| it.boot) {
-            (self.round_trips, self.silences, self.heartbeat_gaps, self.last_two) =
+            (self.round_trips, self.silences, self.spikes, self.heartbeat_gaps, self.last_two) =
                 Default::default();
+        }
+        let spike = self.distance() + scaled(SPIKE_MIN, election_timeout);
+        if self.last_two[0].is_some_and(|last| round_trip > last + spike) {
+            self.spikes.add(round_trip);
         }
         self.hearsay = None;
         self.round_trips.add(round_trip);
@@ -165,6 +183,7 @@ impl Link {
         self.rerouting_for = self.rerouting_for.saturating_sub(TICK);
         if ends_period {
             self.round_trips.end_period();
+            self.spikes.end_period();
             self.heartbeat_gaps.end_period();
         }
         // The last answers show a new distance at once, and the window what one lucky answer would hide.
@@ -177,6 +196,12 @@ impl Link {
     /// The round trip without any lateness.
     pub(crate) fn distance(&self) -> Duration {
         self.round_trips.floor().map_or(self.round_trip, |floor| floor.min(self.round_trip))
+    }
+
+    /// Its spikes as a hop of a detour. They count for twice as long as those of the link that it would replace, so
+    /// that chance does not favour one link of a process that loses packets on all.
+    pub(crate) fn spikes_as_hop(&self) -> u32 {
+        self.spikes.count(2 * RECENT)
     }
 
     pub(crate) fn silence(&self) -> Duration {

@@ -6,16 +6,25 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::link::{Link, ROUND_TRIPS, Relay};
+use crate::link::{Link, ROUND_TRIPS, Relay, SPIKE_MIN};
+use crate::window::RECENT;
 use crate::{Finding, LinkState, Process, Symptom, TICK};
 
 /// A link that answers is bypassed only if that saves this much more than the usual margin...
-pub(crate) const SAVING_MIN: Duration = Duration::from_millis(20);
+const SAVING_MIN: Duration = Duration::from_millis(20);
 /// ...for this long. A fault of the peer itself shows on its other links meanwhile.
 const SLOW_FOR_MIN: Duration = Duration::from_secs(3);
 
 /// A link that has recently fallen silent so often loses packets, and is probably not cut.
 const LOSSY_SILENCES_MIN: usize = 3;
+
+/// Lost packets move the mean round trip too slowly, so latency spikes are counted. With so many more than a detour
+/// explains, the time of [`SLOW_FOR_MIN`] begins...
+const SUSPICIOUS_SPIKES: u32 = 2;
+/// ...and with so many the link is degraded. A loss of 15 % causes them in about five seconds.
+const LOSSY_SPIKES: u32 = 6;
+/// Each spike on a hop of the detour explains so many on the link: their cause may be a process.
+const EXPLAINED_SPIKES: u32 = 2;
 
 /// A way to a peer that another process offers.
 pub(crate) struct Detour {
@@ -23,6 +32,8 @@ pub(crate) struct Detour {
     round_trip: Duration,
     /// The longer of the round trips of its two hops.
     slower_hop: Duration,
+    /// The spikes of the hop that has more of them.
+    spikes: u32,
     /// What that process has last heard of the peer.
     finding: Option<Finding>,
 }
@@ -41,6 +52,7 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
             through: through.clone(),
             round_trip,
             slower_hop: first.round_trip.max(second.round_trip),
+            spikes: first.spikes_as_hop().max(second.spikes),
             finding: second.finding,
         })
     });
@@ -57,6 +69,11 @@ pub(crate) fn best_detour(links: &BTreeMap<Process, Link>, to: &Process) -> Opti
 }
 
 impl Link {
+    /// Whether a detour may be better, although the peer answers.
+    pub(crate) fn may_be_slow(&self) -> bool {
+        self.round_trip > SAVING_MIN || self.spikes.count(RECENT) >= SUSPICIOUS_SPIKES
+    }
+
     /// Updates the link's state and its relay. Called once in a tick. All links of a process that `is_degraded` are
     /// slow, so it gains nothing by a detour.
     pub(crate) fn judge(
@@ -70,11 +87,10 @@ impl Link {
         if let Some(detour) = detour.as_ref().filter(|_| is_overdue) {
             self.hearsay = detour.finding;
         }
-        let slowness = detour
-            .as_ref()
-            .filter(|_| !is_degraded)
-            .and_then(|it| self.slowness(it, election_timeout));
-        if detour.is_some() && (is_overdue || slowness.is_some()) {
+        let rival = detour.as_ref().filter(|_| !is_degraded && self.finding().is_none());
+        let slowness = rival.and_then(|it| self.slowness(it, election_timeout));
+        let may_be_lossy = rival.is_some_and(|it| self.own_spikes(it) >= SUSPICIOUS_SPIKES);
+        if detour.is_some() && (is_overdue || slowness.is_some() || may_be_lossy) {
             self.detour_for += TICK;
         } else if !is_overdue || is_silent {
             self.detour_for = Duration::ZERO;
@@ -121,8 +137,9 @@ impl Link {
     }
 
     fn slowness(&self, detour: &Detour, election_timeout: Duration) -> Option<Finding> {
-        let measured = self.round_trips.recurring().filter(|_| self.finding().is_none())?;
-        let is_steady = self.round_trips.floor()? * 2 > measured;
+        let measured = self.round_trips.recurring()?;
+        let is_lossy = self.own_spikes(detour) >= LOSSY_SPIKES;
+        let is_steady = self.round_trips.floor()? * 2 > measured && !is_lossy;
         // A steady link has to be far worse than the whole detour. Late answers hold up a few commands for long, so a
         // lossy one has to be far worse than each of its two hops.
         let (symptom, usual) = match is_steady {
@@ -130,6 +147,13 @@ impl Link {
             false => (Symptom::Jitter, detour.slower_hop),
         };
         let finding = Finding { symptom, measured, usual };
-        finding.holds(SAVING_MIN, election_timeout).then_some(finding)
+        (is_lossy || finding.holds(SAVING_MIN, election_timeout)).then_some(finding)
+    }
+
+    /// The recent spikes that the detour would avoid. None count if it adds as much as one to every round trip.
+    fn own_spikes(&self, detour: &Detour) -> u32 {
+        let explained = detour.spikes.saturating_mul(EXPLAINED_SPIKES);
+        let is_short = detour.round_trip < self.distance() + SPIKE_MIN;
+        if is_short { self.spikes.count(RECENT).saturating_sub(explained) } else { 0 }
     }
 }

@@ -282,6 +282,7 @@ fn a_long_election_timeout_makes_the_detector_tolerant_too() {
     cluster.all.iter_mut().for_each(|it| it.set_election_timeout(ms(9_000)));
     assert!(cluster.run(8_000, WITHOUT_2).view(0, 2).may_lead());
     cluster.run(30_000, |(_, b), _| Some(if b == 2 { 100 } else { 1 })).expect_no_alarm();
+    cluster.run(30_000, BRIEF_SPIKES).expect_no_alarm();
 }
 
 #[test]
@@ -352,7 +353,8 @@ fn timeouts_allow_for_a_distant_process_once_the_majority_needs_it() {
 fn a_relay_that_opens_no_tunnel_is_replaced() {
     let mut detector = Detector::new(0);
     detector.watch(&(1..=3).map(|it| (node(it), true)).collect());
-    let sighting = Sighting { of: node(1), round_trip: ms(1), heard_ago: ms(0), finding: None };
+    let sighting =
+        Sighting { of: node(1), round_trip: ms(1), heard_ago: ms(0), finding: None, spikes: 0 };
     let report = Report { sightings: vec![sighting], ..Report::default() };
     for expected in [2, 3] {
         for _ in 0..10 {
@@ -380,6 +382,42 @@ fn a_lossy_link_is_relayed_also_between_busy_processes() {
     let mut cluster = Cluster::new();
     cluster.run(8_000, |link, tick| Some(if link == (0, 1) && tick % 3 == 0 { 215 } else { 10 }));
     assert_eq!(cluster.view(0, 1).relay, Some(node(2)));
+}
+
+/// The heartbeats on its connection make TCP notice a loss soon, so the mean round trip is only 25 ms.
+const BRIEF_SPIKES: Network =
+    |link, tick| Some(if link == (0, 1) && tick % 4 == 0 { 75 } else { 8 });
+
+#[test]
+fn a_link_with_brief_spikes_is_relayed_within_five_seconds() {
+    let mut cluster = Cluster::new();
+    for for_ms in [5_000, 60_000] {
+        cluster.run(for_ms, BRIEF_SPIKES);
+        assert_eq!(
+            [(0, 1), (1, 0)].map(|(a, b)| cluster.view(a, b).relay),
+            [const { Some(Process::Node(2)) }; 2]
+        );
+    }
+    assert_eq!(cluster.was_degraded, [false; 3]);
+    assert_eq!(cluster.run(30_000, LOCAL).view(0, 1).relay, None);
+}
+
+#[test]
+fn spikes_are_no_reason_for_a_detour_that_has_them_too_or_is_long() {
+    // Both links of process 2 have them, but for twelve seconds in turn one has nearly all.
+    let by_turns: Network = |(a, b), tick| {
+        let every = if tick / 80 % 2 == a as u64 { 8 } else { 80 };
+        Some(if b == 2 && tick % every == 0 { 75 } else { 1 })
+    };
+    let mut cluster = Cluster::new();
+    cluster.run(9_000, |(_, b), tick| Some(if b == 2 && tick % 8 == 0 { 75 } else { 1 }));
+    cluster.run(120_000, by_turns).expect_no_alarm();
+
+    let far: Network =
+        |link, tick| if link == (0, 1) { BRIEF_SPIKES(link, tick) } else { Some(40) };
+    assert!(!Cluster::new().run(30_000, far).has_relayed);
+    let step: Network = |link, _| Some(if link == (0, 1) { 70 } else { 20 });
+    assert!(!Cluster::new().run(30_000, step).has_relayed, "a longer distance is one spike");
 }
 
 #[test]

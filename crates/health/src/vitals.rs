@@ -9,7 +9,7 @@ const OUTLIER_FACTOR: u32 = 3;
 /// The round trips of a long path vary by up to one part in so many without any loss.
 const PATH_JITTER_ONE_IN: u32 = 4;
 
-/// The margins are for the default election timeout, and grow with a longer one.
+/// The margins are for this election timeout.
 pub(crate) const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
 
 /// What a process has measured of itself. Figures of the network are those of its median link, so that one bad link or
@@ -89,8 +89,10 @@ impl Symptom {
 impl Finding {
     /// Whether the figure is an outlier, also without the part that is `excused`.
     pub(crate) fn holds(&self, excused: Duration, election_timeout: Duration) -> bool {
-        let scale = election_timeout.div_duration_f64(DEFAULT_ELECTION_TIMEOUT).max(1.0);
-        self.measured > self.usual * OUTLIER_FACTOR + self.symptom.margin().mul_f64(scale) + excused
+        self.measured
+            > self.usual * OUTLIER_FACTOR
+                + scaled(self.symptom.margin(), election_timeout)
+                + excused
     }
 }
 
@@ -125,6 +127,11 @@ pub(crate) fn diagnose(
     let is_of_a_long_path =
         first.symptom == Symptom::Jitter && own.jitter < own.distance / PATH_JITTER_ONE_IN;
     finding(Symptom::Distance).filter(|_| is_of_a_long_path).or(Some(first))
+}
+
+/// A margin grows with an election timeout beyond the default.
+pub(crate) fn scaled(margin: Duration, election_timeout: Duration) -> Duration {
+    margin.mul_f64(election_timeout.div_duration_f64(DEFAULT_ELECTION_TIMEOUT).max(1.0))
 }
 
 /// The median; of two figures the larger one.

@@ -8,7 +8,7 @@ const PERIODS_MAX: usize = 64;
 /// A figure recurs if it is reached in [`RECURRENCES`] of the last [`RECENT`] periods. The answers that queue during
 /// an outage arrive in one period, or two.
 const RECURRENCES: usize = 3;
-const RECENT: usize = 10;
+pub(crate) const RECENT: usize = 10;
 /// Periods without a sample are passed over, but none counts that is older than this.
 const AGE_MAX: usize = 16;
 
@@ -94,6 +94,11 @@ impl Window {
     /// The largest recent sample, or zero.
     pub(crate) fn peak(&self) -> Duration {
         self.last(AGE_MAX).chain(self.open).map(|period| period.max).max().unwrap_or_default()
+    }
+
+    /// The number of samples in so many of the last periods, and since.
+    pub(crate) fn count(&self, periods: usize) -> u32 {
+        self.last(periods).chain(self.open).map(|period| period.count).fold(0, u32::saturating_add)
     }
 
     fn last(&self, periods: usize) -> impl Iterator<Item = Period> + Clone {

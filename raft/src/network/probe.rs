@@ -77,6 +77,7 @@ pub(super) fn answer(health: &Health, probe: pb::ProbeRequest) -> pb::ProbeReply
         round_trip_us: us(it.round_trip),
         heard_ago_us: us(it.heard_ago),
         finding: it.finding.map(encode),
+        spikes: it.spikes,
     };
     pb::ProbeReply {
         sent_at_us: probe.sent_at_us,
@@ -110,6 +111,7 @@ fn read_report(reply: pb::ProbeReply) -> Report {
             round_trip: time(it.round_trip_us),
             heard_ago: time(it.heard_ago_us),
             finding: it.finding.map(finding),
+            spikes: it.spikes,
         })
     };
     Report {

@@ -70,6 +70,8 @@ pub struct Sighting {
     pub heard_ago_us: u32,
     #[prost(message, optional, tag = "4")]
     pub finding: ::core::option::Option<Finding>,
+    #[prost(uint32, tag = "5")]
+    pub spikes: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TunnelData {
