@@ -22,7 +22,7 @@ const DEGRADED_AFTER_TICKS: u32 = PERIOD_TICKS + 4;
 const HEALTHY_AFTER_TICKS: u32 = 5 * PERIOD_TICKS;
 
 /// An answer that is this much later than any link explains may be the first sign of a fault.
-pub(crate) const SUSPICIOUS_DELAY: Duration = Duration::from_millis(100);
+const SUSPICIOUS_DELAY: Duration = Duration::from_millis(100);
 
 /// One outage silences each link once. With this many more silences, they recur.
 const SILENCES_BEYOND_AN_OUTAGE: usize = 2;

@@ -441,6 +441,22 @@ fn subscribers_outwait_a_lossy_link_but_no_dead_or_degraded_peer() {
 }
 
 #[test]
+fn a_stream_that_stalls_before_any_probe_is_awaited_until_losses_have_shown() {
+    let wait = |cluster: &Cluster| cluster.all[0].stream_timeout(&node(1), ms(900));
+    let mut cluster = Cluster::new();
+    assert_eq!(wait(&cluster), ms(2_700));
+    for _ in 0..10 {
+        assert!(wait(cluster.run(150, CUT)) >= ms(2_700), "at tick {}", cluster.ticks);
+    }
+    assert!(wait(Cluster::new().run(600, BRIEF_SPIKES)) > ms(7_000));
+
+    assert_eq!(wait(Cluster::new().run(750, |link, _| (link == (0, 2)).then_some(1))), ms(904));
+    let mut cluster = Cluster::new();
+    cluster.scheduling[1] = (50, 10);
+    assert_eq!(wait(cluster.run(7_000, LOCAL)), ms(904));
+}
+
+#[test]
 fn a_peer_is_not_given_up_while_its_streams_leave_a_dead_relay() {
     let mut cluster = Cluster::new();
     cluster.run(5_000, CUT).run(3_000, LOCAL).run(300, WITHOUT_2);

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use crate::detector::SUSPICIOUS_DELAY;
 use crate::link::{Link, ROUND_TRIP_MAX, ROUND_TRIPS};
 use crate::vitals::{lower_median, sorted, upper_median};
 use crate::{Detector, Finding, Process, Symptom, TICK};
@@ -29,6 +28,8 @@ const BYPASS_ROUND_TRIPS: u32 = 4 * ROUND_TRIPS;
 const LOSSY_TIMEOUTS: u32 = 16;
 /// A peer that neither this process nor another has heard for this many is not behind a lossy link, but gone.
 const GONE_TIMEOUTS: u32 = 2;
+/// A stream can stall before any probe has been lost. So it gets this many times as long while its peer answers.
+const ANSWERING_FACTOR: u32 = 3;
 
 impl Detector {
     /// How long to wait for an answer that needs no disk, if `local` suffices on a local network.
@@ -51,6 +52,15 @@ impl Detector {
                 .filter(|_| link.finding().is_none())
         });
         self.timeout(peer, local) + bypass.unwrap_or_default()
+    }
+
+    /// The same for a stream that asks again and again while it waits, and so learns when the peer falls silent.
+    pub fn stream_timeout(&self, peer: &Process, local: Duration) -> Duration {
+        let answers = self.links.get(peer).is_some_and(|link| {
+            link.report().is_some() && link.silence() <= local / 2 && link.finding().is_none()
+        });
+        let patience = if answers { local * ANSWERING_FACTOR } else { local };
+        self.timeout_across_reroutes(peer, local).max(patience)
     }
 
     /// How long a follower waits for the next message of a leader in this peer. Heartbeats of a busy machine come late,
@@ -138,7 +148,7 @@ impl Detector {
     fn may_lose_packets(&self, link: &Link) -> bool {
         let is_alive =
             link.silence() < self.election_timeout * GONE_TIMEOUTS || !link.detour_for.is_zero();
-        let was_late = link.round_trips.peak() > link.distance() * 2 + SUSPICIOUS_DELAY;
+        let was_late = !link.spikes.peak().is_zero();
         is_alive && was_late && self.finding().is_none()
     }
 

@@ -134,11 +134,14 @@ impl Post {
         let links = self.links.read();
         let needs_all = links.majority_needs(|peer| self.is_erratic(peer));
         for link in &links.all {
-            self.health.get().inspect(|it| it.detector().attend_to(&link.peer.process()));
+            let wait = self.health.get().map_or(self.silence_max(), |health| {
+                let (mut detector, peer) = (health.detector(), link.peer.process());
+                detector.attend_to(&peer);
+                detector.stream_timeout(&peer, self.silence_max())
+            });
             let is_erratic = self.is_erratic(&link.peer);
             link.state.lock().rate(is_erratic, needs_all);
-            let ticks_max =
-                self.timeout(&link.peer, self.silence_max()).div_duration_f64(self.tick());
+            let ticks_max = wait.div_duration_f64(self.tick());
             link.tick(wants_reports, self.has_listeners(), ticks_max as u32);
         }
         let why = match links.all.iter().find(|link| link.state.lock().is_ignoring()) {
